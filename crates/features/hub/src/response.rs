@@ -24,7 +24,8 @@ pub(crate) type HubResult<T = Response<HubBody>> = Result<T, HubError>;
 /// Bytes of a file, or the reply to a call between nodes.
 pub(crate) type HubChunks = BoxStream<'static, HubResult<Bytes>>;
 
-/// A failed request. Loaders probe for many files, and continue only if the code is right.
+/// A failed request. Libraries that load models probe for many files, and continue after a missing
+/// one only if the error has the code that they expect.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, thiserror::Error)]
 #[serde(default)]
 #[error("{message}")]
@@ -66,7 +67,8 @@ impl HubError {
         Self { message: format!("{what}: {}", self.message), ..self }
     }
 
-    /// For a request of the hub itself. Its 403 or 404 says nothing about the client's request.
+    /// Converts the error of an S3 request that the hub made for itself. A 403 or 404 for such a
+    /// request says nothing about the client's request.
     pub(crate) fn of_store(error: CallError) -> Self {
         match error {
             CallError::Refused { .. } if is_refused_write(&error) => {
@@ -85,7 +87,7 @@ impl HubError {
         Self::new(StatusCode::UNAUTHORIZED, "InvalidToken", message)
     }
 
-    /// Also for a repository that the caller may not read.
+    /// The error for a repository that does not exist, or that the caller may not read.
     pub(crate) fn no_repository() -> Self {
         let message = "the repository is not in this Holdfast cluster, or you may not read it; \
             add it with `adminctl hub import`, or set HF_TOKEN from `adminctl hub token`. \
@@ -110,7 +112,8 @@ impl HubError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "Unavailable", why.to_string())
     }
 
-    /// Clients report a 403 without this code as a network problem.
+    /// A 403 with the code `GatedRepo`. Clients report a 403 without that code as a network
+    /// problem.
     pub(crate) fn forbidden(message: String) -> Self {
         Self::new(StatusCode::FORBIDDEN, "GatedRepo", message)
     }

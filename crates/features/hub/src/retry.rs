@@ -8,8 +8,9 @@ use crate::route::is_hub_path;
 pub struct RetryStatus(StatusCode);
 
 impl RetryStatus {
-    /// `None` unless the request is the GET of a file. For such a request, `huggingface_hub` 1.0
-    /// and later retry 429 but not 503, and earlier versions retry 503 but not 429.
+    /// Chooses the status for the GET of a file, and returns `None` for other requests. For such a
+    /// request, `huggingface_hub` 1.0 and later retry 429 but not 503, and earlier versions retry
+    /// 503 but not 429.
     pub fn of<B>(request: &Request<B>) -> Option<Self> {
         let path = request.uri().path();
         if !(is_hub_path(path) && request.method() == Method::GET && path.contains("/resolve/")) {
@@ -23,7 +24,8 @@ impl RetryStatus {
         }))
     }
 
-    /// Replaces a 503. Clients retry five times, so the pause lets them outlast a restart.
+    /// Replaces a 503 with this status, and asks for a pause of 5 seconds with `Retry-After`.
+    /// Clients retry five times, so the pause lets them outlast a restart.
     pub fn apply<B>(self, response: &mut Response<B>) {
         if response.status() == StatusCode::SERVICE_UNAVAILABLE {
             *response.status_mut() = self.0;

@@ -63,7 +63,7 @@ impl RepoSnapshot {
 }
 
 pub(crate) struct SnapshotCache {
-    /// By the key of the commit's list, whether that is stored or not.
+    /// The snapshots by the key of the commit's list, even if no list is stored under that key.
     commits: RwLock<FifoCache<String, Arc<RepoSnapshot>>>,
     /// By a directory's prefix: its last commit, and until when that may be reused.
     directories: RwLock<FifoCache<String, (String, u64)>>,
@@ -160,7 +160,8 @@ impl RepoAccess<'_> {
         }
     }
 
-    /// Listed by the hub itself, so that callers need only `s3:GetObject`.
+    /// The repository's tags and commits. The hub lists them itself, so that callers need only
+    /// `s3:GetObject`.
     async fn stored_names(&self) -> HubResult<RepoIndex> {
         Ok(self.client.bucket.repository(self.repository).list_names().await?)
     }

@@ -4,7 +4,7 @@ use holdfast_hub_format::{RepoKind, Repository};
 use holdfast_sigv4::text::decode_path;
 use http::Method;
 
-/// No bucket can have this name.
+/// The start of every path of the hub. No bucket can have the name `_hub`.
 pub(crate) const ROOT: &str = "/_hub/";
 
 /// Whether a path-style request is for the hub.

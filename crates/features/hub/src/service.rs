@@ -55,7 +55,7 @@ enum RouteTarget {
 }
 
 impl Hub {
-    /// Without a bucket, every response says how to turn the hub on.
+    /// Creates the hub. If `config` names no bucket, every response says how to turn the hub on.
     #[must_use]
     pub fn new(gateway: GatewayService, clock: Arc<dyn Clock>, config: HubConfig) -> Self {
         let node = config.bucket.clone().map(|name| {

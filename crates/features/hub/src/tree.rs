@@ -18,7 +18,8 @@ use crate::{
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The object `fields` with the files. `has_details` adds the files' sizes and hashes.
+/// Responds with the JSON object `fields`, extended by the list of the commit's files.
+/// `has_details` adds the files' sizes and hashes.
 pub(crate) fn info(
     fields: &Value,
     snapshot: Arc<RepoSnapshot>,

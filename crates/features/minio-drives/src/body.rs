@@ -134,7 +134,7 @@ impl ShardFiles {
     }
 }
 
-/// The chunks of a range of a version. It ends after an error.
+/// An iterator over the chunks of a range of a version. It ends after an error.
 #[derive(Default)]
 pub struct MinioBody {
     parts: VecDeque<PartSlice>,
@@ -142,7 +142,7 @@ pub struct MinioBody {
 
 struct PartSlice {
     reader: Box<dyn Read + Send>,
-    /// What the reader returns before the range starts.
+    /// The number of bytes that the reader returns before the range starts.
     skip_bytes: u64,
     left_bytes: u64,
 }

@@ -25,7 +25,7 @@ const FIELDS: [(&str, &str); 9] = [
 /// The settings of a bucket. One that was created with `mkdir` has none.
 #[derive(Debug, Default)]
 pub struct MinioBucketSettings {
-    /// Since 1970.
+    /// The time at which the bucket was created, since 1970.
     pub created_nanos: Option<u64>,
     fields: BTreeMap<String, Vec<u8>>,
 }
@@ -41,7 +41,7 @@ impl MinioBucketSettings {
 
 impl MinioDrives {
     /// The name of every bucket, and whether half of the drives of some set have it. A bucket on
-    /// fewer drives was deleted while those drives were offline.
+    /// fewer drives was deleted while the drives that still have it were offline.
     ///
     /// # Errors
     /// If a drive cannot be listed.

@@ -34,8 +34,8 @@ pub struct MinioIdentities {
 }
 
 impl MinioIdentities {
-    /// Reads all entries except temporary credentials. If `root_password` is MinIO's, it verifies
-    /// the access keys that old releases signed with it.
+    /// Reads all entries except temporary credentials. Old releases signed access keys with MinIO's
+    /// root password, so those keys are verified only if `root_password` is that password.
     ///
     /// # Errors
     /// If any entry cannot be read, because it may be a policy that limits the others.
@@ -70,7 +70,7 @@ impl MinioIdentities {
     }
 }
 
-/// The document is stored either alone or with its dates.
+/// MinIO stores a policy's document either alone, or in the field `Policy` beside its dates.
 fn export_policy(stored: Value, _: &str) -> Option<Value> {
     stored.get("Policy").cloned().or(Some(stored))
 }

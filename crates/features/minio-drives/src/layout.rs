@@ -33,13 +33,14 @@ pub struct MinioDrives {
 pub(crate) struct MinioSet {
     /// The number of its drives, including those that are missing.
     pub(crate) size: usize,
-    /// By their slot, which is their position in `format.json`.
+    /// The paths of the drives that were found, by their slot, which is their position in
+    /// `format.json`.
     pub(crate) drives: BTreeMap<usize, PathBuf>,
 }
 
 impl MinioSet {
-    /// Every write reaches more than half of the drives, so any group of this many drives includes
-    /// one that has the write.
+    /// Half of the set's size, rounded up. Every write reaches more than half of the drives, so any
+    /// group of this many drives includes one that has the write.
     pub(crate) const fn half(&self) -> usize {
         self.size.div_ceil(2)
     }
@@ -53,7 +54,8 @@ struct MinioFormat {
 }
 
 impl MinioDrives {
-    /// Each path is a drive, or a directory whose subdirectories are drives.
+    /// Opens the drives of a deployment. Each path is a drive, or a directory whose subdirectories
+    /// are drives.
     ///
     /// # Errors
     /// If the drives are not of one deployment, or so many are missing that keys could be lost
@@ -110,6 +112,7 @@ impl MinioDrives {
         Ok(drives)
     }
 
+    /// Compares the number of pools that were `found` with MinIO's list in `pool.bin`. A
     /// `format.json` describes only one pool, so it cannot show that another was left out.
     fn check_pools(&mut self, found: usize) -> Result<(), MinioError> {
         let file = self.system_object("pool.bin").unwrap_or_else(|error| {

@@ -20,7 +20,7 @@ use crate::{
 /// Stands for the slash at the end of a key.
 pub(crate) const DIRECTORY_SUFFIX: &str = "__XLDIR__";
 
-/// Settings and users are read into memory.
+/// The size limit for the objects with MinIO's settings and users, which are read into memory.
 const SYSTEM_OBJECT_BYTES_MAX: u64 = 64 << 20;
 
 /// All that the drives have under one key.
@@ -39,7 +39,7 @@ pub struct MinioKey {
 pub struct MinioVersion {
     /// A UUID or `null`.
     pub id: String,
-    /// Since 1970.
+    /// The time of its last modification, since 1970.
     pub modified_nanos: u64,
     /// `etag`, `X-Amz-Tagging`, and the headers of the object and its lock.
     pub metadata: BTreeMap<String, Vec<u8>>,

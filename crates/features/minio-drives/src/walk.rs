@@ -31,7 +31,7 @@ enum WalkKind {
     Subtree,
 }
 
-/// The name is relative to its directory.
+/// The name and kind of an entry. The name is relative to the entry's directory.
 type WalkEntry = (String, WalkKind);
 
 /// The keys of a bucket that have a version or a problem.
@@ -46,7 +46,7 @@ pub struct MinioKeyWalk {
 
 #[derive(Default)]
 struct WalkDirectory {
-    /// Below the bucket; empty or with a slash at its end.
+    /// The directory's path below the bucket. It is empty or ends with a slash.
     path: String,
     /// The indexes of the sets that have it.
     sets: Vec<usize>,

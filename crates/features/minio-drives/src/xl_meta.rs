@@ -46,7 +46,7 @@ pub(crate) struct XlCoding {
 pub(crate) struct XlPart {
     pub(crate) number: u64,
     pub(crate) stored_bytes: u64,
-    /// Before compression.
+    /// The part's size before compression.
     pub(crate) plain_bytes: u64,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct XlVersion {
     pub(crate) metadata: BTreeMap<String, Vec<u8>>,
     /// Why it cannot be imported even if all drives agree.
     pub(crate) obstacle: Option<MinioError>,
-    /// From 0.
+    /// The index of this drive's shard, counted from 0.
     pub(crate) shard_index: usize,
     /// Where the shard starts in `xl.meta`, if it is stored there.
     pub(crate) inline_offset: Option<u64>,
@@ -101,7 +101,8 @@ fn other_release() -> MinioError {
     MinioError::Unsupported("it is in the format of an unsupported MinIO release".to_owned())
 }
 
-/// The checksum does not cover this section. If it is damaged, the drive only lacks these shards.
+/// The offset in `file` of each inline shard, by name. The checksum does not cover their `section`.
+/// If that section is damaged, the drive only lacks these shards.
 fn inline_offsets(file: &[u8], section: &[u8]) -> BTreeMap<Vec<u8>, u64> {
     let map = take(&mut section.get(1..).unwrap_or_default()).unwrap_or(ValueRef::Nil);
     let offsets = entries(&map).iter().filter_map(|(name, shard)| {
@@ -182,7 +183,8 @@ fn parse_coding(map: &ValueRef<'_>, is_compressed: bool) -> Result<XlCoding, Min
     })
 }
 
-/// `EcIndex` cannot be used, because a copy of an object onto itself overwrites it with the slot.
+/// Finds the index of the drive's shard in `EcDist`. `EcIndex` cannot be used, because a copy of an
+/// object onto itself overwrites it with the slot.
 fn shard_index(map: &ValueRef<'_>, coding: &XlCoding, slot: usize) -> Result<usize, MinioError> {
     let valid = 1..=(coding.data_shards + coding.parity_shards) as u64;
     match items(field(map, "EcDist")).get(slot).and_then(ValueRef::as_u64) {

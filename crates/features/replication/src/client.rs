@@ -13,7 +13,8 @@ use holdfast_sigv4::{sign::Credentials, text::decode_query};
 use holdfast_types::seam::Clock;
 use http::Method;
 
-/// Without it, MinIO forwards a request for a missing version to its own replication target.
+/// Unless this header is sent, MinIO forwards a request for a missing version to its own
+/// replication target.
 const MINIO_PROXY: &str = "x-minio-source-proxy-request";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +73,7 @@ pub(crate) fn object_call(
     }
 }
 
-/// The path of such a request, not escaped yet.
+/// The path of the request that [`object_call`] builds, not escaped yet.
 pub(crate) fn object_path(
     destination: &RemoteDestination,
     source_bucket: &str,

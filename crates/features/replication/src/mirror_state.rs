@@ -46,7 +46,7 @@ pub(crate) enum CopyOrigin {
 }
 
 impl CopyOrigin {
-    /// The original's order, unless that is known to be another key or bucket.
+    /// The original's order; `None` if the object is known not to be a copy of this key and bucket.
     pub(crate) const fn order(self) -> Option<HybridTime> {
         match self {
             Self::Own(order) | Self::Unnamed(order) => Some(order),

@@ -19,7 +19,7 @@ const PROBE_KEY: &str = "/holdfast-probe//absent";
 /// How a server reads the key in a request's path.
 enum KeyHandling {
     Exact,
-    /// As Garage does.
+    /// Drops the slashes at the start of a key, as Garage does.
     DropsLeadingSlashes,
     /// Drops a leading slash, and refuses `//`, `.` and `..`.
     Minio,
@@ -77,7 +77,8 @@ fn clean_directory(key: &str) -> &str {
     &key[..key.split_inclusive('/').take_while(is_clean).map(str::len).sum::<usize>()]
 }
 
-/// It stays within `directory`, because the access key may be limited to a prefix.
+/// Finds out how the server reads keys. The probe's key is within `directory`, because the access
+/// key may be limited to a prefix.
 async fn probe_key_handling(
     client: &PooledClient,
     destination: &RemoteDestination,
@@ -111,7 +112,7 @@ async fn probe_key_handling(
         }
         "NoSuchKey" if lists_bucket => Ok(KeyHandling::DropsLeadingSlashes),
         "NoSuchKey" => Ok(KeyHandling::Exact),
-        // This is how AWS hides a missing object from a key that may list only a prefix.
+        // This is how AWS hides a missing object from an access key that may list only a prefix.
         "AccessDenied" if !is_listed(client, destination, &key).await? => Ok(KeyHandling::Exact),
         _ if is_key_refusal(&refusal) => Ok(KeyHandling::Minio),
         _ => Err(refusal),
@@ -119,7 +120,8 @@ async fn probe_key_handling(
 }
 
 /// SeaweedFS shows its way of reading keys only for a leading slash, and a proxy may hide its name.
-/// A key that is limited to a prefix is refused here, which shows nothing.
+/// So this probes at the root of the bucket. An access key that is limited to a prefix is refused
+/// there, and the result is then `false`.
 async fn cleans_paths_at_root(
     client: &PooledClient,
     destination: &RemoteDestination,

@@ -1,5 +1,5 @@
-//! One call for all concurrent requests of a node. It continues when they leave, and its result is
-//! reused for a while.
+//! Lets a node's concurrent requests for the same thing share one call. The call continues if those
+//! requests are dropped, and its result is reused for a while.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,13 +12,13 @@ use crate::response::{HubError, HubResult};
 
 const RESULTS_MAX: usize = 2048;
 
-/// Each call may hold a list of files.
+/// The most calls that run at once. There is a limit because each may hold a list of files.
 const RUNNING_MAX: usize = 64;
 
 #[derive(Clone)]
 struct SharedCall<T> {
     started_micros: u64,
-    /// With the time at which it expires.
+    /// The call's result and the monotonic time at which it expires; `None` while the call runs.
     result: watch::Receiver<Option<(HubResult<T>, u64)>>,
 }
 

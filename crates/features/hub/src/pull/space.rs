@@ -1,5 +1,5 @@
-//! Keeps the bucket within its size limit. The keeper grants each fetch its space before the
-//! download begins, and evicts the least recently used fetched files for that.
+//! Keeps the bucket within its size limit. One node, the *keeper*, grants each fetch its space
+//! before the download begins, and evicts the least recently used fetched files to make room.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,8 @@ use crate::{
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const CLAIM_MICROS: u64 = 30_000_000;
 
-/// A fetch waits half an hour for other fetches to end.
+/// The pause before a fetch asks for space again. It asks up to `WAITS_MAX` times, so it waits half
+/// an hour for other fetches to end.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 const WAITS_MAX: u32 = 1_800;
 
@@ -47,7 +48,7 @@ struct FetchedVersion {
     etag: String,
     size: u64,
     is_latest: bool,
-    /// Since 1970. The fetch is the first use.
+    /// The time of the file's last use, since 1970. The fetch counts as the first use.
     used_micros: u64,
     /// The prefix of the files of the commit that has used it last.
     used_by: String,
@@ -56,7 +57,7 @@ struct FetchedVersion {
 }
 
 impl FetchedVersion {
-    /// The lowest is evicted first.
+    /// The sort key for eviction. The version with the lowest key is evicted first.
     const fn order(&self) -> (bool, u64) {
         (self.is_latest, self.used_micros)
     }
@@ -66,7 +67,8 @@ impl FetchedVersion {
 #[derive(Default)]
 struct BucketScan {
     bytes: u64,
-    /// By the prefix of their repository, without those that Object Lock protects.
+    /// The versions of fetched files that Object Lock does not protect, by their repository's
+    /// prefix.
     fetched: BTreeMap<String, (Repository, Vec<FetchedVersion>)>,
     /// The keys whose current version is a fetched file.
     current: BTreeSet<String>,
@@ -142,7 +144,7 @@ fn most_free_bytes(view: &ClusterView) -> u64 {
     view.sets.iter().map(free).max().unwrap_or(u64::MAX)
 }
 
-/// Includes old versions, but not the parts of open uploads.
+/// The bytes that the bucket uses. They include old versions, but not the parts of open uploads.
 async fn used_bytes(hub: &HubNode) -> HubResult<u64> {
     let usage = hub.bucket.store().usage().await?;
     Ok(usage.get(&hub.bucket.name).map_or(0, |report| report.usage.bytes))
@@ -155,7 +157,8 @@ pub(super) fn keep_claim(hub: &HubNode, claim: SpaceClaim) {
 /// Serves [`OwnerCall::Reserve`].
 pub(super) async fn grant(hub: &Arc<HubNode>, claim: SpaceClaim) -> HubResult<bool> {
     let hub = hub.clone();
-    // An eviction that is dropped with its caller would leave its lock.
+    // This runs as its own task, because an eviction that was dropped with its caller would not
+    // release its lock.
     let deciding = tokio::spawn(async move {
         let _granting = hub.granting.lock().await;
         let is_granted = make_room(&hub, &claim).await?;

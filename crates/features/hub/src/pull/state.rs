@@ -30,10 +30,12 @@ use crate::{
     response::{HubChunks, HubError, HubResult},
 };
 
-/// Below the minute after which proxies give up. Clients do not retry a request for a model's info.
+/// How long a request waits for a lookup, which is less than the minute after which proxies give
+/// up. Clients do not retry a request for a model's info.
 const LOOKUP_WAIT: Duration = Duration::from_secs(50);
 
-/// A stored tag is served after this long, well within the 10 seconds that clients wait.
+/// If checking a tag with upstream takes longer than this, the stored tag is served. That is well
+/// within the 10 seconds that clients wait.
 const RECHECK_WAIT: Duration = Duration::from_secs(3);
 
 /// If a drive is slower to report its free space, a fetch begins without knowing that.
@@ -60,7 +62,8 @@ pub(super) const RATE_LIMITS_MAX: u32 = 6;
 /// The code of the error for a call that needs upstream, at a node without it.
 pub(crate) const OFF: &str = "PullThroughOff";
 
-/// Carries out a call as its owner. With the flag, it does so even if upstream has timed out.
+/// Carries out a call as its owner. If the `bool` is true, it does so even if upstream has timed
+/// out.
 type CallHandler = fn(&Arc<HubNode>, OwnerCall, bool) -> BoxFuture<'_, HubResult<HubChunks>>;
 
 /// Asks all drives for their state.
@@ -138,35 +141,37 @@ pub struct HubNode {
     pub(super) rules: HubDocument<HubRules>,
     pub(super) use_record: HubDocument<UseRecord>,
 
-    // As the process that clients ask.
+    // The state of this process as the one that clients ask.
     pub(super) peer_client: Mutex<Option<HttpClient>>,
     pub(super) lookups: SharedCalls<Option<Repository>>,
     pub(super) rechecks: SharedCalls<()>,
-    /// By a tag's history: the newest complete commit, and whether that is the tag's own.
+    /// For the history of a replicated tag: the newest commit whose files are all here, and whether
+    /// that is the commit that the tag names.
     pub(super) replica_tags: SharedCalls<(Option<String>, bool)>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
-    // As an owner.
+    // The state of this process as an owner, which asks upstream for its share of the names.
     pub(super) execute: CallHandler,
     upstream: Option<UpstreamHub>,
-    /// Until when, by the monotonic clock, it declines new work because upstream has timed out.
+    /// The monotonic time until which this node declines new work because upstream has timed out.
     pub(super) offline_until_micros: AtomicU64,
-    /// Reused for long, because every file needs one and upstream limits their rate.
+    /// Lookups of commits at upstream. Their results are reused for a long time, because every file
+    /// needs one and upstream limits the rate of lookups.
     pub(super) commit_lookups: SharedCalls<Arc<UpstreamRevision>>,
     pub(super) updates: SharedCalls<Option<Repository>>,
     /// The size above which a file cannot fit the drives.
     pub(super) drive_space: SharedCalls<u64>,
     pub(super) fetches: Mutex<OwnedFetches>,
-    /// In KiB.
+    /// The memory budget for the parts of fetches, with one permit for each KiB.
     pub(super) memory: Semaphore,
-    /// By ID, each with the monotonic time of its last change of state.
+    /// The pulls by ID, each with the monotonic time of its last change of state.
     pub(super) pulls: Mutex<BTreeMap<String, (watch::Receiver<PullView>, u64)>>,
     /// By key.
     pub(super) stale_tags: Mutex<BTreeMap<String, StaleTag>>,
 
-    // As the keeper.
-    /// By name, each with its expiry by the monotonic clock.
+    // The state of this process as the keeper, which grants space and records the uses of commits.
+    /// The claims on space by name, each with its expiry by the monotonic clock.
     pub(super) claims: Mutex<BTreeMap<String, (SpaceClaim, u64)>>,
     /// Held while a claim is decided.
     pub(super) granting: tokio::sync::Mutex<()>,
@@ -181,7 +186,7 @@ pub(super) struct OwnedFetches {
     pub(super) ended: VecDeque<Arc<FileFetch>>,
 }
 
-/// Times are by the monotonic clock.
+/// A tag that fails to follow upstream. Its times are by the monotonic clock.
 #[derive(Clone)]
 pub(super) struct StaleTag {
     pub(super) repository: Repository,
@@ -291,7 +296,8 @@ impl HubNode {
         self.offline_until_micros.store(if is_slow { now + OFFLINE_MICROS } else { 0 }, Relaxed);
     }
 
-    /// When a fetch to this key had a wrong hash, if clients may still have bytes of it.
+    /// The time at which a fetch to this key last had a wrong hash; `None` unless that is so recent
+    /// that clients may still have some of the wrong bytes.
     pub(crate) async fn rejected_at(&self, key: &str) -> HubResult<Option<u64>> {
         let at = self.rules.read().await?.wrong_hashes.get(key).copied();
         Ok(at.filter(|at| self.bucket.clock.wall_micros().saturating_sub(*at) < NO_RESUMING_MICROS))

@@ -19,11 +19,12 @@ use crate::{
     response::{HubChunks, HubError, HubResult},
 };
 
-/// Clients wait 10 seconds for a byte. Until the headers are sent, a failure can have a message.
+/// How long a response's headers wait for the owner's reply. Clients wait only 10 seconds for a
+/// byte, but a failure can be reported with a message only until the headers are sent.
 const HEADERS_WAIT: Duration = Duration::from_secs(8);
 
 /// The bytes that [`with_reserve`] holds back. While a fetch stalls, the client gets one of them in
-/// each `RESERVE_INTERVAL`, which lasts for 17 minutes.
+/// each `RESERVE_INTERVAL`, so the reserve lasts for 17 minutes.
 const RESERVE_BYTES: usize = 512;
 const RESERVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -51,13 +52,14 @@ struct ClientReader {
     client: HubClient,
     request: FileRequest,
     left: Range<u64>,
-    /// The file's last wrong hash before the response began.
+    /// The time of the file's last wrong hash before the response began.
     rejected_at: Option<u64>,
     chunks: HubChunks,
 }
 
 impl WantedFile<'_> {
-    /// `None` if the file has been stored in the meantime.
+    /// Returns the requested bytes as a stream, or `None` if the file has been stored in the
+    /// meantime.
     pub(crate) async fn open(&self, hub: &Arc<HubNode>) -> HubResult<Option<HubChunks>> {
         let Self { client, file, .. } = *self;
         let request = FileRequest {

@@ -82,7 +82,8 @@ async fn newest_complete(
         repo.locate(&commit, &mut list).await?;
         let (files, bytes) = list.stored_totals();
         let is_complete = if list.on_demand {
-            // The totals lack what clients have fetched since the tag was written.
+            // The totals in the history are minimums, because they lack what clients have fetched
+            // since the tag was written.
             files >= files_min && bytes >= bytes_min && list.looks_loadable()
         } else {
             files == list.files.len() as u64

@@ -225,7 +225,8 @@ impl FileTransfer<'_> {
         self.admit("");
         loop {
             let mut next = None;
-            // A second part at a time must leave memory for the first parts of other files.
+            // A file loads several parts at once only while more than half of the budget is free,
+            // which leaves memory for the first parts of other files.
             let is_idle = hub.memory.available_permits() > budget_kib / 2;
             if loading.is_empty() || (is_idle && loading.len() < fetch.upstream.ranges_at_once()) {
                 let is_in_order = fetch.upstream.has_ranges() == Some(false);
@@ -271,7 +272,8 @@ impl FileTransfer<'_> {
         let mut failures = 0;
         while let Err(error) = self.receive(index, &mut left).await {
             failures += 1;
-            // Clients that have bytes stay connected. Others are told to wait.
+            // If the fetch already has bytes, it waits out a rate limit, so that its clients stay
+            // connected. Otherwise it fails, and the clients are told to wait.
             let may_wait = progress.borrow().fetched_bytes > 0 && failures < RATE_LIMITS_MAX;
             let seconds = error.wait_seconds.filter(|_| may_wait).ok_or(error)?;
             self.admit("it waits for upstream's rate limit");
@@ -331,8 +333,8 @@ impl FileTransfer<'_> {
         Ok(reader::read_upstream(self.hub, &self.fetch.upstream, range))
     }
 
-    /// Another commit may have the same file, also one that has fetched it since this commit was
-    /// listed.
+    /// Returns the key and ETag of an equal file in another commit. It also finds a file that the
+    /// other commit has fetched since this commit was listed.
     async fn find_original(&self) -> HubResult<Option<(String, String)>> {
         let FileRequest { repository, commit, path, file, .. } = self.request;
         let shared = repository.file_key(commit, path, file);

@@ -1,7 +1,7 @@
 //! When each commit was last used, for prunes and evictions.
 //!
-//! Every process tells the keeper within seconds. The keeper has the exact times in memory, and
-//! stores them less often.
+//! Within seconds, every process reports its uses to one node, the *keeper*. The keeper has the
+//! exact times in memory, and stores them less often.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,8 +15,8 @@ use crate::response::HubResult;
 const SEND_TICK: Duration = Duration::from_millis(50);
 const REPEAT_MICROS: u64 = 2_000_000;
 
-/// The stored times may lag by this much, plus some more for each entry. The share of time that
-/// is spent on writing them is then the same for any number.
+/// The stored times may lag by this much, plus some more for each entry. The share of time that is
+/// spent on writing them is then the same for any number of entries.
 const LAG_MICROS: u64 = 5_000_000;
 const LAG_MICROS_PER_ENTRY: u64 = 50_000;
 

@@ -100,7 +100,8 @@ async fn send_spare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     }
 }
 
-/// A key that the destination cannot store fails only while the source has it.
+/// Runs `sending`, unless the destination would misread the key. The change of a key that the
+/// destination cannot store fails only while the source has that key.
 async fn unless_refused(
     transfer: &ChangeTransfer<'_>,
     sending: BoxFuture<'_, SendResult<Arrival>>,

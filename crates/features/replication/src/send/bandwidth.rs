@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 /// soon. Up to one slice of unused time is carried over, because timers fire late.
 const SLICE_MICROS: u64 = 100_000;
 
-/// The idle timeout sees only whole slices, so one must pass a slow link in time.
+/// The largest slice. The idle timeout sees progress only in whole slices, so a slice must be small
+/// enough to pass a slow link before that timeout.
 const SLICE_BYTES_MAX: u64 = 256 << 10;
 
 /// The present limit in bytes per second, if there is any.

@@ -8,7 +8,8 @@ use super::error::LOCK_CONFLICT;
 /// Enough to show what failing keys have in common.
 const FAILING_KEYS_MAX: usize = 20;
 
-/// A change that still fails is retried long before this, unless another node has taken it over.
+/// How long a failure is shown. A change that still fails is retried much sooner, unless another
+/// node has taken it over.
 const FAILURE_SHOWN_MICROS: u64 = 300_000_000;
 
 /// What this node has sent to a destination since it started.

@@ -32,15 +32,16 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         true => transfer.key_call(Method::HEAD),
         false => transfer.version_call(Method::HEAD),
     };
-    // The scan comes first, so that the HEAD sees the effect of each delete that the scan lacks.
+    // The scan comes before the HEAD. A delete that has left the feed, and so is not in the scan,
+    // has then taken effect before the HEAD.
     let feed = context.feed.upgrade().ok_or(SendError::KeyReused)?;
     let scans = &link.reused_keys;
     let scan =
         scans.scan_for(&feed, &*context.clock, &destination.id, change, change.order).await?;
     let found = match transfer.head(call).await {
-        // It is a delete marker.
+        // The destination has a delete marker.
         Err(error) if error.status() == Some(405) => None,
-        // It cannot be read, so its content is unknown.
+        // The destination's object cannot be read, so its content is unknown.
         Err(error) if error.status() == Some(400) => return Err(SendError::KeyReused),
         found => found?,
     };

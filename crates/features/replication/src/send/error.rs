@@ -112,8 +112,9 @@ impl SendError {
             .or(is_unsendable.then_some(SendObstacle::Unsendable))
     }
 
-    /// Whether other changes would fail too. That includes the 503 of a full Holdfast. A bucket
-    /// over its quota still takes deletes, and a site has other buckets.
+    /// Whether other changes would fail too, as after the 503 of a full Holdfast. An exceeded quota
+    /// does not count, because the bucket still takes deletes. Neither does an error about one
+    /// bucket of a standby site, because the site has other buckets.
     pub(super) fn affects_all_keys(&self, kind: DestinationKind) -> bool {
         let has_any = |codes: [&str; 2]| codes.iter().any(|code| self.has_code(code));
         matches!(self, Self::Call(CallError::Unreachable { role: ServerRole::Destination, .. }))

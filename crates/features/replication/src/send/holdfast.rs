@@ -71,7 +71,8 @@ async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
     }
     let reading = transfer.context.store.get_object(transfer.source_request(change.version));
     let read = if change.version.is_null() {
-        // Later writes and later buckets have this ID too, and it replaces an object.
+        // Later writes and later buckets use the ID `null` too, so check that the read found this
+        // write. A `null` version also replaces an object, so the key must not be reused.
         let (read, state, is_unused) =
             tokio::join!(reading, transfer.read_state(), rules_out_reuse(transfer));
         let Ok(SourceState::Present(state)) = state else { return None };

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 /// The deletes that a node remembers. Forgetting them only makes deletes wait longer.
 const DELETES_MAX: usize = 65_536;
 
-/// Objects that agree in both have the same bytes.
+/// An object's size and ETag. Objects that agree in both have the same bytes.
 pub(super) type SizeAndEtag = (u64, String);
 
 /// The time of a delete, and the hash of its key.

@@ -75,7 +75,7 @@ pub(super) struct DestinationLink {
     pub(super) server: Arc<ServerBudget>,
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
-    /// With the settings that it was built from.
+    /// The destination's client, with the settings that it was built from.
     pub(super) client: Mutex<Option<(Arc<RemoteDestination>, Arc<PooledClient>)>>,
     clock: Arc<dyn Clock>,
     key_locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,

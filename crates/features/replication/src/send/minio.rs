@@ -84,7 +84,8 @@ async fn look_up(transfer: &ChangeTransfer<'_>) -> SendResult<MinioCopy> {
     }
 }
 
-/// MinIO removes a marker that it receives twice.
+/// Sends a delete marker unless MinIO has it, because MinIO removes a marker that it receives
+/// twice.
 async fn put_marker(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendResult<()> {
     match look_up(transfer).await? {
         MinioCopy::Marker => return Ok(()),
@@ -118,7 +119,8 @@ async fn put_object(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> Send
         }
     };
     if needs_body {
-        // A resumed upload has the attributes from its start.
+        // A large body may have gone into a resumed upload, which has the attributes from when it
+        // began. Its attributes are therefore compared below.
         if was_stored(Box::pin(put_body(transfer, state)).await)? && is_small {
             return Ok(());
         }

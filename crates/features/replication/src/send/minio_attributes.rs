@@ -35,7 +35,8 @@ const HOLD: &str = "x-amz-object-lock-legal-hold";
 /// The last microsecond that RFC 3339 can express.
 const MICROS_MAX: u64 = 253_402_300_799_999_999;
 
-/// A replica write. MinIO ranks versions by their Last-Modified, so that becomes the order.
+/// Marks a request as a replica write. MinIO ranks versions by their Last-Modified, so the
+/// version's order is sent as that time.
 pub(super) fn as_replica(call: S3Call, order: HybridTime) -> S3Call {
     let counter = order.0 - HybridTime::from_micros(order.micros()).0;
     let time = UNIX_EPOCH + Duration::from_nanos(order.micros() * 1000 + counter.min(999));
@@ -63,7 +64,7 @@ pub(super) fn of_new_version(meta: &ObjectMeta, lock: ObjectLock, now_micros: u6
 }
 
 /// Sends the attributes that differ from those that a HEAD has `found`. An attribute that never
-/// changed here may have been changed there, so only a repair overwrites it.
+/// changed at the source may have been changed at MinIO, so only a repair overwrites it.
 pub(super) async fn update(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
@@ -96,8 +97,8 @@ pub(super) async fn update(
     Ok(())
 }
 
-/// Whether the response to a HEAD shows the parts of `lock` that are in force. With the version's
-/// `record`, the bucket's default retention is no difference.
+/// Whether the response to a HEAD shows the parts of `lock` that are in force. If the version's
+/// `record` is given, a default retention that the sender gave the replica is ignored.
 pub(crate) fn has_lock_at_minio(
     found: &HeaderMap,
     lock: ObjectLock,
@@ -133,8 +134,9 @@ pub(super) fn check_removable(transfer: &ChangeTransfer<'_>, found: &HeaderMap) 
     Ok(())
 }
 
-/// Sends the tags, where it is safe also with a copy of the version onto itself. Only that copy
-/// stores the tags' timestamp, which MinIO sends back when the tags are removed there.
+/// Sends the tags. Where it is safe, this first sends them with a copy of the version onto itself.
+/// Only that copy stores the tags' timestamp, which MinIO sends back when the tags are removed
+/// there.
 async fn put_tags(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,

@@ -42,7 +42,7 @@ pub(super) async fn lock_of_replica(
 async fn read(transfer: &ChangeTransfer<'_>) -> SendResult<BucketLock> {
     let call = object_call(transfer.destination, Method::GET, &transfer.change.bucket, "");
     let document = match transfer.request(call.query("object-lock", "")).await {
-        // The bucket has no object lock, or the key may not read it.
+        // The bucket has no object lock, or the access key may not read its configuration.
         Err(error) if matches!(error.status(), Some(403 | 404 | 501)) => {
             return Ok(BucketLock::default());
         }

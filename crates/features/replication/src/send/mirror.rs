@@ -31,7 +31,7 @@ use crate::{
     },
 };
 
-/// The first page of the search for the object behind a delete marker.
+/// The number of versions on the first page of the search for the object behind a delete marker.
 const FIRST_PAGE_VERSIONS: usize = 4;
 
 pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
@@ -45,7 +45,8 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<Arrival> {
     if sent.is_none() && transfer.keeps_deleted() {
         return Ok(Arrival::Current);
     }
-    // A failed HEAD counts only now, so that a deleted object holds back no deletes.
+    // The HEAD's error is returned only after the source was read, so that the write of a deleted
+    // object is reported as gone and holds back no deletes.
     let found = found?;
     let source = Box::pin(source_of(transfer)).await?;
     if let Some(origin) = found.as_ref().map(|found| source.origin(found, &transfer.change.key))
@@ -112,7 +113,8 @@ async fn may_replace(
             && order.micros() <= transfer.now_micros() + CLOCK_SKEW_MICROS_MAX
     };
     let Some(order) = origin.order().filter(is_deleted) else { return Ok(true) };
-    // The delete of a later object has its own change. Without one, the source has lost the object.
+    // The delete of a later object has its own change. If there is no such change, the source has
+    // lost the object.
     let deleted = change.expired_order.unwrap_or(change.order);
     if transfer.keeps_deleted() || order > deleted || may_be_lost(transfer, order).await? {
         return Ok(false);
@@ -189,8 +191,8 @@ async fn copy(
     let meta = &state.meta;
     let found = found.unwrap_or_default();
     let copied = source.origin(&found, &change.key).order();
-    // A later write has arrived, and the current one has its own change. This lets the backlog of
-    // a key shrink while the key is overwritten all the time.
+    // The mirror already has this write or a later one, and the source's current object has its own
+    // change. This lets the backlog of a key shrink while the key is overwritten all the time.
     let is_later = |order| (change.order..state.order).contains(&order);
     if change.kind == ChangeKind::Written && copied.is_some_and(is_later) {
         return Ok(false);

@@ -278,7 +278,8 @@ impl Replicator {
         }
         let failing = Some(change).filter(|_| outcome != SendOutcome::Unavailable);
         counters.count_failure(failing, error.to_string(), now);
-        // Deletes pass an unblocked write, which is then retried together with them.
+        // Deletes do not wait for a write that an operator has unblocked. Such a write is then
+        // retried together with the deletes.
         let is_unblocked = change.gone_micros == 0 && destination.is_unblocked(change);
         if is_unblocked && !is_dropped && failing.is_some() { as_delete() } else { outcome }
     }

@@ -24,7 +24,7 @@ pub(super) async fn may_send(transfer: &ChangeTransfer<'_>) -> SendResult<bool> 
         _ => return Ok(false),
     };
     let found = match transfer.head(transfer.version_call(Method::HEAD)).await {
-        // It is a delete marker.
+        // The destination has a delete marker.
         Err(error) if error.status() == Some(405) => None,
         found => found?,
     };

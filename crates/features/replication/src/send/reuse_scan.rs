@@ -29,8 +29,8 @@ const WAIT_MICROS_MAX: u64 = 1_000_000;
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 const QUICK_PAUSE_MICROS: u64 = 10_000_000;
 
-/// The pause after a search counts only its duration beyond this, because writes wait for the
-/// pause.
+/// Only the time that a search takes beyond this counts towards the pause after it, because writes
+/// have to wait for that pause.
 const QUICK_MICROS: u64 = 20_000;
 
 /// Writes that a scan keeps in memory.
@@ -68,7 +68,8 @@ pub(super) struct UnsentWrite {
     order: HybridTime,
     /// Whether its key has a later delete.
     pub(super) is_deleted: bool,
-    /// Read once for all deletes that are compared with it (`early_delete`).
+    /// The write's ETag, which is read once for all deletes that are compared with it
+    /// (`early_delete`).
     pub(super) etag: OnceCell<Option<String>>,
 }
 
@@ -232,7 +233,8 @@ impl ReuseScan {
         self.writes.len() < WRITES_MAX && !self.moved_sizes.contains(&size)
     }
 
-    /// The latest time at which an object that was renamed by `micros` may have been renamed again.
+    /// For an object that was renamed at or before the time `micros`, the latest time at which it
+    /// may have been renamed again.
     pub(super) fn last_rename(&self, size: u64, micros: u64) -> u64 {
         let gaps = self.gaps.get(&size).into_iter().flatten();
         gaps.fold(

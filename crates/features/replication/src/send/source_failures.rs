@@ -13,7 +13,8 @@ const LASTING_MICROS: u64 = 60_000_000;
 /// An older failure says nothing about a new one, because each node retries much more often.
 const FORGOTTEN_MICROS: u64 = 3_600_000_000;
 
-/// The failures of further writes count as brief, so deletes keep waiting for them.
+/// The most writes whose failures are tracked. The failures of further writes count as brief, so
+/// deletes keep waiting for them.
 const WRITES_MAX: usize = 65_536;
 
 /// By the hash of a write's key and its version, the monotonic time of its first failure.
@@ -36,7 +37,8 @@ impl SourceFailures {
         now_micros >= first + LASTING_MICROS
     }
 
-    /// Notes that an attempt had another outcome.
+    /// Forgets a write's failure, after an attempt that did not end with a failed read at the
+    /// source.
     pub(super) fn end(&self, change: &VersionChange) {
         self.0.lock().remove(&(key_hash(change), change.version.0));
     }

@@ -53,7 +53,7 @@ pub(super) enum Arrival {
     /// The change or a later state.
     Current,
     /// A state that the source has replaced meanwhile, and that may have overwritten a newer one.
-    /// This change corrects it.
+    /// The enclosed change corrects that state.
     Overtaken(Box<VersionChange>),
 }
 
@@ -88,7 +88,7 @@ impl ChangeTransfer<'_> {
         sha256_hex(format!("{} {version} {}", self.destination.id, self.path()).as_bytes())
     }
 
-    /// `None` for a mirror, which follows the latest version.
+    /// The ID of the version to send; `None` for a mirror, which follows the latest version.
     fn version(&self) -> Option<VersionId> {
         (self.destination.kind != DestinationKind::Mirror).then_some(self.change.version)
     }
@@ -144,7 +144,8 @@ impl ChangeTransfer<'_> {
         let VersionChange { bucket, key, bucket_id, .. } = self.change;
         match self.context.store.version_state(bucket, key, version).await {
             Ok((id, state)) if id == *bucket_id => {
-                // The copy of the object that an excluded one has replaced must not stay.
+                // An excluded SSE-C object counts as absent, because the destination must not keep
+                // its copy of the object that the excluded one has replaced.
                 let state = state
                     .filter(|it| !(self.destination.excludes_sse_c && has_customer_key(&it.meta)));
                 Ok(state.map_or(SourceState::Absent, SourceState::Present))

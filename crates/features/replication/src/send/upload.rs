@@ -22,7 +22,7 @@ use super::{
     transfer::ChangeTransfer,
 };
 
-/// Parts of one object that are in flight, unless the link is narrow.
+/// Parts of one object that are in flight, unless the link is slow or has a bandwidth limit.
 const PARTS_AT_ONCE: usize = 4;
 
 const SAVED_AFTER: Duration = Duration::from_secs(1);
@@ -155,8 +155,9 @@ async fn begin(
     Ok(id)
 }
 
-/// Identifies the bytes in an upload's parts. The previous release sends every object in its own
-/// parts, so neither release may resume the other's upload of one that is split again.
+/// Identifies the bytes in an upload's parts. The previous release always keeps a multipart
+/// object's original parts. For an object that this release splits differently, the order is
+/// inverted, so that neither release resumes the other's upload.
 fn saved_order(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> u64 {
     let order = state.order.0;
     if is_split_again(&state.meta, transfer.destination.kind) { !order } else { order }

@@ -18,7 +18,7 @@ use holdfast_types::{OperationId, view::ClusterRole};
 
 use super::{local::LocalSite, refused};
 
-/// A failover lasts until the last bucket has its role.
+/// The buckets whose role is changed at once. A failover lasts until the last bucket has its role.
 const CHANGES_AT_ONCE: usize = 16;
 
 pub(super) type BucketTexts = BTreeMap<String, String>;

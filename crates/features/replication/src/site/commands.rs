@@ -75,10 +75,10 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
     worker::apply_role(site).await.map(drop)
 }
 
-/// Makes this site the primary, even if the other site is unreachable. That site becomes read-only
-/// and rejoins, unless it is promoted later. The command therefore also undoes a promotion of the
-/// other site, and accepts a loss of data at this one. At a site that left its pair unpromoted, it
-/// lets the health check pass.
+/// Makes this site the primary, even if the other site is unreachable. The other site becomes
+/// read-only and rejoins, unless it is promoted after this one. The command therefore also undoes a
+/// promotion of the other site, and accepts a loss of data at this one. At a site that left its
+/// pair without being promoted, the command lets the health check pass.
 ///
 /// # Errors
 /// When the role does not allow it, or the other site would stay a primary too.
@@ -95,7 +95,8 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
         let is_unchanged = state.revision == found.revision;
         state.promoted_micros =
             site.clock.wall_micros().max(state.promoted_micros.saturating_add(1));
-        // The term rises by two if it is this site's own, and otherwise by one (INV-SITE-1).
+        // The term rises by two if this site was the primary of the current term, and otherwise by
+        // one (INV-SITE-1).
         let step = match state.role {
             ClusterRole::Primary if is_unchanged && has_loss => 2,
             // If the other site turns out to have been promoted earlier, the term rises then.

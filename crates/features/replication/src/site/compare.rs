@@ -68,7 +68,8 @@ pub(super) async fn differences(
     Ok(names.into_iter().filter_map(difference).collect())
 }
 
-/// The names of the other site's buckets, which even a refusing standby returns.
+/// The names of the other site's buckets, which a standby returns even while it refuses the
+/// primary's changes.
 pub(super) async fn buckets_there(
     site: &LocalSite,
     peer: &SitePeer,

@@ -14,7 +14,8 @@ use holdfast_types::view::NodeQuery;
 use super::{buckets::unless_deleted, local::LocalSite, refused};
 use crate::removal::discard_destination;
 
-/// The other site, with the link key of this term.
+/// The other site as a destination, with this term's *link key*: the access key with which the
+/// sites call each other.
 pub(super) async fn of(
     site: &LocalSite,
     state: &SiteState,
@@ -73,8 +74,9 @@ pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), Sto
     }
 }
 
-/// Prepares the term that a switch begins, which has just compared the sites. No repair follows
-/// unless this site may have more versions, so the destination must exist before the first write.
+/// Prepares the term that a switch begins. The switch has just compared the sites, so no repair
+/// follows unless this site may have more versions. Therefore the destination must exist before the
+/// first write.
 pub(super) async fn take_over(site: &LocalSite, next: &SiteState) -> Result<(), StoreError> {
     if !next.needs_resync
         && site.services.destinations.find(&next.destination_id()).await?.is_none()

@@ -31,7 +31,8 @@ pub(super) async fn has_changed(
     Ok(matches!(site.store.document(name, sent).await?, Document::Changed(..)))
 }
 
-/// As [`read`], for sending. The users include their sign-in log, because each site has its own.
+/// As [`read`], for sending. The entries of the sign-in log are merged into the users' document,
+/// because each site has its own log.
 pub(super) async fn read_whole(
     site: &LocalSite,
     name: &str,

@@ -51,20 +51,23 @@ pub(super) struct SiteReport {
     /// The sender's mirrors and bucket destinations, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) destinations: Vec<String>,
-    /// The bucket, key and ID of the sender's unreadable versions; only before a switch.
+    /// The bucket, key and ID of the sender's unreadable versions. The list is sent only before a
+    /// switch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) quarantined: Vec<(String, String, String)>,
-    /// What only the sender has, in words; only before a switch.
+    /// What only the sender has, in words. The list is sent only before a switch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) differences: Vec<String>,
     /// Whether the sender's release adopts the revocations of a standby.
     pub(super) adopts_revocations: bool,
-    /// A version that the standby lacks in spite of the recovery point; only with such a point.
+    /// A version that the standby lacks in spite of the recovery point. It is sent only together
+    /// with a recovery point.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) left_out: Option<String>,
 }
 
-/// Outlasts terms and `site remove`, because a restore can cross both.
+/// What this site stores in order to notice losses. It outlasts terms and `site remove`, because a
+/// restore can cross both.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct SiteHistory {

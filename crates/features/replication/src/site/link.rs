@@ -24,7 +24,8 @@ use super::{
     refused,
 };
 
-/// The time for a call, to which a large request adds a second for each [`BYTES_PER_SECOND_MIN`].
+/// The time limit of a call. It grows by a second for every [`BYTES_PER_SECOND_MIN`] bytes of the
+/// request.
 const CALL_SECONDS: u64 = 20;
 const BYTES_PER_SECOND_MIN: u64 = 100_000;
 
@@ -157,7 +158,8 @@ impl SitePeer {
         Ok(Self { state, keys, destination, client, chosen: Mutex::default() })
     }
 
-    /// Exchanges the roles, follows the other site's, and returns it.
+    /// Exchanges roles with the other site, updates this site's state to match, and returns the
+    /// other site's role.
     pub(super) async fn hello(&self, site: &LocalSite) -> Result<ClusterRole, StoreError> {
         let reply = self.greet(site, losses::report(site, &self.state).await?).await?;
         Box::pin(observe(site, &self.state, &reply)).await?;
@@ -288,7 +290,8 @@ impl SitePeer {
                 "`adminctl site remove` was run there, and it still passes /_health/primary"
             }
             Some(last) if is_hello && last.term > self.state.term => return Ok(last),
-            // It was promoted later, and can no longer take the next term itself.
+            // The other site was promoted after this one. It has left the pair, so it can no longer
+            // take the next term itself.
             Some(last)
                 if is_hello && (1..last.promoted_micros).contains(&self.state.promoted_micros) =>
             {

@@ -40,7 +40,7 @@ pub struct SiteConfig {
 pub struct SealedDocument {
     /// Its name.
     pub name: &'static str,
-    /// The content of one that is missing or cannot be decrypted.
+    /// The content that is assumed if the document is missing or cannot be decrypted.
     pub empty: Vec<u8>,
 }
 

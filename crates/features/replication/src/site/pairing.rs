@@ -223,8 +223,8 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
              site promote --force` at the standby to keep its data",
         ));
     }
-    // After a time without the pair, it is unknown whether the primary deleted or lost the versions
-    // that only this cluster has.
+    // If the sites were unpaired for a while, it is unknown whether the primary deleted or lost the
+    // versions that only this cluster has.
     let may_have_more = asked.standby.is_none() && !buckets::list(site).await?.is_empty();
     let keys = site.services.users.keys().await?;
     let store = |state: &mut SiteState| {

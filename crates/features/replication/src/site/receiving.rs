@@ -186,13 +186,14 @@ async fn put_document(
 ) -> Result<(), StoreError> {
     let sent = hex::decode(content_hex).map_err(|error| refused(error.to_string()))?;
     let own_keys = site.services.users.keys().await?;
-    // Users that cannot be decrypted any more must be replaced too.
+    // An error is ignored here, because users that cannot be decrypted any more must be replaced
+    // too.
     let local = match name == users::DOCUMENT && !state.awaits_users {
         true => site.services.users.newest().await.ok(),
         false => None,
     };
-    // A revocation that is logged after this read changes the document, so that the replacement
-    // fails or comes first.
+    // A revocation that is logged after this read also changes the users' document. The replacement
+    // below then either fails, or is stored before that change.
     let kept = match name == users::DOCUMENT {
         true => revocations::sort_out(site, state).await?,
         false => Vec::new(),

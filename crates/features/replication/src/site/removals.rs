@@ -89,8 +89,8 @@ pub(super) async fn find_due(
 }
 
 /// Returns the time up to which a repair has queued writes that all deletions must wait for, or
-/// `u64::MAX` while it may find more. That includes the case that the standby has just reported a
-/// loss, because the repair for that loss starts only at the end of the worker's round.
+/// `u64::MAX` while the repair may find more. It also returns `u64::MAX` if the standby has just
+/// reported a loss, because the repair for that loss starts only at the end of the worker's round.
 async fn repair_horizon(site: &LocalSite, state: &SiteState) -> Result<u64, StoreError> {
     let history = losses::current(site, state).await?;
     if history.peer.loss.as_ref().is_some_and(|loss| loss.position > history.resynced) {
@@ -115,8 +115,8 @@ async fn is_loss_announced(
     if micros < site.changes().written_before(&id).await? {
         return Ok(true);
     }
-    // The worker read this round's recovery point earlier, and sends it after the buckets. If it
-    // was still known, the deletion must wait for a later round.
+    // The worker read this round's recovery point earlier, and sends it after the buckets. If the
+    // recovery point was not suspended yet at that time, the deletion must wait for a later round.
     let was_unknown = site.verifier.suspend_recovery_point(&id).await?;
     Ok(was_unknown && site.progress.read(state.term).await?.recovery_point_micros.is_none())
 }

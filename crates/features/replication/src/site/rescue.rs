@@ -109,7 +109,8 @@ pub async fn rejoin_losses(site: &LocalSite, marker: &str) -> Result<Option<Loss
     }
 }
 
-/// The settings of a bucket at the primary, if it has the same bucket and this one can take them.
+/// The primary's settings of a bucket, if the primary has the same bucket and this site's copy can
+/// be changed to those settings.
 async fn same_bucket(
     site: &LocalSite,
     peer: &SitePeer,
@@ -153,7 +154,8 @@ async fn rescue(
     store.configure(bucket, &edit).await
 }
 
-/// Opens a bucket to the primary, which has it with the settings `theirs`, or else will delete it.
+/// Opens a bucket to the primary's writes. `theirs` are the bucket's settings at the primary. If
+/// they are `None`, the primary will delete the bucket.
 fn open(texts: &mut BucketTexts, term: u64, theirs: Option<&BucketTexts>) {
     SiteSetting { term, ..SiteSetting::of(texts).unwrap_or_default() }.store(texts);
     texts.remove(SITE_SOURCE);
@@ -184,7 +186,8 @@ struct MoveOutcome {
 }
 
 impl VersionMover<'_> {
-    /// Moves the versions that the primary lacks, and returns whether there are leftovers.
+    /// Moves the versions that the primary lacks, and returns whether any version stays in place
+    /// that needs versioning or object lock.
     async fn move_all(&self, is_at_primary: bool) -> Result<bool, StoreError> {
         let Self { site, peer, store, bucket, .. } = *self;
         let next = is_at_primary.then(VersionMarker::default);
@@ -264,7 +267,7 @@ impl VersionMover<'_> {
         }
     }
 
-    /// Whether waiting cannot help: reads keep failing although every drive serves.
+    /// Whether waiting cannot help: reads keep failing although every drive is healthy or retired.
     async fn is_unreadable(&self, object: &ListedObject) -> bool {
         use StoreError::{BelowQuorum, Internal, NoSuchKmsKey};
         let serves = |state| matches!(state, DriveState::Healthy | DriveState::Retired);

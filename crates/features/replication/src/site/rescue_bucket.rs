@@ -79,7 +79,8 @@ impl<'a> RescueBucket<'a> {
         Ok(short)
     }
 
-    /// Returns the first name that no replicated bucket has.
+    /// Creates the rescue bucket under the first name that no replicated bucket has, and returns
+    /// that name.
     async fn create(&self) -> Result<String, StoreError> {
         let Self { site, term, .. } = self;
         let mut name = format!("{RESCUE_BUCKET_PREFIX}{term}");

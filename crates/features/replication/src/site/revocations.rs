@@ -89,7 +89,7 @@ pub(super) async fn adopt(
 }
 
 /// At the standby, after it has stored the primary's users: removes the entries that need not be
-/// applied on top of them any more.
+/// applied on top of those users any more.
 pub(super) async fn settle(
     site: &LocalSite,
     state: &SiteState,

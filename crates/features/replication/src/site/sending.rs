@@ -44,7 +44,8 @@ async fn send_users(
     peer: &SitePeer,
     summary: &StandbySummary,
 ) -> Result<(), StoreError> {
-    // An entry is logged after its change was stored, so the users that are read later have it.
+    // A revocation is logged after its change was stored, so the users that are read below include
+    // every revocation in this list.
     let unconfirmed = site.state().revocations.entries().await?;
     let mut sent = summary.documents.get(users::DOCUMENT).copied();
     if !summary.revocations.is_empty() {

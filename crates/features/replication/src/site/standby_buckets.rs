@@ -21,7 +21,8 @@ use super::{
     refused,
 };
 
-/// A large bucket is emptied over many requests, so that it delays no change of the users.
+/// How long one request spends on emptying a bucket. A large bucket is emptied over many requests,
+/// so that changes of the users are not delayed.
 const EMPTYING_MICROS_MAX: u64 = 2_000_000;
 
 const DELETES_AT_ONCE: usize = 32;
@@ -123,7 +124,8 @@ async fn empty(
             stream::iter(deletes).buffer_unordered(DELETES_AT_ONCE).try_collect().await?;
         is_empty &= !deleted.contains(&false);
         if !deleted.contains(&true) {
-            // The next request would stop at the same versions.
+            // Nothing on this page could be deleted. Extend the deadline, or else the next request
+            // would stop at the same versions.
             deadline = site.clock.monotonic_micros() + EMPTYING_MICROS_MAX;
         }
         let Some(next) = page.next else { return Ok(is_empty) };
@@ -132,7 +134,8 @@ async fn empty(
     Err(refused(format!("the deleted bucket {bucket} is still being emptied")))
 }
 
-/// Deletes a version whose legal hold or governance retention the primary must have lifted.
+/// Deletes a version, and returns `false` if it has to stay. A legal hold or governance retention
+/// is overridden, because the primary must have lifted it to delete its own copy.
 async fn delete(
     store: &dyn ObjectStore,
     bucket: &str,

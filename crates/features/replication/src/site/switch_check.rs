@@ -21,8 +21,9 @@ const RETRY_MICROS: u64 = 5_000_000;
 /// Keeps the reply that lists quarantined versions near 1 MiB.
 const QUARANTINED_MAX: usize = 1000;
 
-/// Fails if the standby lacks a version in spite of its recovery point, or has quarantined one. A
-/// listing does not show that a version is quarantined. Returns what only one of the sites has.
+/// Fails if the standby lacks a version in spite of its recovery point, or has quarantined a
+/// version that the primary has. A listing does not show that a version is quarantined. Returns
+/// what only one of the sites has.
 pub(super) async fn check_standby(
     site: &LocalSite,
     peer: &SitePeer,

@@ -21,7 +21,7 @@ use super::history::SiteHistory;
 
 const DOCUMENT: &str = "site-progress";
 
-/// Further notes are only logged.
+/// The most notes that are stored. Further notes are only logged.
 const NOTES_MAX: usize = 500;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,8 @@ pub(super) struct SiteProgress {
 }
 
 impl SiteProgress {
-    /// Says so if the recovery point has passed versions that did not arrive.
+    /// Returns a note for the operator if the recovery point has passed versions that did not
+    /// arrive.
     pub(super) fn left_out_note(&self) -> Option<String> {
         self.left_out.as_ref().map(|version| {
             format!(
@@ -164,7 +165,8 @@ impl ProgressDocument {
     }
 }
 
-/// Says so if the health check may not send clients to exactly one site (INV-SITE-9).
+/// Returns a note for the operator if the health check might send clients to both sites or to
+/// neither (INV-SITE-9).
 fn health_check_note(state: &SiteState) -> Option<String> {
     let note = if state.left_unpromoted {
         "this cluster was not the primary when it left its pair, so it fails /_health/primary; to \

@@ -1,5 +1,5 @@
-//! Starts a first copy at once, on all nodes. Polling does the same a few seconds later, so a lost
-//! message does no harm.
+//! Makes all nodes start at once to copy the existing objects to a new destination. Polling does
+//! the same a few seconds later, so a lost message does no harm.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,11 +11,12 @@ use tokio::time::{sleep, timeout};
 use super::local::LocalSite;
 use crate::verify::waits;
 
-/// The time between two messages of a repair that keeps queuing changes. Each costs every node a
-/// scan of its sets. It is also the wait for a node that does not respond.
+/// The time between two messages of a repair that keeps queuing changes. Each message costs every
+/// node a scan of its sets. A node that does not respond is also waited for this long.
 const MESSAGE_EVERY: Duration = Duration::from_millis(500);
 
-/// Without a trigger, a round only stores what this node's lifecycle jobs had to keep.
+/// Without a trigger, a round only stores which versions this node's lifecycle jobs could not
+/// delete because they wait for replication.
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Starts this work. Needs a tokio runtime.

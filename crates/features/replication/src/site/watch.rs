@@ -104,7 +104,7 @@ async fn check_role(site: &LocalSite, state: Arc<SiteState>) -> Result<Duration,
         }
     } else if site.store.level() < ClusterLevel::GROWTH && !site.config.is_gateway {
         site.state().release_clients();
-        // After a failure the entries stay, and the status reports them.
+        // After a failure the revocations stay in the log, and the status reports them.
         let confirm = Box::pin(sending::confirm_revocations(site, state.clone()));
         drop(timeout(CONFIRMATION_TIMEOUT, confirm).await);
     }
