@@ -4,9 +4,9 @@
 //! empty --start--> importing --finish--> imported
 //! ```
 //!
-//! A *mark* is the bucket setting that records one of the last two states. Both marks have the same
-//! text: the start time in microseconds, a space, and the URL of the source. Further facts are
-//! separate settings, which nodes of earlier releases keep without reading them.
+//! An *import mark* is the bucket setting that records one of the last two states. Both marks have
+//! the same text: the start time in microseconds, a space, and the URL of the source. Further facts
+//! are separate settings, which nodes of earlier releases keep without reading them.
 
 use std::collections::BTreeMap;
 

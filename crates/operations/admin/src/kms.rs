@@ -205,7 +205,7 @@ fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
 }
 
 /// Turns `AccessDenied` from the KMS into a conflict. Clients would otherwise tell the user to use
-/// other credentials, although the KMS rejected the node's.
+/// other credentials, although the KMS rejected the node's credentials.
 pub(crate) fn ring_error(error: StoreError) -> AdminError {
     match error {
         StoreError::AccessDenied { message } => conflict(message),

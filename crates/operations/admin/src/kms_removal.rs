@@ -93,7 +93,8 @@ pub(crate) async fn reset_key_ring(
     )))
 }
 
-/// Fails if a node may be able to open the ring that this node, with `own_roots`, cannot.
+/// Fails if `node` may be able to open the key ring that this node cannot open with its own root
+/// keys, `own_roots`.
 fn check_lost_on(
     node: &NodeKmsView,
     view: &KmsView,

@@ -1,5 +1,6 @@
-//! The setting with which a bucket drops the leading slash of keys, as MinIO does. Clients could
-//! not reach a key that has one, so a bucket with such a key cannot get the setting (INV-GATE-5).
+//! The setting with which a bucket drops the leading slash of keys, as MinIO does. With the
+//! setting, clients could not reach a key that begins with a slash, so a bucket with such a key
+//! cannot get it (INV-GATE-5).
 
 use std::collections::BTreeMap;
 

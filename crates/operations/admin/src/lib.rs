@@ -1,8 +1,9 @@
 //! The administration of a cluster: typed operations, and the two HTTP APIs that call them.
 //!
-//! Owns what operators see and change, which permission each admin request needs, and the rule that
-//! a request is carried out only once. Never verifies signatures, which the gateway does before it
-//! hands a request over, and never touches a disk or the real clock, which belong to the daemon.
+//! This crate owns what operators see and change, which permission each admin request needs, and
+//! the rule that a request is carried out only once. It never verifies signatures, which the
+//! gateway does before it hands a request over, and never touches a disk or the real clock, which
+//! belong to the daemon.
 //!
 //! ```text
 //! gateway --> service --> route_table --> routes (adminctl, console) --+--> Admin --> engine

@@ -39,8 +39,8 @@ use crate::{
     users::UserAdmin,
 };
 
-/// Returns the limits and sizes of this node. It is a function because those of the drives change
-/// when disks are mounted or replaced.
+/// Returns the limits and sizes of this node. It is a function because the drives' limits and sizes
+/// change when disks are mounted or replaced.
 type SizesSource = Arc<dyn Fn() -> SizesView + Send + Sync>;
 
 /// The configuration that the daemon passes to [`Admin`].

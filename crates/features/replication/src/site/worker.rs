@@ -117,8 +117,8 @@ impl SiteWorker {
         // Read this before the recovery point, which accounts only for resyncs that started
         // earlier.
         let resynced = losses::current(site, before).await?.resynced;
-        // Read the recovery point before sending the settings, because it is valid only once the
-        // settings of its time have arrived too.
+        // Read the recovery point before sending the settings, because the point is valid only once
+        // the settings that existed at that time have arrived too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
                 let id = before.destination_id();
@@ -164,7 +164,7 @@ impl SiteWorker {
     }
 
     /// Returns an error that tells the operator of a demoted site what to do next. If the other
-    /// site is the standby, it does so only while this site has a loss.
+    /// site is the standby, this returns an error only while this site has a loss.
     async fn explain_demotion(&mut self, state: &Arc<SiteState>) -> Result<(), StoreError> {
         let site = &*self.site.clone();
         let fix = match self.connect(state).await?.hello(site).await {
@@ -234,9 +234,10 @@ impl SiteWorker {
         }
         site.progress.store_point(state.term, point, left_out).await?;
         if state.needs_resync || lost_at > history.resynced {
-            // A restore can bring deleted versions back at the standby, so the repair after its
-            // loss removes extra versions. It must not if the primary has lost data with its
-            // drives, because they may then be the last copies (INV-REPAIR-2).
+            // A restore can bring deleted versions back at the standby, so the repair after the
+            // standby's loss removes extra versions. The repair must not remove them if the primary
+            // has lost data with its drives, because they may then be the last copies
+            // (INV-REPAIR-2).
             let removes = lost_at > history.resynced && site.drive_losses() == 0;
             let unmatched = if removes { Unmatched::Remove } else { Unmatched::Report };
             site.verifier.repair(&state.destination_id(), false, unmatched).await?;

@@ -16,7 +16,7 @@ pub(super) const RESTORE_ALL: &str = "restore-all";
 /// What a repair does with a version that one side has deleted or lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmatched {
-    /// Leaves it. If the recovery point would be false, it stays unknown.
+    /// Leaves the version. The recovery point stays unknown if the difference could make it false.
     Report,
     /// Leaves it, because the operator accepts the difference.
     Keep,

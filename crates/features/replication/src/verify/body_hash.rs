@@ -29,7 +29,8 @@ pub(super) struct BodyHash {
 }
 
 impl BodyHash {
-    /// `None` if the destination's headers have nothing to compare a hash with.
+    /// Prepares the hash of a version's body. Returns `None` if the destination's headers have
+    /// nothing to compare a hash with.
     pub(super) async fn of(
         copy: &RemoteCopy<'_>,
         version: &RemoteVersion,
@@ -88,7 +89,8 @@ impl BodyHash {
     }
 }
 
-/// `None` unless the destination reports parts that add up to the object.
+/// Asks the destination for the size of each part of a multipart object. Returns `None` unless it
+/// reports parts that add up to the object's size.
 async fn part_sizes(
     copy: &RemoteCopy<'_>,
     version: &RemoteVersion,

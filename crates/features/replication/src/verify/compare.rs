@@ -44,12 +44,14 @@ pub(super) enum VersionVerdict {
     OutsidePrefix,
     /// Only the destination has it, and a deletion at the source explains that.
     Kept,
-    /// It changed between all comparisons, while the feed kept up.
+    /// A change in flight explains the difference: the version changed between the last two
+    /// comparisons while the feed kept up, or the running repair holds back its delete.
     Changing,
     Missing,
     /// It is missing because the destination cannot store its key.
     Unstorable,
-    /// It is current at the source, and missing as the destination's lifecycle rules demand.
+    /// The version is current at the source, but the destination lacks it, and the destination's
+    /// lifecycle rules would have deleted it.
     Expired,
     Extra,
     /// A mirror has a copy of a later object, which the source has deleted or lost.
@@ -73,7 +75,8 @@ pub(super) struct ComparedVersion {
     pub(super) original: Option<VersionSummary>,
     pub(super) copy: Option<VersionSummary>,
     pub(super) verdict: VersionVerdict,
-    /// The attribute times of an original that differs. They reveal a change that was undone.
+    /// The attribute times of an original that differs. They reveal a change that was made and
+    /// undone between two comparisons.
     pub(super) times: AttributeTimes,
     /// Whether the side that lacks it probably had it once.
     pub(super) was_shared: bool,

@@ -59,9 +59,9 @@ impl ContentCheck<'_> {
         })
     }
 
-    /// Whether the ETag that a mirror has computed fails to confirm its bytes, so that they must be
-    /// read. An automatic repair accepts an ETag that parts or encryption may explain, and so reads
-    /// no such body.
+    /// Whether the bytes of a mirror's copy must be read, because the ETag that the mirror has
+    /// computed does not confirm them. An automatic repair accepts a different ETag if parts or
+    /// encryption may explain it, and so does not read such a body.
     pub(super) async fn doubts_mirror(&self, found: &HeaderMap) -> bool {
         let etag = etag_of(found);
         let own = &self.object.meta.etag;
@@ -77,7 +77,8 @@ impl ContentCheck<'_> {
         !is_md5 || self.expected_etag(etag).await.is_none_or(|expected| expected != etag)
     }
 
-    /// The ETag of the original in the parts of the copy. It saves a download, which clouds charge.
+    /// Computes the ETag that the original would have if it were split into the same parts as the
+    /// copy. This avoids downloading the copy, which cloud providers charge for.
     async fn expected_etag(&self, etag: &str) -> Option<String> {
         let size = self.object.meta.size;
         let parts = etag.split_once('-').map(|(_, count)| count);

@@ -1,8 +1,9 @@
 //! The repairs whose changes this node has seen arrive.
 //!
-//! A repair's changes have arrived once the feed is delivered beyond its end. If the clock then
-//! steps back, new changes are dated before that end and look like the repair's. A destination that
-//! has lost nothing would then have no recovery point.
+//! A repair's changes have arrived once the feed is delivered beyond the time at which the repair
+//! ended. If the clock then steps back, new changes are dated before that time and look like the
+//! repair's. Without this record, a destination that has lost nothing would then have no recovery
+//! point.
 
 use std::collections::BTreeMap;
 

@@ -57,7 +57,8 @@ impl<'a> VersionFetch<'a> {
     pub(super) async fn run(self) -> Result<FetchOutcome, JobError> {
         let version = Box::pin(self.copy.describe()).await?;
         let mut fetched = FetchOutcome::Verified;
-        // Holdfast checks its blocks as it reads them, and its record has the checksums.
+        // Only bodies from MinIO or a mirror are hashed here. A Holdfast destination checks its
+        // blocks as it reads them, and its record of the version has the checksums.
         if version.headers.is_some() && version.meta.size > 0 {
             match Box::pin(BodyHash::of(&self.copy, &version)).await? {
                 None => fetched = FetchOutcome::Unverified,
@@ -192,7 +193,8 @@ impl<'a> VersionFetch<'a> {
         }))
     }
 
-    /// Adds a range to the hash. The last one fails if the hash is wrong.
+    /// Adds the chunks of one range of the body to the hash as they pass. The stream of the last
+    /// range ends with an error if the hash is wrong.
     fn hashed(&self, chunks: ByteStream, is_last: bool) -> ByteStream {
         let hash = self.hash.clone();
         let chunks = chunks.inspect_ok(move |chunk| {
@@ -212,7 +214,7 @@ impl<'a> VersionFetch<'a> {
 /// A body that fails unless it has the expected length and checksum.
 struct FetchedBody {
     chunks: ByteStream,
-    /// `None` if it is too long.
+    /// The number of bytes that are still expected; `None` if the body is too long.
     remaining: Option<u64>,
     expected: Option<Checksum>,
     digester: Option<Digester>,
@@ -251,7 +253,7 @@ impl Body for FetchedBody {
     }
 }
 
-/// The object's own parts, or else equal ones.
+/// The object's own parts or, if it has none, parts of equal size with a possibly shorter last one.
 fn plan_parts(meta: &ObjectMeta) -> Vec<PartMeta> {
     if !meta.parts.is_empty() {
         return meta.parts.to_vec();

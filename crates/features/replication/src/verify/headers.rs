@@ -25,7 +25,8 @@ pub(super) fn md5_of(found: &HeaderMap) -> Option<&str> {
     Some(etag_of(found)).filter(|etag| is_plain && is_md5(etag))
 }
 
-/// Some clouds leave it out for a compressed object.
+/// The size in `Content-Length`. Some cloud providers leave that header out for a compressed
+/// object.
 pub(super) fn stored_size(found: &HeaderMap) -> Option<u64> {
     header_text(found, "content-length").parse().ok()
 }
@@ -35,8 +36,11 @@ pub(super) fn is_gzip(object: &ListedObject) -> bool {
     encoding.is_some_and(|names| names.to_ascii_lowercase().contains("gzip"))
 }
 
-/// Servers encode values that are not ASCII, so only their presence is compared, and some fold
-/// spaces or add default headers. `Expires` and the redirect location are left out.
+/// Whether the headers of a copy have the metadata in `attributes`.
+///
+/// Servers encode values that are not ASCII, so only the presence of such a value is compared.
+/// Folded spaces and added default headers are tolerated. `Expires` and the redirect location are
+/// not compared.
 pub(super) fn has_metadata(found: &HeaderMap, attributes: &ObjectAttributes) -> bool {
     let is_kept = |name: &str, value: &str| {
         let words = header_text(found, name).split_ascii_whitespace();

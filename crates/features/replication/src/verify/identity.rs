@@ -23,7 +23,8 @@ use crate::{
     mirror_state::MIRROR_CLUSTER,
 };
 
-/// How often a destination is checked while nobody asks for its status. Clouds charge for it.
+/// How often a destination is checked while nobody asks for its status. Cloud providers charge for
+/// the requests of each check.
 pub const IDENTITY_CHECK_EVERY: Duration = Duration::from_secs(60);
 
 const DOCUMENT: &str = "replication-identities";
@@ -42,7 +43,8 @@ struct BucketIdentity {
     /// Holdfast's ID of the bucket, or else its creation date; empty if that is unknown.
     id: String,
     losses: usize,
-    /// If the key may not read that date, the first object's key and time; empty if there is none.
+    /// The key and modification time of the bucket's first object, or an empty string if it has
+    /// none. This is set only if the destination's access key may not read the creation date.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_object: Option<String>,
 }
@@ -144,7 +146,8 @@ impl Verifier {
         self.resync(&destination.id).await.map(drop)
     }
 
-    /// Stores the cluster that a mirror's objects name, so that a standby learns it.
+    /// Stores, in the bucket's settings, which cluster a mirror's objects name as their source. A
+    /// standby site learns the name from that setting.
     pub(super) async fn share_mirror_cluster(
         &self,
         destination: &RemoteDestination,
@@ -165,7 +168,8 @@ impl Verifier {
         store.configure(&destination.bucket, &edit).await
     }
 
-    /// The identity is stored last, so that an interrupted call is repeated.
+    /// Records the identity that was `found`, and starts a resync if it shows a loss. The new
+    /// identity is stored last, so that the next check repeats an interrupted call.
     async fn adopt_identity(
         &self,
         id: &str,
@@ -189,7 +193,8 @@ impl Verifier {
 }
 
 impl BucketIdentity {
-    /// Whether only the objects can show that a bucket without a date is still the same.
+    /// Whether a bucket whose creation date is unknown may have been recreated, so that only a
+    /// comparison of objects can show that it is still the same.
     fn may_be_new(&self, known: &Self) -> bool {
         self.first_object.as_deref() == Some("")
             || (self.first_object.is_some() && self.first_object != known.first_object)
@@ -205,7 +210,7 @@ impl BucketIdentity {
 struct IdentityProbe<'a> {
     client: &'a PooledClient,
     destination: &'a RemoteDestination,
-    /// The destination's key may be limited to this prefix.
+    /// The destination's access key may be limited to this prefix.
     prefix: &'a str,
     known: BucketIdentity,
 }
@@ -269,7 +274,8 @@ impl IdentityProbe<'_> {
         (!is_same).then_some(BucketIdentity { id, ..Default::default() })
     }
 
-    /// `None` if the key may not list buckets.
+    /// The creation date of the remote bucket; `None` if it cannot be read, as when the access key
+    /// may not list buckets.
     async fn creation_date(&self) -> Option<String> {
         let response = self.client.fetch_once(&S3Call::new(Method::GET, "/"), Bytes::new()).await;
         let list = expect_root(&response.ok()?, "ListAllMyBucketsResult").ok()?;

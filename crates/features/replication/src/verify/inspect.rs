@@ -1,4 +1,4 @@
-//! Compares keys, with the requests for what their listings do not show.
+//! Compares the versions of keys, and sends further requests for what the listings do not show.
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine_api::{
@@ -139,12 +139,14 @@ async fn check_origin(
     Ok(())
 }
 
-/// Checks a mirror's object whose original is gone.
+/// Whether a mirror's object is unaltered since it was sent. This uses only the object's headers,
+/// because its original is gone.
 fn is_as_sent(found: &HeaderMap) -> bool {
     !is_altered(found, stored_size(found), md5_of(found))
 }
 
-/// Also returns whether the mirror refuses the key, which does not end the job.
+/// Returns the headers of a key's object at a mirror, if it exists, and whether the mirror refuses
+/// the key. Such a refusal does not end the job.
 async fn head_at_mirror(
     pair: &BucketPair,
     PairedVersions { key, originals, .. }: &PairedVersions,
@@ -234,7 +236,7 @@ impl VersionCheck<'_> {
         Ok((!has_metadata(found, &attributes)).then_some("metadata"))
     }
 
-    /// `None` if the version has tags, and the server does not support any.
+    /// Whether the copy has the version's tags; `None` if the destination does not support tags.
     async fn has_same_tags(&self, found: &HeaderMap) -> Result<Option<bool>, JobError> {
         let attributes = self.listed.object.attributes.as_ref();
         let expected = attributes.map(|it| it.tags.clone()).unwrap_or_default();

@@ -21,14 +21,15 @@ pub(super) const UNDECIDED: &str = "undecided";
 /// The counter of those among them that the destination lacks.
 pub(super) const LACKING: &str = "undecided_lacking";
 
-/// A repair that leaves such versions runs again after ten times its duration, and at least this
-/// long, because they may be resolved at the other side.
+/// A repair that leaves undecided versions runs again after ten times its duration, but no sooner
+/// than this. It is repeated because those versions may be resolved at the other side.
 const UNDECIDED_MICROS_MIN: u64 = 60_000_000;
 
 const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
 
-/// A failed repair continues after a tenth of its age, within these limits. The lower one covers
-/// the skew of clocks, so its end is later than every change that another node queued for it.
+/// A failed repair continues after a tenth of the time for which it has run, within these limits.
+/// The lower limit covers the skew of clocks, so the repair ends later than every change that
+/// another node queued for it.
 const RETRY_MICROS_MIN: u64 = 10_000_000;
 const RETRY_MICROS_MAX: u64 = 300_000_000;
 
@@ -47,13 +48,14 @@ pub(super) struct RepairRecord {
     pub(super) scope: String,
     /// How often the feed had lost a set by then.
     pub(super) losses: usize,
-    /// The last repair as it started, or as it was done.
+    /// The job of the last repair: its state at the start or, once it is done, its final state.
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.
     pub(super) complete_micros: Option<u64>,
-    /// `None` from a loss at the destination, or the start of an operator's repair, until a repair
-    /// has queued all that the destination lacks. A node of an older release drops it with any
-    /// change, also when that node records a loss.
+    /// How far versions are known to have arrived. This is `None` from a loss at the destination,
+    /// or the start of an operator's repair, until a repair has queued all that the destination
+    /// lacks. A node of an older release drops this field whenever it changes the ledger, also when
+    /// it records a loss.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) arrived: Option<ArrivedMark>,
 }
@@ -73,7 +75,7 @@ pub(super) enum RepairStep<'a> {
     /// Nothing is known about the present scope.
     First,
     Weekly,
-    /// From the position of this job, which ended early or never started.
+    /// A repair that continues from the position of this job, which ended early or never started.
     Continue(&'a JobView),
 }
 
@@ -113,8 +115,9 @@ impl RepairRecord {
         self.complete_micros.is_none() && self.job.has_ended() && self.job.count(UNDECIDED) > 0
     }
 
-    /// Since when all that the destination lacks is in the feed, for this scope and these losses.
-    /// Undecided versions that only the destination has do not matter for that.
+    /// The time since which everything that the destination lacks is in the feed; `None` unless the
+    /// record covers this scope and this number of losses. Undecided versions that only the
+    /// destination has do not affect the result.
     pub(super) fn compared_micros(&self, scope: &str, losses: usize) -> Option<u64> {
         let has_only_extras = self.is_undecided() && self.arrived.is_some();
         let end = self.complete_micros.or(has_only_extras.then_some(self.job.updated_micros));
@@ -128,7 +131,8 @@ impl RepairRecord {
             same_bucket.contains(&old.job.argument(REMOTE_BUCKET_ID)) && old.has_copied()
         });
         let mut new = self.clone();
-        // A continued job has passed some bodies already.
+        // Only a job that starts from the beginning is made to compare bodies, because a continued
+        // job has already passed some of them.
         if has_corrupt_copy && new.job.progress == JobProgress::default() {
             new.job.arguments.insert(CONTENT.to_owned(), "true".to_owned());
         }

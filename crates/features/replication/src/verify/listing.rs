@@ -25,7 +25,8 @@ const BATCH_BYTES: u64 = 4 << 30;
 /// The size of the first page when one key is looked up.
 const LOOKUP_VERSIONS: usize = 16;
 
-/// Its marker is a key, and a version or continuation token.
+/// A page of the destination's listing. The marker for the next page consists of a key and either a
+/// version ID or a continuation token.
 type RemotePage = ListedPage<(String, VersionSummary)>;
 
 pub(super) struct PairListing<'a> {
@@ -74,7 +75,8 @@ impl<'a> PairListing<'a> {
     }
 }
 
-/// The present versions of one key. Those of a mirror are left to its HEAD.
+/// The present versions of one key on both sides. For a mirror, the copy is only a placeholder,
+/// which the comparison replaces with the result of a HEAD request.
 pub(super) async fn look_up(pair: &BucketPair, key: String) -> Result<PairedVersions, JobError> {
     let originals = originals_of(pair, &key).await?;
     let copies = match pair.is(DestinationKind::Mirror) {

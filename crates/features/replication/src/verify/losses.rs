@@ -65,7 +65,8 @@ pub(super) async fn has_lost_sample(pair: &BucketPair) -> Result<bool, JobError>
     Box::pin(has_loss_beside_backlog(pair, &keys)).await
 }
 
-/// Finds a loss without waiting for the backlog, which explains only differences of its own keys.
+/// Whether `keys` show a loss. This does not wait for the backlog to be delivered, because the
+/// backlog can explain only the differences of keys that have a change in it.
 async fn has_loss_beside_backlog(
     pair: &BucketPair,
     keys: &[ComparedKey],
@@ -84,7 +85,8 @@ async fn has_loss_beside_backlog(
         }
     };
     feed.visit_waiting(&pair.destination.id, &mut excuse).await?;
-    // Their changes may have arrived before that scan.
+    // Compare the remaining suspects again, because their changes may have arrived before that scan
+    // of the feed.
     Ok(compare_named(pair, suspects).await?.iter().any(is_suspect))
 }
 
@@ -155,7 +157,8 @@ fn has_loss_before(pair: &BucketPair, key: &ComparedKey, micros: u64) -> bool {
     })
 }
 
-/// In a two-way pair, the other side's clients change and delete versions too.
+/// Whether the destination has lost this version. In a two-way pair, a changed or deleted copy is
+/// not a loss, because the other side's clients change and delete versions too.
 fn is_lost(pair: &BucketPair, version: &ComparedVersion) -> bool {
     match version.verdict {
         VersionVerdict::Missing => !version.was_shared,

@@ -79,7 +79,8 @@ pub const VERIFY: &str = "verify";
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 const CHECK_PER_DESTINATION: Duration = Duration::from_millis(20);
 
-/// A record may be written before its destination, so one without a destination stays this long.
+/// A repair's record may be written before its destination is stored, so a record without a
+/// destination is kept this long.
 const ORPHAN_MICROS_MAX: u64 = 3_600_000_000;
 
 /// How far a destination is known to be complete.
@@ -201,8 +202,8 @@ impl Verifier {
         self.start_repair(id, content, &[(UNMATCHED, unmatched.name())], true).await
     }
 
-    /// As [`Self::repair`] with [`Unmatched::Remove`], and also removes the versions that an
-    /// `earlier` repair has listed because they may be from another source.
+    /// As [`Self::repair`] with [`Unmatched::Remove`], but also removes the versions that the
+    /// `earlier` repair only listed, because they may be from another source.
     ///
     /// # Errors
     /// As [`Self::verify`].
@@ -312,7 +313,8 @@ impl Verifier {
     pub(crate) async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
         let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));
         let destination = self.context.destination(id).await?;
-        // The repair must have ended before the scan, and its scope must still apply after it.
+        // Read the ledger before the scan of the feed and the scope after it: the repair must have
+        // ended before the scan, and its scope must still apply afterwards.
         let ledger = self.context.ledger.read().await?;
         let is_left_out = |change: &VersionChange| destination.is_left_out(change);
         let delivered = match destination.waived.is_empty() {
@@ -440,7 +442,8 @@ impl Verifier {
     }
 }
 
-/// The mark that the next repair takes over. A new destination has lost nothing.
+/// The [`ArrivedMark`] that the next repair takes over from the record `old`. A new destination
+/// gets an empty mark, because it has lost nothing.
 fn arrived_since(old: Option<&RepairRecord>) -> Option<ArrivedMark> {
     old.map_or_else(|| Some(ArrivedMark::default()), |old| old.arrived.clone())
 }
@@ -470,7 +473,8 @@ impl Worker for RepairScheduler {
         verifier.start_due_repairs().await?;
         let ledger = verifier.context.ledger.read().await?;
         for destination in destinations {
-            // An older mark stays true, and the recovery point shows the cause of a failure.
+            // A failure is only logged, because the older mark stays true, and the recovery point
+            // shows the cause.
             if let Err(error) = Box::pin(verifier.advance_mark(&destination, &ledger)).await {
                 tracing::debug!(%error, "cannot store how far a destination is complete");
             }

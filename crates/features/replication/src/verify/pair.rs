@@ -44,7 +44,7 @@ impl ComparisonContext {
         })
     }
 
-    /// `None` for a site, whose scope never changes.
+    /// The destination's present scope; `None` for a site, whose scope never changes.
     pub(super) async fn scope_of(
         &self,
         destination: &RemoteDestination,
@@ -180,7 +180,8 @@ impl BucketPair {
         }
     }
 
-    /// Rules that the destination does not return count as none.
+    /// Reads the destination's lifecycle rules. If the destination responds but does not return
+    /// them, it is taken to have none.
     async fn read_remote_expiry(&self) -> Result<Option<ExpiryForecast>, CallError> {
         let call = self.call(Method::GET, "").query("lifecycle", "");
         let mut rules = match self.fetch_xml(&call, "LifecycleConfiguration").await {

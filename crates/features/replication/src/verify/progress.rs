@@ -1,15 +1,15 @@
 //! What a destination is known to have, so that lifecycle rules may delete it (INV-FEED-6).
 //!
-//! A version has arrived if no change of it waits in the feed, and one of these covers it:
+//! A version has arrived if no change of it waits in the feed, and one of these proofs applies:
 //!
-//! | Proof | Covers the versions |
-//! |---|---|
-//! | A repair under the present rules has ended | from before the scan of the feed |
-//! | The ledger's mark, which outlasts later repairs | from before the mark |
-//! | The destination was the primary site | from before the promotion's recovery point |
+//! - A repair under the present rules has ended, and the version is older than the scan of the
+//!   feed.
+//! - The version is older than the ledger's `ArrivedMark`, which outlasts later repairs.
+//! - The destination was the primary site, and the version is older than the recovery point at this
+//!   site's promotion.
 //!
-//! A loss at the destination ends all three. So does a repair that an operator starts, because that
-//! suggests a loss.
+//! A loss at the destination invalidates all three proofs. So does a repair that an operator
+//! starts, because that suggests a loss.
 
 use std::time::Duration;
 
@@ -25,13 +25,14 @@ use super::{
     ledger::{ArrivedMark, RepairLedger},
 };
 
-/// Lifecycle's day divided by this is the longest time between the write of an entry and that of
-/// its record in the feed. It exceeds a request's duration plus the clock skew. `DELAY_MIN` applies
-/// if the day is shortened.
+/// The *feed delay* is the longest time between the write of an entry and that of its record in the
+/// feed. It is the day of lifecycle rules divided by this number, which gives more than a request's
+/// duration plus the clock skew. `DELAY_MIN` applies if the day is shortened.
 const FEED_DELAY_DIVISOR: u32 = 1000;
 const DELAY_MIN: Duration = Duration::from_secs(2);
 
-/// A mark is stored at most this often in a day. Hardly any version expires on its first day.
+/// An [`ArrivedMark`] is stored at most this often in a day. That is enough, because hardly any
+/// version expires on its first day.
 const MARKS_A_DAY: u32 = 24;
 
 #[dyn_async]
@@ -45,7 +46,8 @@ impl ReplicaProgress for Verifier {
     }
 
     fn note_held(&self, destination: &str, bucket: &str, due: &DueVersion<'_>) {
-        // A new version is on its way, and expires in the next round.
+        // A new version is not noted, because it is still on its way, and expires in the next
+        // round.
         let age = self.context.clock.wall_micros().saturating_sub(due.stored_micros);
         if Duration::from_micros(age) > 2 * self.feed_delay() {
             self.held.note(destination, bucket, due);
@@ -62,7 +64,8 @@ impl Verifier {
         (self.context.day / FEED_DELAY_DIVISOR).max(DELAY_MIN)
     }
 
-    /// Sends no request to the destination.
+    /// Determines which versions of `bucket` the destination is known to have, without sending it a
+    /// request.
     pub(super) async fn read_progress(
         &self,
         destination: &RemoteDestination,
@@ -82,7 +85,8 @@ impl Verifier {
         };
         let is_corrupt = context.corrupt.read().await?.contains(id);
         let Some(promoted) = promoted.filter(|_| !is_corrupt) else { return Ok(progress) };
-        // The repair must have ended before the scan, and its scope must still apply after it.
+        // Read the ledger before the scan of the feed and the scope after it: the repair must have
+        // ended before the scan, and its scope must still apply afterwards.
         let ledger = context.ledger.read().await?;
         let mut add_unsent = |stored_micros: u64, change: VersionChange| {
             if change.bucket != bucket || change.kind == ChangeKind::Removed {
@@ -105,7 +109,8 @@ impl Verifier {
             return Ok(progress);
         }
         progress.is_compared = compared.is_some_and(|end| end < scanned);
-        // Without a mark, the repair may have followed a loss, and the scan has missed some of it.
+        // Without a mark, the repair may have followed a loss, and the scan has missed some of the
+        // changes that the repair queued.
         let has_mark =
             record.and_then(|it| it.arrived.as_ref()).is_some_and(|it| it.before_micros > 0);
         if compared.is_some() && !progress.is_compared && !has_mark {

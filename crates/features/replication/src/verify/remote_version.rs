@@ -186,7 +186,8 @@ impl RemoteCopy<'_> {
         Ok(())
     }
 
-    /// The object gets the order of its original, so it never replaces a later write.
+    /// Reads the description of a mirror's object. The object gets the order of its original, so it
+    /// never replaces a later write.
     async fn read_at_mirror(&self, version: &mut RemoteVersion) -> Result<(), JobError> {
         let BucketPair { context, bucket, mirror_source, .. } = self.pair;
         let found = self.read_object(&mut version.meta).await?;

@@ -33,7 +33,8 @@ pub(super) fn confirmation_of(repair: &JobView) -> String {
     repair.progress.findings.iter().map(|finding| digest(finding)).collect::<Vec<_>>().join(" ")
 }
 
-/// `change` has the bucket and key of `extra`.
+/// Decides whether the version `extra` may be removed, and builds the change that removes it.
+/// `change` must have the bucket and key of `extra`.
 pub(super) async fn plan_removal(
     extra: &RemoteCopy<'_>,
     change: VersionChange,
@@ -43,7 +44,8 @@ pub(super) async fn plan_removal(
     let ComparisonContext { store, clock, .. } = &*pair.context;
     let mut removal = VersionChange { kind: ChangeKind::Removed, ..change.clone() };
     let is_own = if pair.is(DestinationKind::Mirror) {
-        // The sender leaves a later copy, and sends the source's object if there is one.
+        // When the sender handles the removal, it does not delete a copy with a later order, and it
+        // sends the source's object instead if there is one.
         let found = pair.head(&extra.call(Method::HEAD)).await?.unwrap_or_default();
         let origin = pair.mirror_source.origin(&found, &change.key);
         let Some(order) = origin.order() else { return Ok(RemovalPlan::Nothing) };
@@ -75,7 +77,8 @@ pub(super) async fn plan_removal(
         }
     }
     if listed.id.is_null() && pair.is(DestinationKind::Site) {
-        // The order of a standby's `null` is not listed, so the delete covers all up to now.
+        // A listing does not show the order of a standby's `null` version, so the delete covers
+        // every order up to the present time.
         removal.kind = change.kind;
         removal.order = removal.order.max(HybridTime::from_micros(change.time_micros));
         removal.gone_micros = change.time_micros;

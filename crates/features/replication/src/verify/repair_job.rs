@@ -26,7 +26,8 @@ use super::{
     unmatched::UnmatchedRepair,
 };
 
-/// Longer than the retries of a refused request, whose error says more.
+/// How often a repair checks that this node can reach the destination. The interval is longer than
+/// the retries of a refused request, because that request's error is more informative.
 const PROBE_EVERY: Duration = Duration::from_secs(20);
 
 pub(super) struct RepairWork {
@@ -138,8 +139,8 @@ impl RepairWork {
     }
 }
 
-/// Restores the bodies that the source cannot read. The store accepts one only if all its drives
-/// together cannot restore it.
+/// Fetches the bodies that the source cannot read from the destination. The store accepts a fetched
+/// body only if all its drives together cannot restore the original.
 async fn fetch_lost_bodies(pair: &BucketPair, run: &mut JobRun, keys: &[ComparedKey]) {
     for ComparedKey { key, versions } in keys {
         for version in versions {

@@ -1,4 +1,5 @@
-//! The versions of a bucket that a destination should have, and the extra ones that it may. Pure.
+//! The versions of a bucket that a destination should have, and the extra ones that it may have.
+//! Pure.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,11 +25,12 @@ pub(super) struct DestinationScope {
     pub(super) may_have_paused: bool,
     /// The destination's lifecycle rules, once they are read.
     pub(super) remote_expiry: Option<ExpiryForecast>,
-    /// Whether no deletion at the source explains a version, so that a repair fetches them all.
+    /// Whether a repair also fetches the versions that the destination has kept after a deletion at
+    /// the source. Such a deletion then does not explain an extra version.
     pub(super) restores_kept: bool,
     local_expiry: Option<ExpiryForecast>,
     id: String,
-    /// With only the enabled rules of this destination.
+    /// The bucket's replication configuration, with only the enabled rules of this destination.
     config: ReplicationConfig,
     mirror: Option<MirrorScope>,
     skips_sse_c: bool,
@@ -103,7 +105,7 @@ impl DestinationScope {
         entry.is_some_and(|it| it.is_owed(&version.object.key, is_existing))
     }
 
-    /// `None` for a mirror and a site.
+    /// The replication rule that applies to a version. Always `None` for a mirror and a site.
     pub(super) fn rule(&self, version: &ListedVersion) -> Option<&ReplicationRule> {
         let tags = version.object.attributes.as_ref().map(|attributes| &attributes.tags);
         self.config.rule_for(&self.id, &version.object.key, tags.unwrap_or(&Tags::new()))

@@ -104,7 +104,8 @@ impl<'a> UnmatchedRepair<'a> {
         }
         let mut failures = self.fetch_all(run, &keys).await;
         if !failures.is_empty() {
-            // A tombstone refuses replicas for this long, and its delete may be on its way.
+            // Wait before the retry, because a tombstone refuses replicas for this long, and the
+            // delete that wrote the tombstone may still be on its way to the destination.
             tokio::time::sleep(Duration::from_micros(CLOCK_SKEW_MICROS_MAX)).await;
             let keys = self.lasting(run, keys).await?;
             failures = self.fetch_all(run, &keys).await;
@@ -148,7 +149,8 @@ impl<'a> UnmatchedRepair<'a> {
         self.is_repeated && self.pair.scope.may_have_paused
     }
 
-    /// Leaves out the keys that another bucket of this cluster replicates there too.
+    /// Leaves out the keys that another bucket of this cluster replicates to the same remote
+    /// bucket.
     async fn without_shared(
         &self,
         run: &mut JobRun,
@@ -188,7 +190,8 @@ impl<'a> UnmatchedRepair<'a> {
     ) -> Result<Vec<ComparedKey>, JobError> {
         let pair = self.pair;
         keys.retain(|key| key.versions.iter().any(|version| self.step(version).is_some()));
-        // A standby has no writes of its own, and a delete may arrive twice.
+        // Removals at a standby need no confirmation, because a standby has no writes of its own,
+        // and it is harmless if a delete arrives twice.
         if keys.is_empty() || (pair.is(DestinationKind::Site) && self.choice == Unmatched::Remove) {
             return Ok(keys);
         }
@@ -233,7 +236,8 @@ impl<'a> UnmatchedRepair<'a> {
         failures
     }
 
-    /// Starts with the newest version, so that readers get no older one meanwhile.
+    /// Fetches the unmatched versions of one key. It starts with the newest version, so that
+    /// readers get no older one meanwhile.
     async fn fetch_key(
         &self,
         compared: &ComparedKey,

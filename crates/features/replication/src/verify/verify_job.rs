@@ -20,7 +20,8 @@ use super::{
 
 const DIFFERENCES: &str = "differences";
 
-/// With this many differences the result is clear, and further ones are not compared again.
+/// With this many differences the result is clear, so further ones are reported without being
+/// confirmed by a second comparison.
 const CONFIRMED_MAX: u64 = 1000;
 
 /// How often a difference in a site's users or settings must be seen again.
@@ -134,7 +135,8 @@ fn record(run: &mut JobRun, name: &str, version: &ComparedVersion) {
         let Some(summary) = summary else { continue };
         run.add(&format!("{side}_versions"), 1);
         run.add(&format!("{side}_bytes"), summary.size);
-        // A sum needs no order, and continues from a stored position.
+        // The digest is a sum of hashes, so it does not depend on the order of the versions, and a
+        // resumed job can continue it from the stored value.
         let digest = run.job.progress.digests.entry(side.to_owned()).or_default();
         let sum = u128::from_str_radix(digest, 16).unwrap_or(0).wrapping_add(hash(name, summary));
         *digest = format!("{sum:032x}");

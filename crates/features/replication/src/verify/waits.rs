@@ -22,7 +22,7 @@ use super::Verifier;
 
 const DOCUMENT: &str = "replication-held-versions";
 
-/// The buckets of one destination that have an example.
+/// The most buckets of one destination that have an example.
 const EXAMPLES_MAX: usize = 8;
 
 /// An example is kept for a day of lifecycle rules, and at least this long. Lifecycle jobs run four
@@ -178,7 +178,8 @@ async fn check_example(
     }))
 }
 
-/// What the destination's last repair needs to end with a recovery point; `None` if it has.
+/// What the destination's last repair needs to end with a recovery point; `None` if it has ended
+/// with one, or if there was no repair.
 ///
 /// # Errors
 /// When the cluster's documents cannot be read.

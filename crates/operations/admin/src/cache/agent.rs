@@ -86,7 +86,8 @@ impl CacheAgent {
         let _ = tokio::time::timeout(CHANGE_TIMEOUT, listed).await;
     }
 
-    /// Removes the gateway from the list, after its worker was stopped. Otherwise it ages out.
+    /// Removes the gateway from the list, after its worker was stopped. If that fails, the gateway
+    /// is dropped from the list once its last report is old enough.
     pub async fn leave(&self) {
         self.tasks.lock().clear();
         let remove = |plan: &mut CachePlan| {

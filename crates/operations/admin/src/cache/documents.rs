@@ -27,8 +27,8 @@ pub(super) const REPORT_SECONDS: u64 = 5;
 /// [`REPORT_SECONDS`] plus the skew of clocks that the cluster tolerates.
 pub(super) const SILENT_SECONDS: u64 = 30;
 
-/// A gateway is dropped from the list after this long without a report. If it still runs, it cannot
-/// serve, and joins again when it can.
+/// A gateway is dropped from the list after this long without a report. A gateway that is still
+/// running by then cannot serve requests, and joins again once it can.
 pub(super) const GONE_SECONDS: u64 = 300;
 
 /// A request without a pin ends after this long, so that new gateways do not fetch old models.

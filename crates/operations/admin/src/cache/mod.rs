@@ -33,7 +33,8 @@ use self::{
 };
 use crate::operations::Admin;
 
-/// Every gateway checks each request's keys again and again, and reports on each.
+/// The most requests in the plan. They are limited because every gateway checks each request's keys
+/// again and again, and reports on each request.
 const REQUESTS_MAX: usize = 100;
 
 pub(crate) async fn view(admin: &Admin) -> AdminResult<CacheView> {
@@ -120,8 +121,8 @@ fn parse_target(request: &AdminRequest<'_>) -> AdminResult<WarmTarget> {
     Ok(WarmTarget { bucket, prefix: repository.prefix(), revision })
 }
 
-/// The caller has the data copied to other machines and learns its size, so they must be allowed
-/// to list and read it.
+/// Checks that the caller may list and read the target. Both are needed because warming copies the
+/// data to other machines, and shows its size to the caller.
 async fn authorize(
     admin: &Admin,
     request: &AdminRequest<'_>,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// The most objects of a request. Each costs memory, and a quorum read in every pass.
 pub(super) const OBJECTS_MAX: usize = 100_000;
 
-/// Above the size of the largest list of a commit's files.
+/// The size limit for a tag or a commit list. It exceeds the largest list of a commit's files.
 const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// The objects below a prefix, or a revision of a repository in the hub's bucket.

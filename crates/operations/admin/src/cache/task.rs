@@ -29,10 +29,11 @@ use super::{documents::WarmRequest, target::OBJECTS_MAX};
 
 pub(super) const WORKER: &str = "cache-warming";
 
-/// All requests together have this many chunks in flight, which leaves the rest to clients.
+/// All warming requests together have at most this many chunks in flight, so that they leave
+/// capacity for clients.
 const CHUNKS_AT_ONCE: usize = 4;
 
-/// A chunk has this many bytes, or one stripe.
+/// A chunk has as many whole stripes as fit into this many bytes, and at least one.
 const CHUNK_BYTES: u64 = 8 << 20;
 
 const LOOKUPS_AT_ONCE: usize = 8;
@@ -101,8 +102,8 @@ pub(super) struct WarmTask {
     /// The bodies that were verified or stored since the disk cache's scan number `scan`.
     checked: Mutex<HashSet<CachedBody>>,
     scan: u64,
-    /// The number of passes that may still fetch data for a request without a pin. It then stops
-    /// fetching, because it would evict newer data.
+    /// The number of passes that may still fetch data for a request without a pin. At zero the task
+    /// stops fetching, because the fetched data would evict newer data.
     fills_left: u32,
     failures: u32,
     pause: Duration,

@@ -39,8 +39,9 @@ pub(super) fn drives(view: &ClusterView, wanted: impl Fn(&DriveView) -> bool) ->
 
 /// The space that `info` reports for each drive, by pool.
 ///
-/// `mc admin info` adds up the first drives of each set: all but as many as the first pool has
-/// parity shards. That sum is a pool's usable space only if each drive reports an equal part of it.
+/// `mc admin info` adds up the space of each set's drives, but leaves out as many of the last
+/// drives as the first pool has parity shards. That sum is a pool's usable space only if each
+/// counted drive reports an equal part of it.
 fn usable_per_drive(view: &ClusterView) -> BTreeMap<u32, DriveSpace> {
     let parity = u32::from(parities(view).first().copied().unwrap_or_default());
     let of_pool = |pool: u32| {

@@ -119,8 +119,8 @@ pub(super) async fn of_rules(admin: &Admin, bucket: &str) -> AdminResult<Vec<Des
     Ok(views)
 }
 
-/// `remove-remote-target`. `mc` sends it after it has removed any rule, so a destination stays as
-/// long as another rule names it.
+/// `remove-remote-target`. `mc` sends this call whenever it has removed a rule, so the destination
+/// is kept as long as another rule names it.
 pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let bucket = request.required("bucket")?;
     let arn = Some(request.value("arn")).filter(|arn| !arn.is_empty());

@@ -121,7 +121,8 @@ fn of_bucket(entry: &OmittedEntry<'_>, texts: &StoredSettings) -> Option<Omitted
     })
 }
 
-/// Accounts come after the memberships and keys that their removal would also end.
+/// Finds the omitted grants of users, groups and access keys. An account comes after the
+/// memberships and keys that its removal would also end.
 fn of_identities(omitted: &OmittedFields, directory: &Directory) -> Vec<OmittedGrant> {
     let mut grants = Vec::new();
     for entry in omitted.entries() {

@@ -27,7 +27,7 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 struct LedgerContent {
     #[serde(flatten)]
     history: ProvisionHistory,
-    /// A random number of the node that is applying a file.
+    /// The lease: a random number, chosen by the node that is applying a file.
     lease: Option<u64>,
     #[serde(skip)]
     has_old_key: bool,

@@ -1,4 +1,5 @@
-//! The heal job: locates and heals every version, and locates those that lacked shards again.
+//! The heal job. It locates and heals every version, and then checks again where the shards are for
+//! the versions that lacked some.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -15,7 +15,7 @@ pub(crate) async fn export(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     Ok(ResponseForm::Zip(admin.users.export(request).await?))
 }
 
-/// Older clients read no report, so they get an error if an entry failed.
+/// Imports an archive. Older clients read no report, so they get an error if an entry failed.
 pub(crate) async fn import(
     admin: &Admin,
     request: &AdminRequest<'_>,
