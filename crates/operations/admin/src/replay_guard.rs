@@ -2,8 +2,9 @@
 //! captured request could be replayed to any node for the 15 minutes in which its signature is
 //! valid. There are two mechanisms:
 //!
-//! - A *ticket* is a random token that a node issues for one request. The request is rejected at
-//!   any other node, a second time, and after a restart. adminctl gets a ticket for every change.
+//! - A *ticket* is a random token that a node issues for one request. The request is rejected if
+//!   it is sent to any other node, sent a second time, or sent after the node has restarted.
+//!   adminctl gets a ticket for every change.
 //! - A request without a ticket is remembered by its signature for as long as that is valid. The
 //!   other nodes are notified before it is carried out, and it is rejected if any node has seen it.
 //!

@@ -26,7 +26,8 @@ use crate::{
 };
 
 /// The longest wait for a node to serve requests again, after which the remaining nodes are not
-/// restarted. It also limits the wait until the cluster can work without a node.
+/// restarted. It also limits the wait until the cluster can work without the node that restarts
+/// next.
 const BACK_WAIT: Duration = Duration::from_secs(120);
 
 /// The polling interval during those waits.

@@ -1,8 +1,9 @@
 //! Every admin route, by [`AdminApi`]: its methods, paths, permission, replay guard and handler.
 //!
-//! A request without a row is rejected, even for root. A path that ends with `*` is a prefix, and
-//! applies only if no path matches exactly. A handler's value is anything that converts into a
-//! [`ResponseForm`]. A row that takes a large body names its [`BodyLimit`] after the guard.
+//! A request that matches no row of the table is rejected, even for root. A path that ends with `*`
+//! is a prefix, and applies only if no path matches exactly. A handler's value is anything that
+//! converts into a [`ResponseForm`]. A row that takes a large body names its [`BodyLimit`] after
+//! the guard.
 
 use holdfast_replication::{
     site::{commands, pairing, receiving},

@@ -34,7 +34,8 @@ const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_adm
 
 /// Makes `gateway` serve the admin APIs.
 ///
-/// # Panics If the gateway already serves them.
+/// # Panics
+/// If the gateway already serves them.
 pub fn install(gateway: &GatewayService, config: AdminConfig) -> Arc<Admin> {
     let admin = Arc::new(Admin::new(gateway, config));
     kms_rewrap::register(&admin);

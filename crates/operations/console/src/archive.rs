@@ -23,10 +23,12 @@ use crate::{
     zip::ZipEncoder,
 };
 
-/// The central directory stays in memory until the end. This is about 300,000 names.
+/// The most memory for a zip file's central directory, which stays in memory until the archive
+/// ends. This is enough for about 300,000 names.
 const DIRECTORY_BYTES_MAX: usize = 160 << 20;
 
-/// Only one download at a time may use more than this. The others pause until it ends.
+/// Only one download at a time may have a central directory larger than this. Other downloads that
+/// exceed this size pause until that one ends.
 const SMALL_DIRECTORY_BYTES: usize = 32 << 20;
 static LARGE_DIRECTORIES: Semaphore = Semaphore::const_new(1);
 
@@ -44,8 +46,8 @@ impl From<io::Error> for DownloadAborted {
     }
 }
 
-/// Responds to a form with `bucket`, the `prefix` to remove from names, and a `name` below it for
-/// each object or directory.
+/// Responds to a form with `bucket`, the `prefix` to remove from names, and one `name` for each
+/// object or directory, relative to that prefix.
 pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
     let bucket = form.require("bucket")?.to_owned();
     object_path(&bucket, "")?;

@@ -16,7 +16,7 @@ macro_rules! embed {
     };
 }
 
-/// Names and contents.
+/// The name and content of each embedded file.
 const FILES: &[(&str, &str)] = embed![
     "access.js",
     "api.js",

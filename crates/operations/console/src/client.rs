@@ -18,7 +18,8 @@ use crate::{
     message::{ConsoleError, ConsoleResult, xml_text},
 };
 
-/// The `Host` of requests within the process. The gateway finds no bucket in a name without dots.
+/// The `Host` of requests within the process. It has no dots, so the gateway does not take a part
+/// of it for a bucket name.
 pub(crate) const LOCAL_HOST: &str = "console";
 
 /// Headers from which the gateway learns about the browser. It trusts the last two only if the
@@ -38,7 +39,7 @@ pub(crate) struct UserKeys {
 /// An S3 or admin request without its body.
 pub(crate) struct StoreRequest {
     pub(crate) method: Method,
-    /// Not escaped.
+    /// The path, without URL escaping.
     pub(crate) path: String,
     pub(crate) query: Vec<(String, String)>,
     pub(crate) headers: HeaderMap,

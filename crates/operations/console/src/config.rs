@@ -25,13 +25,15 @@ pub struct ConsoleConfig {
     pub providers: Vec<Arc<dyn LoginProvider>>,
     /// The longest that a session lasts, if the operator limits it.
     pub session_seconds: Option<u64>,
-    /// The time.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
-    /// Must be unpredictable: nonces and CSRF tokens come from it.
+    /// The source of randomness. It must be unpredictable, because nonces and CSRF tokens come from
+    /// it.
     pub random: Arc<dyn Random>,
     /// The cookie key is derived from this. Nodes with the same secret accept the same sessions.
     pub secret: Vec<u8>,
-    /// The cluster's id. It names the cookies, because browsers ignore the port in cookies.
+    /// The cluster's id. It is part of the cookies' names, because browsers ignore the port in
+    /// cookies, and two clusters on one host would otherwise overwrite each other's.
     pub cluster: String,
     /// Proxies whose `X-Forwarded-For` is trusted.
     pub trusted_proxies: TrustedProxies,
@@ -48,7 +50,7 @@ pub struct ConsoleConfig {
 }
 
 impl ConsoleConfig {
-    /// Seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub(crate) fn now_seconds(&self) -> u64 {
         self.clock.wall_micros() / 1_000_000
     }

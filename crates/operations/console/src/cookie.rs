@@ -36,7 +36,8 @@ impl EncryptedCookie {
         Self { name, key: LessSafeKey::new(key) }
     }
 
-    /// The content in a request; `None` if it is missing or was not written by this cluster.
+    /// Returns the content of this cookie in a request; `None` if the cookie is missing or was not
+    /// written by this cluster.
     pub(crate) fn read<T: DeserializeOwned>(&self, request: &HeaderMap) -> Option<T> {
         let piece = |index: usize| {
             let start = format!("{}-{index}=", self.name);

@@ -21,20 +21,20 @@ use crate::config::ConsoleConfig;
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// One hour of them.
+/// The most samples that are kept, which cover one hour.
 const SAMPLES_MAX: usize = 240;
 
 /// The cluster during one interval. Rates are per second.
 #[derive(Debug, Default, PartialEq, Serialize)]
 struct TrafficSample {
-    /// Seconds since 1970.
+    /// When the sample was taken, in seconds since 1970.
     at: u64,
     requests: f64,
     client_errors: f64,
     server_errors: f64,
     received_bytes: f64,
     sent_bytes: f64,
-    /// `None` without requests.
+    /// The median duration of the requests; `None` if there were none.
     median_micros: Option<f64>,
     p99_micros: Option<f64>,
 }

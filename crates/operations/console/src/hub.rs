@@ -17,7 +17,7 @@ use crate::{
     message::{ConsoleError, ConsoleResult, FormValues, json_response},
 };
 
-/// Enough for the list of a commit with the most files.
+/// The size limit of a document. It is enough for the file list of the largest allowed commit.
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Deserialize)]
@@ -35,7 +35,8 @@ enum RevisionChange {
     Remove { revision: String },
 }
 
-/// An access key that the page has just created, so that its token can be revoked separately.
+/// The access key for which a hub token is issued. The page creates a new key for each token, so
+/// that the token can be revoked separately.
 #[derive(Deserialize)]
 pub(crate) struct HubTokenForm {
     access_key: String,
@@ -43,7 +44,8 @@ pub(crate) struct HubTokenForm {
     expires_at: u64,
 }
 
-/// Pages cannot sign this themselves, because browsers have no HMAC on plain HTTP.
+/// Issues a hub token. Pages cannot sign one themselves, because browsers have no HMAC on plain
+/// HTTP.
 pub(crate) fn issue_token(form: &HubTokenForm) -> ConsoleResult {
     let token = HubToken::issue(&form.access_key, &form.secret_key, form.expires_at);
     Ok(json_response(&json!({ "token": token })))
@@ -56,7 +58,8 @@ pub(crate) async fn list_revisions(client: &UserClient, parts: &Parts) -> Consol
     Ok(json_response(&json!(revisions)))
 }
 
-/// Continues if the browser leaves, because an abandoned lock would delay other writers.
+/// Adds or removes a tag, or removes a revision. The change continues if the browser disconnects,
+/// because an abandoned lock would delay other writers.
 pub(crate) async fn change_revision(client: UserClient, form: HubChangeForm) -> ConsoleResult {
     let task = tokio::spawn(async move { apply(&client, form).await });
     task.await.map_err(|why| ConsoleError::unavailable(format!("change the revision: {why}")))?

@@ -13,8 +13,9 @@ use crate::message::{ConsoleBody, ConsoleBodyError};
 
 struct InterruptibleBody {
     body: ConsoleBody,
-    /// A task, because a body is not polled while its client reads nothing, and the event may hold
-    /// a lock meanwhile. `None` once it has occurred.
+    /// The task that waits for the event; `None` once the event has occurred. The wait needs its
+    /// own task because it may hold a lock, and a body is not polled while its client reads
+    /// nothing.
     event: Option<JoinHandle<()>>,
 }
 

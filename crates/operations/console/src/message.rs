@@ -20,12 +20,14 @@ pub(crate) const ANONYMOUS_BODY_BYTES_MAX: usize = 16 << 10;
 /// A client has this long to send such a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pages load from the console alone, and no script can turn text into markup.
+/// The content security policy of pages. They load resources only from the console, and no script
+/// can turn text into markup.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; media-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-/// API responses may hold object bytes. A browser that renders one runs nothing in it.
+/// The content security policy of API responses, which may hold object bytes. A browser that
+/// renders such a response runs nothing in it.
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'; sandbox";
 
 pub(crate) type ConsoleBodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -103,7 +105,8 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap, is_page: bool) {
         ("cache-control", if is_page { "no-cache" } else { "no-store" }),
         ("x-content-type-options", "nosniff"),
         ("referrer-policy", "same-origin"),
-        // An HTML object on the S3 port is the same site, so its requests carry the cookie.
+        // Browsers count an HTML object on the S3 port as the same site as the console, so its
+        // requests carry the cookie. This header keeps it from loading the responses.
         ("cross-origin-resource-policy", "same-origin"),
     ];
     for (name, value) in all {

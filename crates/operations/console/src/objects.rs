@@ -18,7 +18,8 @@ const SHARE_SECONDS_MAX: u64 = 604_800;
 ///
 /// The response is always an attachment, and never has a type that a browser runs as a script or a
 /// style sheet. `<img>`, `<audio>` and `<video>` display an attachment anyway and find its format
-/// in the bytes. Only SVG needs its type (`svg=`), and runs no scripts in `<img>`.
+/// in the bytes. Only SVG needs its real content type, which the parameter `svg` requests. An SVG
+/// runs no scripts in `<img>`.
 pub(crate) async fn download(client: &UserClient, browser: &Parts) -> ConsoleResult {
     let parameters = FormValues::parse(browser.uri.query().unwrap_or_default());
     let key = parameters.require("key")?;
@@ -49,7 +50,7 @@ pub(crate) async fn download(client: &UserClient, browser: &Parts) -> ConsoleRes
     Ok(response)
 }
 
-/// The share dialog.
+/// The values that the user entered in the share dialog.
 #[derive(Deserialize)]
 pub(crate) struct ShareForm {
     bucket: String,
@@ -74,7 +75,7 @@ pub(crate) async fn share(
     let (scheme, host) =
         origin.ok_or_else(|| ConsoleError::invalid("the S3 endpoint is not a URL"))?;
     let path = object_path(&form.bucket, &form.key)?;
-    // This records the sharing in the audit log, and fails where the link would.
+    // This GET records the sharing in the audit log, and fails if the link would not work.
     drop(client.send(StoreRequest::new(Method::GET, &path, &[]), Bytes::new()).await?);
     let now = client.config.now_seconds();
     let seconds = match client.keys.token {

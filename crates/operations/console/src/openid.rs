@@ -1,7 +1,8 @@
 //! Sign-in by OpenID Connect: the authorization code flow with PKCE (RFC 7636).
 //!
-//! The attempt's secrets wait in an encrypted cookie, so any node can finish it. The ID token goes
-//! to the gateway's `AssumeRoleWithWebIdentity`, which verifies it and issues the session's keys.
+//! The secrets of a sign-in attempt are kept in an encrypted cookie, so any node can finish it. The
+//! ID token goes to the gateway's `AssumeRoleWithWebIdentity`, which verifies it and issues the
+//! session's keys.
 
 use std::sync::Arc;
 
@@ -27,8 +28,9 @@ const ATTEMPT_SECONDS: u64 = 900;
 /// URL and headers. The provider then asks the user to confirm.
 const ID_TOKEN_HINT_BYTES_MAX: usize = 4_096;
 
-/// The start of an attempt. Only the browser knows the console's URL behind a proxy; the provider
-/// checks it against the registered ones.
+/// The request that starts a sign-in attempt. It includes `redirect_uri`, because behind a proxy
+/// only the browser knows the console's URL. The provider checks that URI against the registered
+/// ones.
 #[derive(Deserialize)]
 pub(crate) struct OpenIdStart {
     #[serde(default)]

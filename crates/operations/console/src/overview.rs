@@ -16,7 +16,8 @@ use crate::{
     message::{ConsoleError, ConsoleResult, json_response},
 };
 
-/// Both admin requests need `admin:ServerInfo`, as the counters behind the history do.
+/// Responds to `api/overview`. The traffic history needs no permission check of its own: its
+/// counters need `admin:ServerInfo`, and so do the first two admin requests made here.
 pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> ConsoleResult {
     let get = |path| client.fetch(StoreRequest::new(Method::GET, path, &[]), Bytes::new());
     let (cluster, nodes) = tokio::try_join!(get("/_admin/v1/cluster"), get("/_admin/v1/nodes"))?;

@@ -4,17 +4,18 @@
 //! |---|---|---|
 //! | `GET session` | | says who is signed in, and how one can sign in |
 //! | `POST sign-in`, `openid-start`, `openid-finish` | CSRF header | starts a session |
-//! | `POST sign-out` | session, CSRF token | ends it |
+//! | `POST sign-out` | session, CSRF token | ends the session |
 //! | any method, `request` | session, CSRF token | passes an S3 or admin request on |
 //! | `POST permissions`, `policy-check`, `share` | session, CSRF token | see their modules |
 //! | `GET overview`, `health` | session, CSRF token | returns the cluster's state and traffic |
 //! | `POST hub-revisions` | session, CSRF token | tags or removes a revision |
 //! | `GET hub-revisions`, `POST hub-token` | session, CSRF token | lists models; signs a token |
 //! | `GET object` | session | downloads an object |
-//! | `POST zip` | session, CSRF token in the form | downloads many |
+//! | `POST zip` | session, CSRF token in the form | downloads several objects as a zip file |
 //!
-//! `SameSite` does not replace the token: an HTML object on the S3 port is the same site. Before
-//! sign-in the header may have any value, because other origins cannot send a custom header.
+//! `SameSite` does not replace the CSRF token, because browsers count an HTML object on the S3 port
+//! as the same site. Before sign-in the CSRF header may have any value, because other origins
+//! cannot send a custom header.
 
 use std::sync::Arc;
 
@@ -97,7 +98,7 @@ impl Console {
                 let session = self.sessions.find(&parts.headers).await?;
                 let mut response = self.route_session(route, &session, parts, body).await?;
                 let signed_out = self.sessions.signed_out(&session);
-                // Every page polls this route, which must not keep an idle session alive.
+                // Every page polls `health`, and that polling must not keep an idle session alive.
                 if route != "health" {
                     self.sessions.renew(session, response.headers_mut());
                 }

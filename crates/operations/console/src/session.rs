@@ -24,10 +24,12 @@ const IDLE_SECONDS_MAX: u64 = 12 * 3_600;
 /// The cookie is rewritten at most this often to extend the session.
 const RENEW_SECONDS: u64 = 600;
 
-/// With the other headers of a response, this stays within the 4 KiB that nginx accepts by default.
+/// The longest cookie that keeps its tokens. Together with the other headers of a response, a
+/// cookie of this size stays within the 4 KiB that nginx accepts by default.
 const COOKIE_BYTES_MAX: usize = 2_400;
 
-/// The cookie of a longer session token would exceed the 16 KiB that HTTP/2 headers may have.
+/// The longest session token that stays in the cookie if it cannot be stored in the cluster. With a
+/// longer one, the cookie would exceed the 16 KiB that HTTP/2 headers may have.
 const TOKEN_IN_COOKIE_BYTES_MAX: usize = 9_000;
 
 /// The part of a single sign-on that is needed to sign out at the provider.
@@ -74,8 +76,8 @@ impl BrowserSession {
     }
 
     /// The name under which this session's sign-out is recorded. Temporary credentials are new at
-    /// each sign-in, so their user's name is used. Users may choose that name, so it must not equal
-    /// an access key.
+    /// each sign-in, so their user's name is used. Users may choose that name, so it gets a NUL
+    /// prefix, which keeps it from equalling an access key.
     fn owner(&self) -> String {
         match self.keys.token {
             Some(_) => format!("\0{}", self.user),

@@ -1,11 +1,12 @@
 //! The sessions that were signed out, in a document that all nodes read.
 //!
-//! A node uses its copy for [`FRESH`], and a sign-out waits that long before it responds, so a
-//! copied cookie is useless everywhere from then on.
+//! A node reuses its copy of the document for the duration [`FRESH`], and a sign-out waits that
+//! long before it responds, so a copied cookie is useless everywhere from then on.
 //!
 //! Operators need the console most when the cluster has lost its quorum, and the document cannot be
-//! read. A node then uses its last copy if that is [`RECENT`]. If it is not, as after a restart,
-//! any older session may have been signed out, and the node accepts only new ones.
+//! read. A node then uses its last copy if its previous attempt to read the document was within
+//! [`RECENT`]. Otherwise, as after a restart, any existing session may have been signed out, and
+//! the node accepts only sessions that begin from then on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,14 +38,16 @@ const FRESH: Duration = Duration::from_secs(1);
 /// A node that has not tried to read the document for this long may have missed sign-outs.
 const RECENT: Duration = Duration::from_secs(300);
 
-/// The longest that a request waits for the document while the copy is [`RECENT`].
+/// The longest that a request waits for the document if the previous attempt to read it was within
+/// [`RECENT`].
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest wait when the copy is not [`RECENT`]. It is longer, so that a slow cluster is not
-/// mistaken for one without a quorum.
+/// The longest wait if there was no attempt within [`RECENT`]. It is longer than [`READ_TIMEOUT`],
+/// so that a slow cluster is not mistaken for one without a quorum.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sign-outs kept for one user. With more, all of that user's older sessions end.
+/// The most sign-outs that are listed for one user. With one more, the oldest of those sessions
+/// leaves the list, and all of that user's sessions that began up to then count as ended.
 const PER_USER_MAX: usize = 32;
 
 /// Ended sessions by user. A session is known by the microsecond at which it began.
@@ -91,7 +94,7 @@ pub(crate) enum SessionState {
 struct LocalSignOuts {
     /// Sign-outs at this node, which count here even if they could not be stored.
     ended: EndedSessions,
-    /// The last attempt to read the document, by boot time.
+    /// When this node last tried to read the document, on the boot-time clock.
     tried_micros: Option<u64>,
     /// Sessions that began before this wall time may have sign-outs that the copy lacks.
     complete_from_micros: u64,
@@ -133,7 +136,7 @@ impl SignOuts {
         }
     }
 
-    /// Returns when a session has been signed out.
+    /// Waits until a session has been signed out.
     pub(crate) async fn wait_for(self: Arc<Self>, user: String, began: u64) {
         loop {
             tokio::time::sleep(FRESH).await;

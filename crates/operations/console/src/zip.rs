@@ -15,8 +15,9 @@ use zip::{
 const ENTRY_BYTES: usize = 320;
 const NAME_COPIES: usize = 4;
 
-/// Each method returns the next bytes of the archive. Only [`Self::finish`] returns the central
-/// directory. A dropped `ZipWriter` writes one too, but that output is discarded.
+/// Encodes a zip file. Each method that writes returns the next bytes of the archive. Only
+/// [`Self::finish`] returns the central directory. A dropped `ZipWriter` writes one too, but that
+/// output is discarded.
 pub(crate) struct ZipEncoder {
     writer: ZipWriter<StreamWriter<PendingOutput>>,
     /// The bytes of the current file that have not been appended yet.
@@ -90,7 +91,8 @@ impl ZipEncoder {
     }
 }
 
-/// It has a lock because `ZipWriter` lends its output only by shared reference.
+/// The bytes that were written and not yet returned. They are behind a lock because `ZipWriter`
+/// lends its output only by shared reference.
 #[derive(Default)]
 struct PendingOutput(Mutex<Vec<u8>>);
 
@@ -119,7 +121,7 @@ fn safe_name(key: &str) -> String {
     name
 }
 
-/// `None` outside the years 1980 to 2107.
+/// Converts seconds since 1970 to a zip timestamp. Returns `None` outside the years 1980 to 2107.
 fn zip_time(seconds: u64) -> Option<DateTime> {
     let text = date::text(seconds.cast_signed());
     let year = text.get(..4)?.parse().ok()?;

@@ -83,7 +83,7 @@ impl BackgroundReports {
 }
 
 /// A report counts as empty if the caller may not read it, or the node has none. Work that is held
-/// up also shows in the workers.
+/// up is still noticed then, because the status of the nodes' workers shows it too.
 fn parse<T: DeserializeOwned + Default>(
     response: Result<impl AsRef<[u8]>, ReportError>,
 ) -> Result<T, String> {

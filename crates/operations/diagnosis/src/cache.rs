@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Area, Fix, Problem, problem};
 
-/// Shorter faults are usual while a gateway replaces its predecessor.
+/// A cache fault is reported after this long. Shorter faults are usual while a gateway replaces its
+/// predecessor.
 const FAULT_SECONDS_MIN: u64 = 10;
 
-/// A pin may be incomplete for this long before that is a problem. That is enough to fetch a
-/// terabyte.
+/// A pin (a warm request whose data stays cached) is reported once it has been incomplete for this
+/// long. The time is enough to fetch a terabyte.
 const INCOMPLETE_SECONDS_MIN: u64 = 3_600;
 
 /// What the gateways should cache, and what they have.
@@ -46,13 +47,13 @@ pub struct GatewayCacheView {
     pub has_cache: bool,
     /// The cache's size, or less if its disk is full.
     pub capacity_bytes: u64,
-    /// The space of its files.
+    /// The disk space that the cache's files take.
     pub used_bytes: u64,
     /// The space that is reserved for pins.
     pub pinned_bytes: u64,
     /// Bytes that clients have read from the disk since the gateway started.
     pub hit_bytes: u64,
-    /// Bytes that they needed from the nodes instead.
+    /// Bytes that clients requested and that had to come from the nodes instead.
     pub miss_bytes: u64,
     /// What keeps the cache from working as configured; empty if nothing does.
     pub fault: String,
@@ -89,7 +90,7 @@ pub struct WarmProgress {
     pub total_bytes: u64,
     /// How much of that is on the disk.
     pub cached_bytes: u64,
-    /// Why the last attempt has failed; empty if it has not.
+    /// The error of the last attempt; empty if that attempt did not fail.
     pub error: String,
     /// For how long the state has not been `ready`.
     pub incomplete_seconds: u64,

@@ -14,9 +14,9 @@ pub(crate) enum RemedyKind {
     Command,
     /// Nobody has to act.
     Automatic,
-    /// A disk, a node, a link or free space.
+    /// Someone has to repair or add a disk, a node or a link, or free up space.
     Hardware,
-    /// A setting, a certificate, an S3 client or another server.
+    /// Someone has to act on a setting, a certificate, an S3 client or another server.
     External,
 }
 
@@ -78,7 +78,8 @@ impl Fix {
         self
     }
 
-    /// Appends arguments that users have chosen, such as keys, so that none is taken for an option.
+    /// Appends arguments that users have chosen, such as keys, after `--` if one of them would
+    /// otherwise be taken for an option.
     pub(crate) fn with_operands(mut self, operands: &[&str]) -> Self {
         let command = &mut self.remedy.command;
         if operands.iter().any(|operand| operand.starts_with('-')) {

@@ -4,7 +4,8 @@ use holdfast_hub_format::HubStatus;
 
 use crate::{Area, Fix, Problem, problem};
 
-/// Shorter outages and rate limits of upstream are usual, and clients get the stored commit.
+/// A stale tag is reported after this long. Shorter outages and rate limits of the upstream hub are
+/// usual, and clients get the stored commit meanwhile.
 const STALE_SECONDS_MIN: u64 = 600;
 
 pub(crate) fn find(status: &HubStatus) -> Vec<Problem> {

@@ -186,8 +186,8 @@ fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Probl
     keys.chain(node.certificate_warnings.iter().map(|it| node_warning(Area::Other, node, it)))
 }
 
-/// A problem that a node has described, with its fix. Such a text may quote other servers, so only
-/// commands from a fixed list are recognized in it.
+/// Turns a node's warning, whose text includes the fix, into a problem. The text may quote other
+/// servers, so only commands from a fixed list are recognized in it.
 fn node_warning(area: Area, node: &NodeConditionView, warning: &str) -> Problem {
     let fix = if warning.starts_with(ACCEPT_COMMAND) {
         Fix::command("drive accept").losing_data()
@@ -290,7 +290,7 @@ fn find_sets_at_risk(cluster: &ClusterView) -> Vec<Problem> {
         }
         let full = fullest(cluster, set.set);
         let drives = || cluster.drives.iter().filter(|drive| drive.set == set.set);
-        // The drive reports this itself, and deleting objects would not help.
+        // A drive that lacks inodes reports that itself, and deleting objects would not help.
         if drives().any(|drive| drive.space().lacks_inodes) {
             continue;
         }

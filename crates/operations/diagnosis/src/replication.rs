@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Area, Fix, Problem, Severity, problem};
 
-/// A shorter lag is usual after a restart or a large upload.
+/// The longest lag that is not reported. Lags up to this are usual after a restart or a large
+/// upload.
 const LAG_SECONDS_MAX: u64 = 300;
 
 /// What waits for a replication destination, and why.
@@ -36,21 +37,22 @@ pub struct DestinationWaitView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DestinationWaitCause {
-    /// It has no space.
+    /// The destination has no space.
     Full,
     /// Some writes keep failing.
     FailingWrite,
     /// Deletes no longer wait for a failing write, but the recovery point still does.
     UnblockedWrite,
-    /// The recovery point passes writes that cannot be sent, because an operator unblocked them.
+    /// An operator has unblocked writes that cannot be sent, so the recovery point has advanced
+    /// without them.
     LeftOut,
     /// One side has deleted or lost versions that the other still has.
     Undecided,
-    /// It has lost versions.
+    /// The destination has lost versions.
     Lost,
-    /// It has corrupt copies.
+    /// The destination has corrupt copies.
     Corrupt,
-    /// A repair is comparing it with the source.
+    /// A repair is comparing the destination with the source.
     Comparing,
 }
 

@@ -14,7 +14,7 @@ pub struct SiteStatusView {
     pub site: SiteView,
     /// Whether this site was promoted, and has not seen the other one step down.
     pub is_unconfirmed: bool,
-    /// The URLs of the other site of a pair that this cluster has left.
+    /// If this cluster has left a pair of sites, the URLs of the other site in that pair.
     pub former_peer: Vec<String>,
     /// The revocations of this site that the other one has not confirmed, oldest first.
     pub unconfirmed_revocations: Vec<UnconfirmedRevocationView>,

@@ -6,7 +6,7 @@ use holdfast_types::view::{NodeConditionView, NodeWorkerView};
 
 use crate::{Area, Fix, Problem, Severity, problem};
 
-/// Shorter failures are usual while nodes restart.
+/// A failing worker is reported after this long. Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
 
 /// A wait is reported after this long. It is less than five minutes, so that a wait shows within
@@ -27,8 +27,8 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
     found
 }
 
-/// The old files that cannot be deleted. They may be the cause of an outage, because they fill a
-/// drive.
+/// Reports a lasting failure of the `old-files` worker to delete files. Those files may be the
+/// cause of an outage, because they fill a drive.
 pub(crate) fn find_kept_files(nodes: &[NodeConditionView]) -> Option<Problem> {
     nodes.iter().find_map(|node| {
         lasting_failure(node, node.workers.iter().find(|worker| worker.name == "old-files")?)
@@ -43,8 +43,8 @@ fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<
     let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
     let fix = "fix that cause; `adminctl status workers` shows it on all nodes";
-    // The site's error is also among the warnings, where older releases look for it.
-    // A disk cache's fault is in the view of the caches.
+    // Two failures are already reported elsewhere. The `site` worker's error is also among the
+    // node's warnings, where older releases look for it. A disk cache's fault is in `CacheView`.
     let is_listed =
         (name == "site" && node.event_warnings.contains(last_error)) || name == "disk-cache";
     (!is_listed).then(|| problem(Area::Other, what, Fix::external(fix)))
@@ -57,7 +57,7 @@ fn past_panic(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Probl
 }
 
 /// One problem for all work that has been held up for long. `others` are the problems found so far,
-/// which are its usual cause.
+/// which are the usual cause of such a wait.
 pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> Option<Problem> {
     let workers = nodes.iter().flat_map(|node| node.workers.iter().map(move |it| (node, it)));
     let held_up = workers.filter(|(_, it)| it.waiting_seconds >= Some(WAITING_SECONDS_MIN));

@@ -1,9 +1,9 @@
 //! Makes the cluster match a provisioning file, for `adminctl apply` and at startup.
 //!
 //! A *manifest* is the parsed file. Everything is first tried on copies of the bucket settings and
-//! of the user directory, so an invalid file changes nothing. Then each bucket that differs takes
-//! one write, and all users take one together. After an interruption, the next run finds the
-//! remaining differences.
+//! of the user directory, so an invalid file changes nothing. Then each bucket that differs is
+//! changed with one write, and all users are changed with one more. After an interruption, the next
+//! run finds the remaining differences.
 //!
 //! | module | holds |
 //! |---|---|
@@ -47,8 +47,9 @@ pub enum ProvisionOutcome {
     Stale,
 }
 
-/// Applies a file, given as its name and manifest, even if it was applied before. Without a file,
-/// this only takes the `action`.
+/// Applies a file, given as its name and manifest, even if it was applied before. The `action` says
+/// what to do with the access that earlier files granted and that is no longer listed. Without a
+/// file, this only carries out that action.
 pub(crate) async fn apply(
     admin: &Admin,
     file: Option<(Option<&str>, &Manifest)>,
@@ -79,7 +80,8 @@ pub(crate) async fn apply(
     let is_settled =
         action == OmittedAction::Keep || (action == OmittedAction::Prune && remaining.is_empty());
     if is_settled && !is_dry_run {
-        // Fields that another file has omitted meanwhile were not shown, and stay in `status`.
+        // If another file has omitted more fields meanwhile, the operator has not seen those.
+        // Nothing is dismissed in that case, so `adminctl status` keeps reporting them.
         let dismiss = |history: &mut ProvisionHistory| {
             if history.omitted == omitted {
                 history.omitted.dismiss();
@@ -92,7 +94,7 @@ pub(crate) async fn apply(
 }
 
 /// Describes the access that an earlier file granted, and that the current file no longer lists. A
-/// read-only site has none, because they are withdrawn at the primary.
+/// read-only site reports none, because such grants are withdrawn at the primary.
 pub(crate) async fn omitted_grants(admin: &Admin) -> AdminResult<Vec<String>> {
     let omitted = ProvisionLedger(admin).history().await?.omitted;
     let grants = grants::find(admin, &omitted).await?;
@@ -261,7 +263,8 @@ async fn differences(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, 
     Ok(kept)
 }
 
-/// Makes the next [`apply_at_startup`] a first application, after an import.
+/// Records that an import has replaced users and settings, so that the next [`apply_at_startup`]
+/// treats the file as if it had never been applied.
 ///
 /// # Errors
 /// When the cluster is unavailable.
@@ -302,7 +305,7 @@ pub async fn is_read_only(admin: &Admin) -> Result<bool, ProvisionError> {
     Ok(!admin.site().read().await?.role.accepts_changes())
 }
 
-/// Whether the cluster has a bucket or a user.
+/// Whether the cluster has a bucket or a user. Also returns true if the users cannot be read.
 ///
 /// # Errors
 /// When the buckets cannot be listed.

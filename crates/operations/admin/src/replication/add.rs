@@ -16,7 +16,8 @@ use crate::operations::Admin;
 
 const ENDPOINTS_MAX: usize = 32;
 
-/// Bytes per second. A lower limit is almost certainly a number that lacks its unit.
+/// The lowest bandwidth limit that is accepted, in bytes per second. A smaller value is almost
+/// certainly a number that lacks its unit.
 const BANDWIDTH_MIN: u64 = 10_000;
 
 /// The body of a request to add or change a destination. An absent option keeps its stored value.
@@ -38,11 +39,13 @@ pub(crate) struct DestinationRequest {
     pub(crate) prefix: Option<String>,
     /// For a mirror, whether it deletes objects.
     pub(crate) deletes: Option<bool>,
-    /// Whether a mirror treats the existing copies from other sources as its own.
+    /// Whether a mirror treats the copies that another source has written to the remote bucket as
+    /// if this source had written them.
     pub(crate) take_over: bool,
     /// For a rule, whether the deletion of versions is left out of replication.
     pub(crate) no_deletes: Option<bool>,
-    /// The ID of the destination to change, if its address may be new.
+    /// The ID of the destination to change, which lets the request give it a new address. Without
+    /// an ID, the destination is found by its address.
     pub(crate) id: Option<String>,
     /// Whether the client stores the rule itself, as `mc` does.
     #[serde(skip)]
@@ -79,7 +82,8 @@ pub(crate) async fn add(
         new.taken_over_micros = admin.clock.wall_micros();
     }
     // The old recovery point is not valid for another remote bucket. The resync starts both before
-    // and after the change, so that this also holds if the command is interrupted.
+    // and after the change, so that the old recovery point is discarded even if the command is
+    // interrupted.
     let has_moved = old.as_ref().is_some_and(|old| {
         old.remote_bucket_id != new.remote_bucket_id || !old.has_same_buckets(&new)
     });
@@ -105,7 +109,8 @@ pub(crate) async fn add(
     Ok(new)
 }
 
-/// The destination that the request changes, if any, and its new, probed state.
+/// Returns the stored destination that the request changes, if there is one, and the destination to
+/// store, after a probe has shown that it works.
 async fn describe(
     admin: &Admin,
     request: &DestinationRequest,

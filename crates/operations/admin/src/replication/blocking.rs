@@ -49,7 +49,7 @@ pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<St
     ))
 }
 
-/// `BUCKET/KEY`.
+/// Formats the path of a change as `BUCKET/KEY`.
 pub(super) fn path_of(change: &VersionChange) -> String {
     format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key))
 }

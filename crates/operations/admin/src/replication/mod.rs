@@ -8,8 +8,8 @@
 //! | module | holds |
 //! |---|---|
 //! | `add` | adding or changing a destination, with its rule |
-//! | `blocking` | the write that holds back its deletes |
-//! | `overlap` | checking that it does not write another destination's keys |
+//! | `blocking` | the write that holds back a destination's deletes |
+//! | `overlap` | checking that a destination does not write another destination's keys |
 //! | `probe` | checking that a destination works |
 //! | `status` | the backlog, recovery point and counters |
 //! | `waits` | what waits for a destination, and why |
@@ -38,8 +38,8 @@ use http::StatusCode;
 pub(crate) use self::status::status;
 use crate::operations::Admin;
 
-/// The state of all destinations. Also removes those of deleted buckets, once their last deletes
-/// have arrived. One node calls this regularly.
+/// The state of all destinations. Also removes the destination of a deleted bucket, once it has
+/// received the bucket's last deletes. One node calls this regularly.
 ///
 /// # Errors
 /// When the store does not respond.
@@ -57,7 +57,8 @@ pub async fn watch_destinations(admin: &Admin) -> AdminResult<Vec<DestinationVie
     Ok(views)
 }
 
-/// The destinations of a bucket, or those of them with this ID, ARN or URL. Never empty.
+/// Returns the destinations of a bucket or, if `which` is given, only those with that ID, ARN or
+/// URL. Fails if there are none.
 pub(crate) async fn select(
     admin: &Admin,
     bucket: &str,

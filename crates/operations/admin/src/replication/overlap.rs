@@ -8,8 +8,9 @@ use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use super::unusable;
 use crate::operations::Admin;
 
-/// Checks a destination that is to get the keys under `prefix`. This finds only servers with the
-/// same address; the sender also checks the source of each object that it replaces.
+/// Checks a destination that is to get the keys under `prefix`. This finds an overlap only if both
+/// destinations use the same address for the server; the sender also checks the source of each
+/// object that it replaces.
 pub(super) async fn check(admin: &Admin, new: &RemoteDestination, prefix: &str) -> AdminResult<()> {
     let own = new.remote_key(prefix);
     for other in admin.destinations.all() {

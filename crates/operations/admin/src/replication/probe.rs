@@ -14,8 +14,8 @@ use http::{HeaderMap, Method, StatusCode};
 
 use crate::{minio::cluster::uuid, operations::Admin};
 
-/// The time limit for one endpoint: longer than that of a connection, and shorter than
-/// `adminctl`'s.
+/// The time limit for probing one endpoint. It is longer than the timeout for connecting, and
+/// shorter than the time that `adminctl` waits for the response.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const IS_SOURCE: &str = "this is the source bucket itself; choose another bucket";

@@ -23,7 +23,8 @@ const MEASURED_AT_ONCE: usize = 8;
 
 pub(super) const FAILING_KEYS_MAX: usize = 20;
 
-/// The destinations of one bucket or of all, by bucket, with the counters of all nodes.
+/// Returns the destinations of one bucket or of all buckets, sorted by bucket. Their counters are
+/// summed over all nodes.
 pub(crate) async fn status(
     admin: &Admin,
     bucket: Option<&str>,
@@ -170,7 +171,8 @@ fn progress(job: &JobView) -> String {
     if job.error.is_empty() { text } else { format!("{text}; it is retried after: {}", job.error) }
 }
 
-/// `measured_micros` is the time just before the backlog in `sum` was measured.
+/// Adds one node's counters and failures, `part`, to `sum`. `measured_micros` is the time just
+/// before the backlog in `sum` was measured.
 fn add_counters(sum: &mut DestinationView, part: DestinationView, measured_micros: u64) {
     sum.sent += part.sent;
     sum.sent_bytes += part.sent_bytes;

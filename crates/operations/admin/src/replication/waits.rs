@@ -64,7 +64,8 @@ async fn describe(
     })
 }
 
-/// Why writes do not arrive, and the path of one. `failing` has the failures that nodes remember.
+/// Returns why writes do not reach the destination, and the path of one such write. `failing` has
+/// the failures that nodes remember.
 async fn find_failing(
     admin: &Admin,
     destination: &RemoteDestination,

@@ -47,7 +47,8 @@ async fn test_default_key(keys: &KeyRing, status: &RingStatus) -> Option<String>
     Some(format!("root key {id} cannot wrap and unwrap the default key {name}: {error}"))
 }
 
-/// Unwraps a probe with the node's preferred root key, and reports that key's ID.
+/// Unwraps the wrapped test key in `probe` with the node's preferred root key, and reports the ID
+/// of that root key.
 pub fn probe(keys: &KeyRing, probe: RootKeyProbe) -> ReportStream {
     let root = keys.settings().roots.first().cloned();
     one(async move {

@@ -25,7 +25,7 @@ const WAITING_MAX: usize = 4096;
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Streams every request of this node that begins from now on and passes the filter. A reader that
-/// is too slow misses some, and gets a notice with their number.
+/// is too slow misses some, and gets a notice that says how many.
 pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportStream {
     let (reader, documents) = mpsc::channel(WAITING_MAX);
     tokio::spawn(forward_requests(activity.listen(), node.to_owned(), filter, reader));
@@ -147,7 +147,7 @@ mod tests {
         Arc::new(RequestView { path, status, is_complete: true, ..RequestView::default() })
     }
 
-    /// A slow reader misses the requests that do not fit its queue, and gets their number. Requests
+    /// A slow reader misses the requests that do not fit its queue, and is told how many. Requests
     /// that its filter excludes are not counted.
     #[tokio::test]
     async fn a_slow_reader_is_told_what_it_missed() {

@@ -7,8 +7,8 @@
 //! | `mark` | `set` | Marks the set's drives, so that none of them is rebuilt meanwhile |
 //! | `open` | `set`, `drives` | Opens the named drives as they are |
 //! | `begin` | `set`, `empty`, `ranges` | Raises the epoch, and gives up corrupt key ranges |
-//! | `records`, `objects` | `set`, `empty`, `from` | Makes the drives agree on some registers |
-//! | `close-ranges` | `set`, `empty`, `epoch` | Lets those key ranges count again |
+//! | `records`, `objects` | `set`, `empty`, `from` | Reconciles the next batch of registers |
+//! | `close-ranges` | `set`, `empty`, `epoch` | Lets drives count again for the given-up ranges |
 //! | `buckets` | | Checks the records of all buckets |
 //! | `restored` | | Ends the backup, and separates the cluster from its original |
 //! | `finish` | `set`, `empty` | Starts the checks of the shards, and removes the marks |

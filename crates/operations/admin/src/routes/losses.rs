@@ -28,8 +28,9 @@ use crate::{
     replication::{changes, select_one},
 };
 
-/// The versions in the erasure set `set`. `scope` names a [`LossScope`]. For `needing`, `drives` is
-/// a drive's ID, and for `accepted` a list of `ID:MICROS`.
+/// Lists the versions in the erasure set `set` that a command would give up. `scope` names a
+/// [`LossScope`]. For `needing`, `drives` is a drive's ID, and for `accepted` a list of
+/// `ID:MICROS`.
 pub(crate) async fn of_set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
     let wrong = |name: &str| invalid("InvalidArgument", format!("{name} is not valid"));
     let finder = admin.view()?.losses().ok_or_else(|| not_implemented("this admin API path"))?;
@@ -68,9 +69,9 @@ pub(crate) async fn of_replica(admin: &Admin, request: &AdminRequest<'_>) -> Adm
     Ok(changes(admin)?.waiting_keys(&ids, request.value("marker")).await?)
 }
 
-/// The changes that wait for the other site. With `rejoin=true`, a site that no longer sends any
-/// returns the versions and revocations that only it has. With `promote=true`, it returns the
-/// revocations that only the other site has.
+/// The changes that wait for the other site. With `rejoin=true`, if this site no longer sends
+/// changes, the result is instead the versions and revocations that only this site has. With
+/// `promote=true`, the result is the revocations that only the other site has.
 pub(crate) async fn of_site(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
     if request.is_true("promote") {
         return Ok(promotion_losses(admin.local_site()?).await?);

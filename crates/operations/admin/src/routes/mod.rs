@@ -1,6 +1,7 @@
-//! The handlers of adminctl's and the console's routes that do not fit into a row of the table.
+//! The handlers of adminctl's and the console's routes that do not fit into a row of the route
+//! table.
 //!
-//! Most reads return a [`holdfast_types::view`] as JSON, and most changes one line of text.
+//! Most reads return a [`holdfast_types::view`] as JSON, and most changes return one line of text.
 
 pub(crate) mod accept;
 pub(crate) mod apply;

@@ -62,7 +62,8 @@ fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
     })
 }
 
-/// A caller who may not see all access keys sees their own.
+/// Lists the access keys of the user that the parameter `user` names. Without it, lists all keys,
+/// or only the caller's own if the caller may not see all.
 pub(crate) async fn access_keys(
     users: &UserAdmin,
     request: &AdminRequest<'_>,

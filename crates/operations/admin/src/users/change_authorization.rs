@@ -87,8 +87,8 @@ fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
     permissions.for_operation(operation, (expires_micros != 0).then_some(seconds))
 }
 
-/// Whether a change cannot grant anything. Removing a policy or a group membership can, because the
-/// policies that are lost may contain a Deny.
+/// Whether a change cannot grant anything. Removing a policy or a group membership can grant
+/// access, because the policies that are lost may contain a Deny.
 const fn only_revokes(change: &Change) -> bool {
     matches!(
         change,
@@ -138,9 +138,9 @@ pub(super) async fn check_order(
     Ok(order)
 }
 
-/// The precondition for an OpenID user who creates or edits their own key. All their keys share one
-/// record, so a session from a client with fewer permissions must not obtain a key that has those
-/// of another client.
+/// The precondition for an OpenID user who creates or edits their own key. All keys of that user
+/// get their permissions from one record. A session from an OpenID client with fewer permissions
+/// must not obtain a key that has the permissions of another client.
 fn same_client(
     permissions: &Permissions,
     directory: &Directory,
@@ -231,8 +231,9 @@ pub(crate) async fn check_keys_of(
                    user's keys; use the user's own credentials";
         return Err(refused(why));
     }
-    // A workload needs an explicit permission, because a key would outlive its job, and a public
-    // provider issues tokens to anyone.
+    // A workload (an automated job that signs in with an OpenID token) needs an explicit permission
+    // to change its own keys, because a key would outlive the job, and a public provider issues
+    // tokens to anyone.
     let is_workload = matches!(permissions.caller(), Caller::Session(session)
         if session.claims.contains_key(WebClaims::WORKLOAD_CLAIM));
     if touch == KeyAccessKind::Change && is_workload {

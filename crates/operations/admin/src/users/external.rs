@@ -43,8 +43,8 @@ pub(crate) struct UserLookup<'a> {
 }
 
 impl UserLookup<'_> {
-    /// The owner of credentials that `name` refers to; the caller if it is empty. A DN is resolved
-    /// without an LDAP query, so that the keys of a deleted user can be managed.
+    /// Returns the owner of credentials that `name` refers to, or the caller if `name` is empty. A
+    /// DN is resolved without an LDAP query, so that the keys of a deleted user can be managed.
     pub(crate) async fn parent(&self, name: &str) -> AdminResult<Parent> {
         let own = UserAdmin::parent_named(self.request, self.directory, "")?;
         let record = self.directory.external().user(self.directory.name_of(&own));
@@ -96,7 +96,8 @@ impl UserLookup<'_> {
         }
     }
 
-    /// The owner of a new access key, and the record to store for an external one.
+    /// The owner of a new access key, and the user record to store if that owner is an LDAP or
+    /// OpenID user.
     pub(super) async fn key_owner(
         &self,
         name: &str,
@@ -210,8 +211,8 @@ pub(crate) async fn end_sessions_of(
 }
 
 /// Checks that an LDAP user or group exists before its policies change, and returns it with its DN.
-/// A holder that already has policies needs no LDAP query, so that they can be detached after it
-/// was deleted.
+/// A user or group that already has policies needs no LDAP query, so that the policies can still be
+/// detached after its LDAP entry was deleted.
 pub(crate) async fn resolve_holder(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,

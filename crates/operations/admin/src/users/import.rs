@@ -16,7 +16,7 @@ use super::{
 };
 use crate::archive;
 
-/// The size limit of an archive, which fits a full directory after compression.
+/// The size limit of an archive. It is large enough for a full user directory after compression.
 pub(crate) const ARCHIVE_BYTES_MAX: usize = 32 << 20;
 
 /// How an archive is imported.
@@ -26,7 +26,7 @@ pub(crate) struct ImportOptions {
     pub(crate) roots: Vec<String>,
     /// Set if this repeats an earlier import, to apply the source's changes since then.
     pub(crate) update: Option<ImportUpdate>,
-    /// Whether it only reports what it would do.
+    /// Whether the import only reports what it would do.
     pub(crate) is_dry_run: bool,
     pub(crate) source: SourceReport,
 }
@@ -96,7 +96,7 @@ impl UserAdmin {
         let mut imported = self.users.change(change).await.map_err(refusal)?;
         let by = self.name_of(permissions, &directory);
         tracing::info!(by, "users imported: {} entries", imported.len());
-        // Older MinIO clients show no report.
+        // Log the problems too, because older MinIO clients do not show the import's report.
         for ImportedEntry { kind, name, outcome } in &imported {
             if let (ImportedKind::Policy, EntryOutcome::Failed(why)) = (kind, outcome) {
                 tracing::warn!(policy = name, "a policy was not carried over: {why}");

@@ -148,7 +148,7 @@ impl UserAdmin {
         Change::EndSessions { parent, before_micros: now + AHEAD_MICROS }
     }
 
-    /// The owner of access keys that `user` names; the caller if it is empty.
+    /// Returns the owner of access keys that `user` names, or the caller if `user` is empty.
     pub(crate) fn parent_named(
         request: &AdminRequest<'_>,
         directory: &Directory,

@@ -1,5 +1,5 @@
-//! The buckets and prefixes that the caller may use, for the console. ListBuckets leaves out a
-//! bucket in which they may use only some prefixes.
+//! The buckets and prefixes that the caller may use, for the console. ListBuckets is not enough for
+//! that, because it leaves out a bucket in which the caller may use only some prefixes.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::{UserAdmin, settings_of};
 #[derive(Serialize)]
 pub(crate) struct UsableBucket {
     name: String,
-    /// Seconds since 1970.
+    /// When the bucket was created, in seconds since 1970.
     created: u64,
     is_public: bool,
 }

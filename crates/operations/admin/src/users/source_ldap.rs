@@ -12,7 +12,7 @@ use holdfast_s3_gateway::{
     identity::LdapDirectory,
 };
 
-/// Each lookup has its own connection to the LDAP server.
+/// The most DNs that are looked up at once. Each lookup has its own connection to the LDAP server.
 const LOOKUPS_AT_ONCE: usize = 16;
 
 /// The facts that a running MinIO has reported about itself. `None` means unknown.

@@ -65,7 +65,7 @@ pub(crate) fn by_dn(
     all.values().map(|attached| (attached.dn.as_str(), &attached.policies))
 }
 
-/// The names of the holders of each policy.
+/// The names of the users or groups that each policy is attached to.
 pub(crate) fn by_policy<'a>(
     holders: impl Iterator<Item = (&'a str, &'a SortedNames)>,
 ) -> BTreeMap<&'a str, Vec<String>> {

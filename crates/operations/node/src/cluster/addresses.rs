@@ -2,12 +2,13 @@
 //!
 //! A node with drives writes its new address into the layout itself. The other nodes read it from
 //! the layout register, or from the layout on that node's drives, which they reach at the address
-//! in their volumes. A node with empty disks has no layout, so the other nodes write its address.
+//! in their own volumes setting. A node with empty disks has no layout, so the other nodes write
+//! its address.
 //!
 //! If the volumes name none of the layout's addresses, the drives may be copies whose originals
-//! still run there. The node never contacts those addresses, and forgets them once most nodes run
-//! at the new ones (INV-BACKUP-3). That counts as a *separation* in the layout, as does a restore.
-//! Nodes with different numbers of separations refuse each other.
+//! still run at those addresses. The node never contacts those addresses, and forgets them once
+//! most nodes run at the new ones (INV-BACKUP-3). That counts as a *separation* in the layout, as
+//! does a restore. Nodes with different numbers of separations refuse each other.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -32,7 +33,8 @@ use crate::{
     failure::FatalError,
 };
 
-/// How often a node that has left all addresses looks for the others at their new ones.
+/// How often a node looks for the other nodes at their new addresses, when its volumes name none of
+/// the layout's addresses.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// Returns the layout with this node at the address that its volumes give it. `named` has the URLs
@@ -193,8 +195,8 @@ fn find_replacements<'a>(
     has_same_shape.then(|| vacated.into_keys().zip(unknown).collect())
 }
 
-/// Finds this node in the layout under its old address. That is a node which the volumes omit, and
-/// most of whose drives are here.
+/// Finds this node in the layout under its old address. It is the layout's node that the volumes
+/// omit, and that has most of its drives on this machine.
 fn moved_node(layout: &Layout, named: &[String], own: &NodeSurvey) -> Option<NodeIndex> {
     // Volumes without hosts say nothing about the address.
     if named.is_empty() || layout.node(&own.url).is_some() {
