@@ -21,7 +21,8 @@ const PATH: &str = "/_admin/v1/drive/accept";
 /// The time limit of one step, which may read the logs of many drives.
 const STEP_TIME: Duration = Duration::from_secs(600);
 
-/// Attempts at one step. Nodes need a moment to notice that drives are back.
+/// The most attempts at one step. A step is retried because nodes need a moment to notice that
+/// drives are back.
 const ATTEMPTS: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -178,7 +179,8 @@ impl AcceptRun {
         Ok(())
     }
 
-    /// Ends the backup that the copies were taken in, and separates the cluster from its original.
+    /// Ends the backup during which the drives were copied, and separates the restored cluster from
+    /// the original one.
     async fn note_restore(&self) -> Result<(), ClientError> {
         match self.post(&[("step", "restored")]).await {
             // An older release has no such step.
@@ -208,8 +210,8 @@ impl AcceptRun {
     }
 
     /// Returns the keys that are lost with the corrupt ranges. This must run before the ranges are
-    /// closed, while the drives can still name the keys. The confirmed plan is not enough, because
-    /// it lacks the keys of a range that was found just before it was made.
+    /// closed, while the drives can still name the keys. A new plan is requested, because the
+    /// confirmed one lacks the keys of any range that was found just before that plan was made.
     async fn find_lost_keys(&self, confirmed: &AcceptPlan) -> Result<Vec<LossView>, ClientError> {
         let mut sets = self.plan(false).await?.sets;
         sets.retain(|set| confirmed.sets.iter().any(|it| it.set == set.set));

@@ -1,7 +1,8 @@
 //! Edits a bucket policy for `mc anonymous set`. The `mc` in Holdfast's container image is a script
 //! that cannot parse JSON, so it calls this command.
 //!
-//! The statements have the form that MinIO's client writes, so each can edit those of the other.
+//! The statements have the form that MinIO's client writes, so that client and this command can
+//! edit each other's statements.
 
 use holdfast_preflight::text::printable;
 use holdfast_provision::AnonymousAccess;

@@ -129,7 +129,8 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     if is_ready { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
 }
 
-/// Shows the progress until no gateway is warming, and returns that of each gateway.
+/// Shows the progress until no gateway is warming, and returns each gateway's name and final
+/// progress.
 async fn wait(
     client: &Client,
     target: &str,

@@ -77,7 +77,8 @@ pub(crate) async fn reset(
     losses.carry_out(&effect, LossPrompt::Always, client.post(PATH, &query)).await
 }
 
-/// Lists all buckets page by page, and returns the sums of those that use the key.
+/// Lists all buckets page by page, and returns the total usage of the KMS key for each bucket that
+/// uses it.
 async fn find_usage(client: &Client, name: &str) -> Result<Vec<KeyUsageView>, ClientError> {
     let mut buckets: Vec<KeyUsageView> = Vec::new();
     let mut next: Vec<(String, String)> = Vec::new();

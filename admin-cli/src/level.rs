@@ -78,7 +78,7 @@ fn describe(view: &LevelView) -> String {
     format!("the cluster is at level {level}, and cannot be raised to {newest} yet:\n{obstacles}")
 }
 
-/// The level in one line of `adminctl status`.
+/// Describes the cluster level in one line, for `adminctl status`.
 pub(crate) fn summary(level: ClusterLevel) -> String {
     match level < ClusterLevel::NEWEST {
         true => format!(

@@ -1,17 +1,18 @@
-//! `adminctl`: asks a Holdfast cluster how it is, and tells its nodes what to do about drives.
+//! `adminctl`: the command-line tool that inspects and manages a Holdfast cluster.
 //!
-//! Owns the command line, its tables and its JSON. Talks to nodes' S3 endpoints with signed requests;
-//! what it changes is done by the node it is about. Commands that prepare this machine need no node.
+//! This crate defines the command line, and prints results as tables or JSON. It sends signed
+//! requests to the S3 endpoints of nodes, and each change is made by the node that it concerns.
+//! Commands that prepare this machine need no node.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `accept` | continuing with drives that have lost writes |
 //! | `anonymous` | bucket policies for the image's `mc anonymous set` |
 //! | `apply` | buckets and users from a provisioning file |
-//! | `backup` | copies of the drives that are of one moment |
+//! | `backup` | making sure that copies of the drives are consistent with each other |
 //! | `buckets` | the usage and quotas of buckets |
 //! | `cache` | warming the disk caches of gateways |
-//! | `client` | one signed request |
+//! | `client` | signing admin requests and sending them to a node |
 //! | `confirm` | the question before a command with lasting effects |
 //! | `events` | the targets of bucket notifications |
 //! | `help` | the commands of `--help`, grouped by task |
@@ -21,10 +22,10 @@
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
 //! | `kms_removal` | removing a key, and starting a new key ring |
-//! | `losses` | the keys that a command gives up, listed before it does |
-//! | `members` | drives, sets and healing: which nodes are asked |
-//! | `metrics` | figures for Prometheus, and its token |
-//! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
+//! | `losses` | listing the keys that a command will give up |
+//! | `members` | the commands `drive`, `set` and `heal`, and which nodes they are sent to |
+//! | `metrics` | Prometheus metrics, and the token for scraping them |
+//! | `nodes` | checking the machines of all nodes, and the network between them |
 //! | `perf` | how fast drives, network and objects are |
 //! | `pools` | adding, rebalancing and decommissioning pools |
 //! | `preflight` | whether this machine is fit for a node |
@@ -33,17 +34,17 @@
 //! | `quarantine` | versions that cannot be restored |
 //! | `quorum_warning` | the warning before a command costs a set its quorum |
 //! | `replicate` | the replication and mirroring of buckets |
-//! | `scrub` | the scrub: orders and its table |
+//! | `scrub` | controlling the scrub and showing its status |
 //! | `settings` | the endpoint, credentials and volumes of the node on this machine |
 //! | `site` | the standby site, and failover |
-//! | `sizes` | what each node takes on at a time |
-//! | `status` | how full it is, what is wrong, what may stop, why a request was slow |
-//! | `support` | an archive with all that helps to find a fault |
+//! | `sizes` | the limits and buffer sizes of each node |
+//! | `status` | capacity, problems, whether a node can be stopped, and why a request was slow |
+//! | `support` | an archive of diagnostic data for troubleshooting |
 //! | `tables` | tables for people |
-//! | `top` | what requests, drives and the network do now |
-//! | `trace` | requests as they end |
+//! | `top` | live rates of requests, drive I/O and network traffic |
+//! | `trace` | printing client requests as they complete |
 //! | `users` | users, groups, policies and access keys |
-//! | `volumes` | volumes on the command line |
+//! | `volumes` | parsing the drive directories that a command line names |
 //! | `wipe` | removes a cluster's files from this machine |
 
 mod accept;
@@ -447,7 +448,7 @@ pub fn command() -> clap::Command {
     Arguments::command()
 }
 
-/// Carries out the command line of this process, and prints what came of it.
+/// Carries out the command line of this process, and prints the result.
 pub async fn start() -> ExitCode {
     let arguments = Arguments::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let json = arguments.json;
@@ -462,7 +463,7 @@ pub async fn start() -> ExitCode {
     }
     let (text, code) = match run(AdminHost::real(), arguments).await {
         Ok((text, code)) if json => (as_json(text), code),
-        // Keys, paths and what drives say are other people's text.
+        // Keys, paths and messages from drives are untrusted text, so make them safe to print.
         Ok((text, code)) => (printable(&text), code),
         // A reader that has seen enough (`| head`) closes the pipe, which is no error.
         Err(ClientError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => {
@@ -494,7 +495,7 @@ pub async fn run_on(host: AdminHost, line: Vec<String>) -> Result<String, String
     }
 }
 
-/// Prints what came of a command that needs no node.
+/// Prints the result of a command that needs no node.
 fn finish(done: Result<String, String>) -> ExitCode {
     match done {
         Ok(text) => print(&text, ExitCode::SUCCESS),
@@ -505,7 +506,7 @@ fn finish(done: Result<String, String>) -> ExitCode {
     }
 }
 
-/// Refuses arguments as `clap` does, with the same code.
+/// Prints an error, and returns exit code 2, which `clap` also uses for invalid arguments.
 fn refuse(error: &str) -> ExitCode {
     eprintln!("adminctl: {error}");
     ExitCode::from(2)
@@ -521,7 +522,8 @@ fn print(text: &str, code: ExitCode) -> ExitCode {
     }
 }
 
-/// Prints the answer to an order: a line for people, `message` for programs.
+/// Returns a command's output as JSON. Output that is not JSON already becomes the `message` field
+/// of an object.
 fn as_json(text: String) -> String {
     match serde_json::from_str::<serde::de::IgnoredAny>(&text) {
         Ok(_) => text,
@@ -532,7 +534,7 @@ fn as_json(text: String) -> String {
 async fn run(host: AdminHost, arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let (user, password) = match (arguments.user, arguments.password) {
         (Some(user), Some(password)) => (user, password),
-        // Nobody looks at its keys.
+        // The health check needs no credentials, so empty ones are enough.
         _ if matches!(arguments.subject, AdminCommand::Health) => Default::default(),
         _ => return Err(ClientError::NoCredentials),
     };
@@ -560,7 +562,7 @@ async fn run(host: AdminHost, arguments: Arguments) -> Result<(String, ExitCode)
     Ok((text, if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
 }
 
-/// What a node answers when the answer is neither good nor bad.
+/// Runs a command that returns only its output, with no separate verdict for the exit code.
 async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<String, ClientError> {
     match subject {
         AdminCommand::Health => client.get("/_health/ready", &[]).await.map(|_| "ready".to_owned()),
@@ -627,7 +629,8 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
     }
 }
 
-/// JSON passes through as the server wrote it, so that newer fields reach newer programs.
+/// Formats a node's response as a table or as JSON. The JSON keeps all fields that the node sent,
+/// so that scripts also get those that this version of adminctl does not know.
 fn shown<T: DeserializeOwned + Serialize>(
     answer: &[u8],
     json: bool,

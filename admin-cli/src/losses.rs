@@ -1,4 +1,4 @@
-//! Lists the keys that a command gives up, before it does (INV-ACCEPT-3).
+//! Lists the keys that a command will give up, before the command changes anything (INV-ACCEPT-3).
 //!
 //! A command continues even if its keys cannot be listed, because the command may be the only way
 //! to recover. The output then says why the names are missing.
@@ -90,7 +90,8 @@ impl LossList {
         }
     }
 
-    /// Adds the versions of an erasure set. The route `set/losses` defines `scope` and `drives`.
+    /// Adds the versions that the command gives up in one erasure set. The route `set/losses`
+    /// defines `scope` and `drives`.
     pub(crate) async fn add_set(
         &mut self,
         client: &Client,
@@ -102,8 +103,8 @@ impl LossList {
         self.add(client, "set", &[("set", &set), ("scope", scope), ("drives", drives)]).await
     }
 
-    /// Notes keys that could not be read. The pages list them only once their drives have recorded
-    /// the corruption.
+    /// Notes keys that could not be read. The pages of a `losses` route list such keys only once
+    /// their drives have recorded the corruption.
     pub(crate) fn suspect(&mut self, keys: impl Iterator<Item = (String, String)>) {
         self.suspects.extend(keys);
     }
@@ -172,11 +173,11 @@ impl LossList {
         while let Some(marker) = next {
             let query = [query, &[("marker", marker.as_str())]].concat();
             let mut page: LossPage = serde_json::from_slice(&client.get(path, &query).await?)?;
-            // The parts of an upload have the same name.
+            // All parts of a multipart upload are listed under the same name, so show it once.
             page.keys.dedup();
             page.keys.into_iter().try_for_each(|loss| self.add_key(loss))?;
             next = page.next;
-            // Each page has its own view of which drives respond.
+            // Any page can add new notes, because different drives may respond for each page.
             page.unnamed.iter().try_for_each(|text| self.add_unnamed(text))?;
         }
         Ok(())
@@ -190,7 +191,8 @@ impl LossList {
         Ok(())
     }
 
-    /// The list is the output of a dry run. Otherwise it goes to standard error, before the prompt.
+    /// Prints one line of the list. In a dry run it goes to standard output, or nowhere with
+    /// `--json`. Otherwise it goes to standard error, before the prompt.
     fn show(&self, text: &str) -> Result<(), ClientError> {
         match (self.options.dry_run, self.json) {
             (true, true) => Ok(()),
@@ -200,7 +202,8 @@ impl LossList {
     }
 }
 
-/// One line. Names are escaped, so that a key can neither fake a line nor control a terminal.
+/// Describes a loss in one line. An object's key is escaped, so that it can neither fake a line nor
+/// control a terminal.
 pub(crate) fn describe_loss(loss: &LossView) -> String {
     let outcome = match loss.outcome {
         LossKind::Lost => "lost",

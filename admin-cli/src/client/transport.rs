@@ -21,7 +21,7 @@ use super::ClientError;
 pub struct AdminHost {
     /// Connects to the nodes.
     pub network: Arc<dyn TargetNetwork>,
-    /// The time that requests are signed with.
+    /// The clock that supplies the time in the signatures of requests.
     pub clock: Arc<dyn Clock>,
 }
 

@@ -33,7 +33,8 @@ pub(super) struct HubBucket {
 impl HubBucket {
     /// Requests the name of the hub's bucket from the node.
     pub(super) async fn open(client: &Client) -> Result<Self, ClientError> {
-        // The codes for a hub that is off. An older node reads `_hub` as a bucket name.
+        // A node returns one of these error codes if its hub is off. An older node reads `_hub` as
+        // a bucket name.
         let when_off = ["404", "InvalidBucketName", "NoSuchBucket"];
         let view = match client.view::<Value>("/_hub/api/holdfast").await {
             Err(ClientError::Refused { code, .. }) if when_off.contains(&&*code) => Value::Null,
@@ -163,8 +164,9 @@ impl HubBucket {
         if repo.read(&marker).await?.is_none() && repo.origin().await? != RepoOrigin::Upstream {
             return Ok(false);
         }
-        // Without this local marker, nodes would assume that the upstream marker was lost. It is
-        // skipped if the bucket is full, because removals must still work then.
+        // Write the `.local` marker first. Without it, nodes would assume that the `.upstream`
+        // marker was lost by accident. An error from a full bucket is ignored, because removals
+        // must still work then.
         match self.request(Method::PUT, &repository.local_key(), &[], Bytes::new()).await {
             Err(error) if !is_full(&error) => return Err(error),
             _ => {}
@@ -230,7 +232,8 @@ impl HubStore for HubBucket {
         }
         let attempt = || async {
             let response = match self.s3.send(&call, CallBody::Whole(body.clone())).await {
-                // Retries would only delay the removal that frees the space.
+                // Do not retry if the bucket is full, because that would only delay the removal
+                // that frees space.
                 Err(error) if is_full(&error) => return Ok(Err(error)),
                 response => response?,
             };

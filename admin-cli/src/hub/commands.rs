@@ -13,8 +13,8 @@ use url::Url;
 
 pub(super) const PUBLIC_HUB: &str = "https://huggingface.co/";
 
-/// The limit for the total length of a commit's paths. It lets the list of a commit with the most
-/// files fit a node's cache.
+/// The limit for the total length of a commit's paths. It ensures that a commit's list fits in a
+/// node's cache, even if the commit has the maximum number of files.
 const PATHS_BYTES_MAX: usize = 16 << 20;
 
 const TOKEN_SECONDS_MAX: u64 = 3_650 * 86_400;
@@ -299,7 +299,7 @@ fn parse_hub_url(text: &str) -> Result<Url, &'static str> {
     Url::parse(text).ok().filter(is_plain).ok_or("expected http(s)://HOST[:PORT][/PATH]")
 }
 
-/// 0 stands for no limit.
+/// Parses a size limit in bytes. `off` becomes 0, which means no limit.
 fn parse_limit(text: &str) -> Result<u64, String> {
     match text {
         "off" => Ok(0),

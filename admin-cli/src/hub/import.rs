@@ -24,7 +24,8 @@ use crate::client::transport::open_connector;
 /// A request fails if no byte arrives for this long.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// With pauses that double from one second, these retries outlast an outage of a minute.
+/// The most retries of one request. The pauses between them double from one second, so the retries
+/// outlast an outage of a minute.
 const RETRIES_MAX: u32 = 6;
 
 pub(super) async fn run(
@@ -48,6 +49,7 @@ pub(super) async fn run(
     }
     let origin = repo.origin().await?;
     let (mut list, selected) = select_files(repo, origin, source, args, tag).await?;
+    // A partial import with `--replace` into a pull-through repository needs its own commit ID.
     // Under upstream's ID, pull-through would serve the selected files as the whole commit.
     let needs_own_id = origin == RepoOrigin::Upstream && args.replace && !args.patterns.is_empty();
     let commit = if needs_own_id { list.fingerprint() } else { source.commit.clone() };
@@ -104,7 +106,8 @@ async fn select_files(
 }
 
 /// Returns the repository that clients already get under `name` through an alias or another letter
-/// case, if it is a copy of the same model. A new repository called `name` would hide its files.
+/// case, if it is a copy of the same model. A new repository called `name` would hide the files of
+/// that copy.
 async fn follow_alias(
     bucket: &HubBucket,
     name: &Repository,

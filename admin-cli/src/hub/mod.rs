@@ -46,8 +46,8 @@ use crate::{
     tables,
 };
 
-/// The files that are processed concurrently. Each keeps up to two parts in memory: one that is
-/// being read, and one that is being sent.
+/// The number of files that are processed concurrently. Each keeps up to two parts in memory: one
+/// that is being read, and one that is being sent.
 const FILES_AT_ONCE: usize = 8;
 
 pub(crate) async fn run(

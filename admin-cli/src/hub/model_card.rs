@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 
 const PATH: &str = "README.md";
 
-/// Headers with benchmark results reach some hundred kilobytes.
+/// The range of README.md that is read to find its YAML header. A header with benchmark results can
+/// be several hundred kilobytes long.
 const HEADER_RANGE: &str = "bytes=0-2097151";
 
 pub(super) async fn read_metadata(

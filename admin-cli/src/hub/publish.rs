@@ -112,7 +112,8 @@ impl CommitDraft<'_> {
         })
     }
 
-    /// Returns the stored list, and the bytes that came from the source.
+    /// Stores the files, the list and the tag. Returns the stored list, and the number of bytes
+    /// that were read from the source.
     async fn write(
         &self,
         hold: &CommitHold<'_>,

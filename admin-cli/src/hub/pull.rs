@@ -89,8 +89,8 @@ async fn start(client: &Client, request: &PullRequest) -> Result<PullView, Clien
     Ok(serde_json::from_slice(&client.post_with_body(PULL, &[], body).await?)?)
 }
 
-/// Returns the state of the pull. If no node knows it, its node has stopped, so it is started
-/// again.
+/// Returns the state of the pull. If no node knows the pull, the node that ran it has stopped, so
+/// the pull is started again.
 async fn poll(client: &Client, request: &PullRequest) -> Result<PullView, ClientError> {
     let status: HubStatus = client.view(STATUS).await?;
     match status.pulls.into_iter().find(|pull| pull.id == request.id) {

@@ -35,7 +35,7 @@ pub(super) struct CommitTransfer<'a> {
 }
 
 impl CommitTransfer<'_> {
-    /// Returns the files with their new locations, and the bytes that came from the source.
+    /// Returns the files with their new locations, and the number of bytes read from the source.
     /// Without a source, a file that has no intact copy is missing from the result.
     pub(super) async fn run(&self, files: &FilesByPath) -> Result<(FilesByPath, u64), CallError> {
         let prefix = &self.repository.files_prefix(self.commit);

@@ -17,7 +17,7 @@ use super::{
     header_text,
 };
 
-/// Keeps each request of a copy inside the cluster short, and cheap to retry.
+/// The part size for copies inside the cluster. It keeps each request short, and cheap to retry.
 const COPY_PART_BYTES: u64 = 64 << 20;
 
 /// The name and value of the header that makes a write conditional.
@@ -55,7 +55,7 @@ pub(super) struct FileUpload<'a> {
     pub(super) key: String,
     pub(super) path: &'a str,
     pub(super) file: &'a CommitFile,
-    /// The repository's objects that had the file's hash.
+    /// The objects that have the file's hash, according to the repository's commit lists.
     pub(super) copies: &'a BTreeSet<VerifiedObject>,
     pub(super) counters: &'a UploadCounters,
 }

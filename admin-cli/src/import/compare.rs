@@ -32,7 +32,8 @@ pub(super) fn steps<'a>(
     let mut steps = Vec::new();
     let mut floor = 0;
     let mut seen = BTreeSet::new();
-    // A listing repeats versions if its marker is deleted between two pages.
+    // A listing repeats versions if the version at which one page ended is deleted before the next
+    // page is requested.
     for version in source.iter().rev().filter(|version| seen.insert(version.id)) {
         let replaces = by_id.remove(version.id.to_string().as_str()).unwrap_or_default();
         // A version ID that Holdfast generated contains the version's order.

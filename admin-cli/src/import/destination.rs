@@ -76,7 +76,7 @@ impl DestinationBucket<'_> {
         ListingCursor::new(self, key).take(key).await
     }
 
-    /// Stores a version whose body has this MD5. It is not retried.
+    /// Stores a version whose body has this MD5. The request is not retried.
     pub(super) async fn put(
         &self,
         placed: PlacedVersion<'_>,
@@ -154,7 +154,7 @@ impl DestinationBucket<'_> {
         .await
     }
 
-    /// Returns the part's ETag. It is not retried.
+    /// Uploads one part, and returns its ETag. The request is not retried.
     pub(super) async fn put_part(
         &self,
         (key, upload): (&str, &str),
@@ -168,7 +168,8 @@ impl DestinationBucket<'_> {
         Ok(header_text(response.headers(), "etag").trim_matches('"').to_owned())
     }
 
-    /// Returns false if the version was already stored. The upload is then still open.
+    /// Completes the upload. Returns false if the version was already stored, in which case the
+    /// upload stays open.
     pub(super) async fn complete_upload(
         &self,
         placed: PlacedVersion<'_>,

@@ -18,7 +18,7 @@ const LIFECYCLE_ACTIONS: [&str; 4] = [
 ];
 
 /// Removes the actions that move objects to tiers, and the rules that do nothing else. Returns
-/// whether there were any.
+/// whether the document had any such action.
 pub(super) fn remove_transitions(lifecycle: &mut XmlElement) -> bool {
     let is_set = |action: &XmlElement| !action.canonical().is_empty();
     let is_transition = |action: &XmlElement| action.name.ends_with("Transition");
@@ -33,8 +33,8 @@ pub(super) fn remove_transitions(lifecycle: &mut XmlElement) -> bool {
     has_removed
 }
 
-/// Removes the empty ones among the elements of a lifecycle rule that exclude each other in S3.
-/// MinIO accepts such elements together, as long as only one of them has a value.
+/// Removes empty elements from a lifecycle rule where S3 allows only one of several alternatives.
+/// MinIO accepts the alternatives together, as long as only one of them has a value.
 pub(super) fn remove_empty_alternatives(rule: &mut XmlElement) {
     let is_empty = |element: &XmlElement| element.canonical().is_empty();
     if let (Some(prefix), Some(_)) = (rule.child("Prefix"), rule.child("Filter")) {
@@ -56,8 +56,8 @@ pub(super) fn remove_system_tags(tagging: &mut XmlElement) -> bool {
     tags.children.len() < count
 }
 
-/// Removes rule IDs that an earlier rule already has. MinIO allows that, and never shows the IDs in
-/// its events.
+/// Removes rule IDs that an earlier rule already has. MinIO allows repeated IDs, and never shows
+/// the IDs in its events.
 pub(super) fn remove_repeated_ids(notification: &mut XmlElement) {
     let mut seen = BTreeSet::new();
     for rule in &mut notification.children {
@@ -71,7 +71,8 @@ pub(super) fn kms_key_in(encryption: &mut XmlElement) -> Option<&mut String> {
     Some(&mut default.child_mut("KMSMasterKeyID")?.text).filter(|key| !key.is_empty())
 }
 
-/// The ARN that a notification rule sends to, or else the kind of the rule.
+/// The ARN that a notification rule sends to, or the name of the rule's XML element if it has no
+/// ARN.
 pub(super) fn arn_of(rule: &XmlElement) -> &str {
     let arn = ["Queue", "Topic", "CloudFunction"].into_iter().find_map(|name| rule.child(name));
     arn.map_or(&rule.name, |arn| &arn.text)

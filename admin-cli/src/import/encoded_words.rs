@@ -6,8 +6,11 @@ use holdfast_types::{limits::USER_METADATA_BYTES_MAX, view::VersionDetails};
 
 use super::details::{METADATA_PREFIX, metadata_bytes};
 
+/// Decodes the values of user metadata in `details`.
+///
 /// A client may have uploaded the encoded form itself. A value is therefore decoded only if the
-/// listing has that text, or if the metadata is too long to have been uploaded as it is.
+/// listing shows the decoded text, or, where the listing shows no value, if the metadata is too
+/// long to have been uploaded in its encoded form.
 pub(super) fn decode_metadata(details: &mut VersionDetails, listed: Option<&VersionDetails>) {
     let is_too_long = metadata_bytes(details) > USER_METADATA_BYTES_MAX;
     for (name, value) in &mut details.headers {

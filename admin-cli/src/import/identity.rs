@@ -73,7 +73,7 @@ async fn compare(
         (_, Some(now)) => format!("was recreated: its creation date is now {}", format_micros(now)),
         (_, None) => "may have been recreated: its creation date can no longer be read".to_owned(),
     };
-    // Other servers than MinIO may report the bucket's last change as its creation date.
+    // Servers other than MinIO may report the bucket's last change as its creation date.
     let is_certain = source.server.is_minio && now.created_micros.is_some();
     if !is_certain && shares_a_version(source, destination).await? {
         return Ok(());

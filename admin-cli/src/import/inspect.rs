@@ -45,7 +45,7 @@ impl SourceBucket<'_> {
         }
         let head = self.server.http()?.probe(&self.call_for(Method::HEAD, version), &[]).await?;
         let mut found = self.details_in(version, &head.headers).await?;
-        // Not every server counts the tags in the response to a HEAD.
+        // Not every server reports the number of tags in its response to a HEAD request.
         if !self.server.is_minio && found.details.tags.is_empty() && !found.has_unknown_tags {
             self.read_tags(version, 0, &mut found).await?;
         }
@@ -143,8 +143,8 @@ impl SourceBucket<'_> {
         let not_set = || SubresourceReply::Document(XmlElement::default());
         let outcome = retrying(async || {
             let (head, body) = http.send(&call, CallBody::Whole(Bytes::new())).await?.into_parts();
-            // A server that lacks the operation sends the object instead. Its headers, which showed
-            // nothing, are then the only source of tags and locks.
+            // A server that lacks the operation sends the object instead. On such a server, only
+            // the object's headers can show tags and locks. They showed none, so none is set.
             let is_object = head.headers.contains_key("etag")
                 && header_text(&head.headers, "content-length") == version.size.to_string();
             if is_object {

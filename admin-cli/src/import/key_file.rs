@@ -1,4 +1,5 @@
-//! Reads the file of `--keys`, as editors, shells and spreadsheets save it.
+//! Reads the file of `--keys`, in any of the forms in which editors, shells and spreadsheets save
+//! it.
 //!
 //! A key can contain quotes and blanks, so a line can be read in several ways. This module returns
 //! all *readings*, and the import checks which of them exist at the source.
@@ -75,7 +76,7 @@ fn unquote(text: &str) -> String {
 fn readings(line: &str) -> BTreeSet<(String, String)> {
     let literal = line.trim_start_matches('\u{feff}').trim_start();
     let cleaned = unquote(trim(line));
-    // The path of an object's metadata on one of MinIO's drives.
+    // The line may be the path of an object's metadata file on one of MinIO's drives.
     let slashed = cleaned.replace('\\', "/");
     let directory = slashed.strip_suffix("/xl.meta").unwrap_or(&slashed);
     let split = |text: &str| {

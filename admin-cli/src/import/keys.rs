@@ -37,7 +37,7 @@ pub(super) struct KeysPass<'a> {
     report: &'a ImportReport,
     objects: ObjectPass<'a>,
     removals: PendingRemovals<'a>,
-    /// The versions that the destination had before this pass.
+    /// The number of versions that the destination had before this pass.
     stored_count: Cell<usize>,
     /// The copied keys that exist at the source although its listing omits them.
     unlisted: RefCell<BTreeSet<String>>,
@@ -72,8 +72,8 @@ impl<'a> KeysPass<'a> {
     pub(super) async fn run(&self, lines: &[KeyLine]) -> Result<(), CallError> {
         self.listed_keys().await?;
         let has_named_keys = self.named_keys(lines).await?;
-        // MinIO has the same keys in both kinds of listing, so a pass that compares only listings
-        // skips ListObjectsV2.
+        // MinIO has the same keys in both kinds of listing, so a pass at `CompareDepth::Listing`
+        // skips ListObjectsV2 if the source is MinIO.
         let is_early = self.options.depth == CompareDepth::Listing && self.source.server.is_minio;
         if self.report.mode != PassMode::Plan && !is_early && self.source.local.is_none() {
             self.visible_keys().await?;
@@ -96,7 +96,8 @@ impl<'a> KeysPass<'a> {
         };
         let working =
             keys.map(Ok).try_for_each_concurrent(self.options.workers, |key| self.listed_key(key));
-        // A failed listing must not interrupt a replacement between its removal and its copy.
+        // Let the workers finish even if the listing fails. A worker that replaces a version must
+        // not be interrupted between removing the old copy and storing the new one.
         let (listed, worked) = futures::join!(listing, working);
         listed.and(worked)
     }
@@ -127,8 +128,8 @@ impl<'a> KeysPass<'a> {
         Ok(())
     }
 
-    /// Handles a key from a local source. It needs no lookup, because such a listing omits no key
-    /// and names everything that it cannot read.
+    /// Handles a key from a local source. It needs no lookup, because the listing of a local source
+    /// omits no key and names everything that it cannot read.
     async fn local_key(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
         let KeyOnBothSides { key, mut source, stored, .. } = listed;
         self.stored_count.set(self.stored_count.get() + stored.len());
@@ -192,7 +193,8 @@ impl<'a> KeysPass<'a> {
             .map(|key| async move { self.named_key(key).await.map(|exists| (key, exists)) });
         let exists: BTreeMap<&str, bool> =
             lookups.buffer_unordered(self.options.workers).try_collect().await?;
-        // Single keys may have been deleted. If all are missing, the file is more likely wrong.
+        // A missing key is only a warning, because it may have been deleted. If all keys are
+        // missing, the file is more likely wrong, so that is a problem.
         let has_found_any = exists.values().any(|exists| *exists);
         let report = if has_found_any { ImportReport::warn } else { ImportReport::problem };
         for line in lines {
@@ -211,7 +213,7 @@ impl<'a> KeysPass<'a> {
         keys.filter(|key| key.starts_with(self.options.prefix)).collect()
     }
 
-    /// Returns false if neither side has the key.
+    /// Handles one key of `--keys`. Returns false if neither side has the key.
     async fn named_key(&self, key: &str) -> Result<bool, CallError> {
         // The pass over the listings has handled every key that has a copy.
         if self.is_handled(key) || !self.destination.versions_of(key).await?.is_empty() {

@@ -23,7 +23,7 @@ pub(super) struct KeyOnBothSides {
 pub(super) struct MergedListing<'a> {
     source: ListingCursor<&'a SourceBucket<'a>>,
     stored: ListingCursor<&'a DestinationBucket<'a>>,
-    /// The highest key so far.
+    /// The highest key that `next_key` has returned so far.
     position: String,
 }
 

@@ -43,7 +43,8 @@ pub(super) async fn find_versions(
     }
     let is_hidden = versions.is_empty();
     let has_latest = has_one_latest(&versions);
-    // The copies whose ID is a hash of the source's ID. No request can name them at the source.
+    // `hashed` collects the IDs of unlisted copies whose ID is a hash of the source's ID. The hash
+    // cannot be reversed, so no request can name these versions at the source.
     let mut hashed = Vec::new();
     for copy in unlisted(&versions, stored) {
         let id: VersionId =
@@ -83,7 +84,8 @@ async fn find_current(
     let current = source.find(key, "").await?;
     let seems_live = known.first().is_some_and(|version| !version.is_delete_marker);
     if current.is_none() && seems_live && source.has_versions() {
-        // MinIO does not name a current delete marker whose ID is `null`.
+        // If the current version is a delete marker with the ID `null`, MinIO's response omits the
+        // ID, so ask for that version explicitly.
         return Ok(source.find(key, "null").await?.filter(|version| version.is_delete_marker));
     }
     Ok(current)

@@ -13,10 +13,10 @@
 //! | `commands` | the command line |
 //! | `server`, `source`, `destination` | the requests to each side |
 //! | `local`, `drives`, `salvage` | MinIO's drives or a salvage in place of a server |
-//! | `omission` | what those two lack or leave uncertain |
+//! | `omission` | entries of MinIO's drives or a salvage that are not imported or are uncertain |
 //! | `identity` | whether the source is the one of earlier passes |
 //! | `finished` | whether the source has changed since `finish` |
-//! | `keys`, `settings`, `users` | one pass over each of these |
+//! | `keys`, `settings`, `users` | one pass over a bucket's keys, its settings, or the users |
 //! | `listing`, `lookup`, `order` | both sides' versions of each key |
 //! | `visible`, `key_file` | the keys that clients see, and those of `--keys` |
 //! | `compare`, `objects` | the steps that make the versions of a key equal |
@@ -379,7 +379,8 @@ impl ImportJob<'_> {
         }
         named.sort_unstable();
         named.dedup();
-        // After the cut-over, `verify` must not succeed by comparing nothing.
+        // If no bucket is still being imported, `verify` compares the finished ones. Otherwise it
+        // would succeed after the cut-over by comparing nothing.
         let skips_finished = !self.is_verify || marks.iter().any(|mark| self.is_open(mark));
         let adds_buckets = !self.args.buckets.is_empty()
             || !marks.iter().any(|mark| self.is_own(mark) && is_cut_over(mark));
@@ -485,8 +486,8 @@ impl ImportJob<'_> {
             let bucket = SourceBucket::read(source, name, &[]).await?;
             let destination = DestinationBucket { http: &self.destination, name };
             identity::check_bucket(&bucket, destination, mark).await?;
-            // An access key with fewer permissions must not erase what an earlier pass has
-            // recorded.
+            // This pass may use an access key that cannot read the source's whole identity. Keep
+            // the values that an earlier pass has recorded.
             now.deployment_id = now.deployment_id.or_else(|| mark.identity.deployment_id.clone());
             now.created_micros = now.created_micros.or(mark.identity.created_micros);
         }
@@ -600,9 +601,9 @@ impl ImportJob<'_> {
         self.args.prefix.as_deref().unwrap_or_default()
     }
 
-    /// Measures the whole pass for the progress lines. Only a `run` that compares listings lists
-    /// the source for this. The final passes use the destination's usage instead, because a second
-    /// listing would prolong the downtime.
+    /// Measures the whole pass for the progress lines. Only a `run` at `CompareDepth::Listing`
+    /// lists the source for this. The more thorough passes at the end of an import use the
+    /// destination's usage instead, because a second listing would prolong the downtime.
     async fn measure(&self, source: &ImportSource, buckets: &[String]) -> Option<PassSize> {
         let mut size = PassSize::default();
         if self.report.mode == PassMode::Run && self.depth == CompareDepth::Listing {

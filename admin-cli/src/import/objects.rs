@@ -41,7 +41,7 @@ pub(super) enum CompareDepth {
     Content,
 }
 
-/// The choices of the command line.
+/// The command-line options that control a pass over the keys of a bucket.
 #[derive(Clone, Copy)]
 pub(super) struct PassOptions<'a> {
     pub(super) prefix: &'a str,
@@ -130,8 +130,8 @@ impl<'a> ObjectPass<'a> {
         self.failures_in_a_row.set(failures);
         let Err(error) = outcome else { return Ok(()) };
         if failures >= FAILURES_IN_A_ROW_MAX {
-            // If the source still serves a listing, it has only lost these objects. That must not
-            // keep the pass from the later ones.
+            // If the source still serves a listing, it has only lost these objects. The pass must
+            // then continue with the remaining objects.
             if !error.is_from(ServerRole::Source) {
                 return Err(error);
             }

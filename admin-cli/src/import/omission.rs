@@ -11,7 +11,7 @@ use super::{
 #[derive(Debug, Clone)]
 pub(super) struct SourceOmission {
     pub(super) what: String,
-    /// The value of `--accept-unknown` that allows it, if any does.
+    /// The value of `--accept-unknown` that allows this omission, if any does.
     pub(super) kind: Option<UnknownKind>,
 }
 
@@ -23,8 +23,8 @@ impl From<MinioError> for SourceOmission {
 }
 
 impl SourceOmission {
-    /// Reports it. Returns whether `--accept-unknown` allows it, which makes it a warning instead
-    /// of a problem.
+    /// Reports the omission. Returns whether `--accept-unknown` allows it, which makes it a warning
+    /// instead of a problem.
     pub(super) fn report(
         &self,
         report: &ImportReport,

@@ -5,8 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::source::SourceVersion;
 
+/// Sorts the rows of one key newest first.
+///
 /// Versions and delete markers each keep their listed order, because times can be equal or run
-/// backwards. The two lists are merged by time, and `IsLatest` overrides the result.
+/// backwards. The two lists are merged by time, but if exactly one row has `IsLatest`, it comes
+/// first whatever its time.
 pub(super) fn newest_first(mut listed: Vec<SourceVersion>) -> Vec<SourceVersion> {
     if listed.len() < 2 {
         return listed;
@@ -54,7 +57,8 @@ pub(super) fn has_tied_marker(versions: &[SourceVersion]) -> bool {
 mod tests {
     use super::*;
 
-    /// A word is `v` or `m` for the kind, a digit for the time, and `*` for `IsLatest`.
+    /// Parses a listing with one word for each row. A word consists of `v` for a version or `m` for
+    /// a delete marker, a digit for the time, and `*` if the row has `IsLatest`.
     fn parse(listing: &str) -> Vec<SourceVersion> {
         let version = |word: &str| SourceVersion {
             source_id: word.to_owned(),

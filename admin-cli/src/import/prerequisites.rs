@@ -12,7 +12,7 @@ const UNPROTECTED: &str = "unprotected";
 /// A notification target of the destination.
 #[derive(Deserialize)]
 struct ListedTarget {
-    /// `ID:KIND`.
+    /// The target's name, in the form `ID:KIND`.
     name: String,
     /// Where it is configured; empty if it was removed and still has waiting events.
     source: String,

@@ -28,8 +28,8 @@ impl PassSize {
     }
 }
 
-/// Prints a line to standard error every few seconds, until it is dropped. `measure` finds the size
-/// of the whole pass, and is not started for a short one.
+/// Prints a line to standard error every few seconds, until the future is dropped. `measure` finds
+/// the size of the whole pass, and is not started if the pass ends before the first line.
 pub(super) async fn show(
     report: &ImportReport,
     measure: impl Future<Output = Option<PassSize>>,

@@ -126,8 +126,9 @@ impl<'a> PendingRemovals<'a> {
     }
 }
 
-/// Whether so many removals need `--allow-mass-delete`. The fewer they are, the larger their share
-/// must be, so that ordinary changes of a small bucket do not count.
+/// Whether so many removals need `--allow-mass-delete`. The fewer removals there are, the larger
+/// their share of the `stored` versions must be, so that ordinary changes of a small bucket do not
+/// count.
 const fn is_mass_delete(removed: usize, stored: usize) -> bool {
     removed >= WAITING_MAX
         || (removed >= 10 && removed * 4 > stored)

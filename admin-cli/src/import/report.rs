@@ -36,7 +36,8 @@ pub(super) enum PassMode {
     Verify,
 }
 
-/// What a finding is about. Users belong to no bucket, and settings to no key.
+/// What a problem or warning is about. `bucket` is empty if it is about users, and `key` is empty
+/// if it is about a bucket's settings.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FindingSubject<'a> {
     pub(super) bucket: &'a str,
@@ -75,7 +76,8 @@ impl ImportFinding {
     }
 }
 
-/// The counts of one bucket. In `plan` and `verify` the last five say what `run` would do.
+/// The counts of one bucket. In `plan` and `verify`, the fields from `copied` on count what `run`
+/// would do.
 #[derive(Clone, Default, Serialize)]
 pub(super) struct ImportCounts {
     /// Versions at the source, without delete markers.

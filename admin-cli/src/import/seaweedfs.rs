@@ -34,7 +34,8 @@ impl SourceBucket<'_> {
             }
             for sibling in (' '..'/').map(|character| format!("{stem}{character}")) {
                 let (found, rest) = Box::pin(self.complete_page(&sibling, marker)).await?;
-                // If the sibling's keys fill a whole page, this page ends where that one does.
+                // If the keys that start with `sibling` need more than one page, the result ends
+                // where the first of those pages ends.
                 rows.retain(|row| {
                     row.key < sibling || (rest.is_none() && !row.key.starts_with(&sibling))
                 });

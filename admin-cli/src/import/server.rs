@@ -33,7 +33,8 @@ pub(super) struct ImportSource {
     pub(super) is_minio: bool,
     pub(super) is_seaweedfs: bool,
     /// Whether the source is local, or MinIO with an access key that may read everything. For other
-    /// keys, MinIO leaves tags out of its listings and locks out of its headers, without an error.
+    /// access keys, MinIO leaves tags out of its listings and locks out of its headers, without an
+    /// error.
     pub(super) shows_all_details: bool,
     /// The source's identity and buckets when the command began.
     pub(super) catalog: SourceCatalog,
@@ -43,7 +44,7 @@ pub(super) struct ImportSource {
 #[derive(Default)]
 pub(super) struct SourceCatalog {
     pub(super) deployment_id: Option<String>,
-    /// The creation time of each bucket; `None` if the key may not list the buckets.
+    /// The creation time of each bucket; `None` if the access key may not list the buckets.
     pub(super) buckets: Option<BTreeMap<String, Option<u64>>>,
 }
 
@@ -76,7 +77,8 @@ impl SourceCatalog {
 }
 
 impl ImportSource {
-    /// The first request is not retried, so that a wrong URL is reported at once.
+    /// Connects to a source server, and finds out what kind of server it is. The first request is
+    /// not retried, so that a wrong URL is reported at once.
     pub(super) async fn connect(http: PooledClient, access_key: &str) -> Result<Self, CallError> {
         let call = S3Call::new(Method::GET, "/");
         let (head, body) = http.exchange(&call, CallBody::Whole(Bytes::new())).await?.into_parts();
@@ -188,7 +190,7 @@ impl ImportSource {
         }
     }
 
-    /// A document of MinIO's admin API; null if the server does not provide it to this key.
+    /// A document of MinIO's admin API; null if the server does not provide it to this access key.
     pub(super) async fn minio_info(&self, name: &str) -> Result<Value, CallError> {
         if !self.is_minio {
             return Ok(Value::Null);

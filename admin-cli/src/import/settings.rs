@@ -65,7 +65,8 @@ pub(super) struct SettingsPass<'a> {
 }
 
 impl SettingsPass<'_> {
-    /// Fails if a server is unavailable, or if the versions of both sides cannot be compared.
+    /// Imports or compares the bucket's settings. Fails if a server is unavailable, or if the
+    /// versioning setting cannot be compared or imported, because the objects depend on it.
     pub(super) async fn run(&self) -> Result<(), CallError> {
         let is_wanted = |name: &str| !self.skipped.iter().any(|skipped| skipped == name);
         self.versioning().await?;
@@ -297,8 +298,9 @@ impl SettingsPass<'_> {
         self.differs(POLICY, change).await
     }
 
-    /// Deletes a setting at the destination, after a second read has confirmed that the same source
-    /// still returns `found`, which sets nothing.
+    /// Deletes a setting at the destination, because the source's document `found` sets nothing. It
+    /// first checks that a second read returns the same document, and that the source has not been
+    /// replaced.
     async fn delete(&self, name: &'static str, found: &Bytes) -> Result<(), CallError> {
         self.confirm_removal(self.of_source(name).await?.as_ref() == Some(found)).await?;
         // S3 has no request that deletes notification rules.

@@ -41,7 +41,7 @@ pub(super) struct SourceVersion {
     /// `IsLatest` from the listing. It is true if the source omits that field.
     pub(super) is_latest: bool,
     pub(super) size: u64,
-    /// Without quotes.
+    /// Its ETag, without quotes.
     pub(super) etag: String,
     pub(super) storage_class: String,
     /// Whether its row in the listing lacks a valid time or size.
@@ -49,7 +49,8 @@ pub(super) struct SourceVersion {
     /// The details from the listing. Only MinIO and local sources list them.
     pub(super) listed: Option<SourceDetails>,
     pub(super) local: Option<Rc<VersionInFiles>>,
-    /// Set if this row only names something in a local source that is missing or uncertain.
+    /// Set if this row is not a version, but reports something that is missing or uncertain in a
+    /// local source.
     pub(super) unread: Option<SourceOmission>,
 }
 
@@ -257,7 +258,8 @@ impl<'a> SourceBucket<'a> {
         !self.server.is_minio && self.has_versions() && may_be_noncurrent
     }
 
-    /// Starts to read a version, or a range of it. It is not retried. Files have no headers.
+    /// Starts to read a version, or a range of it. The request is not retried. For a local source,
+    /// the returned headers are empty.
     pub(super) async fn open(
         &self,
         version: &SourceVersion,
@@ -528,7 +530,8 @@ mod tests {
         let uuid = "8ad9a33a-0360-450a-b04e-0e6ad025d570";
         assert_eq!(ids_of(uuid).1.to_string(), uuid);
         assert_eq!(ids_of(""), ("null".to_owned(), VersionId::NULL));
-        // The second would be read as an ID of Holdfast with an arbitrary time.
+        // If the second ID were not hashed, it would be read as one of Holdfast's own IDs, with an
+        // arbitrary time.
         for other in ["3sL4kqtJlcpXroDTDmJ+rmSpXd3dIbrH", "0123456789ab8cdebc00000000000042"] {
             let (_, id) = ids_of(other);
             assert!(is_derived(id) && id.is_foreign());

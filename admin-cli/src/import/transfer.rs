@@ -25,7 +25,7 @@ use super::{
 /// Parts of one object that are requested at once.
 const PARTS_AT_ONCE: usize = 8;
 
-/// The size of parts where the source's are unknown.
+/// The part size that is used if the sizes of the source's parts are unknown.
 const PART_BYTES: u64 = 64 << 20;
 
 /// The outcome of a copy.

@@ -24,7 +24,8 @@ pub(super) enum UnknownKind {
 }
 
 impl UnknownKind {
-    /// The problem and the next step.
+    /// The text that is reported if `--accept-unknown` does not name this kind. It includes the
+    /// operator's next step.
     pub(super) const fn problem(self) -> &'static str {
         match self {
             Self::Locks => {

@@ -18,7 +18,8 @@ use crate::client::{Client, ClientError};
 const EXPORT_PATH: &str = "/minio/admin/v3/export-iam";
 const IMPORT_PATH: &str = "/minio/admin/holdfast/v1/users/import";
 
-/// MinIO began to normalise DNs in the spring of 2024. Its versions are dates.
+/// The first MinIO version that is assumed to normalise LDAP distinguished names (DNs). MinIO began
+/// to do that in the spring of 2024, and its versions are dates.
 const NORMALISES_DNS_SINCE: &str = "2024-03";
 
 pub(super) struct UsersPass<'a> {

@@ -1,5 +1,5 @@
 //! Compares what clients see on both sides, with ListObjectsV2 and HeadObject. It knows nothing of
-//! versions and their order, so it does not share the assumptions of the copy.
+//! versions and their order, so it does not share the assumptions of the code that copies them.
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -11,8 +11,8 @@ use http::Method;
 
 use super::{details::url_decoded, source::header_text};
 
-/// An unusual page size, so that pages end at other keys than in the listing that the copy used. A
-/// server may lose keys between pages.
+/// An unusual page size, so that pages end at different keys than in the listing that was used for
+/// copying. A faulty server may skip keys at the boundary between two pages.
 const PAGE_KEYS: &str = "997";
 
 /// A bucket on either side, as a client sees it.

@@ -32,7 +32,7 @@ struct SalvagedRetention {
     until: String,
 }
 
-/// `docs/salvage.md` describes the fields.
+/// One line of `objects.jsonl` or `problems.jsonl`. `docs/salvage.md` describes the fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(in crate::import) struct SalvageLine {

@@ -1,7 +1,8 @@
 //! Uses the output of `holdfastd salvage` as the source (`docs/salvage.md`).
 //!
 //! A directory can have the reports of several *runs*, which may each have selected other buckets
-//! or prefixes. A key is taken from the newest run that has it or has selected it.
+//! or prefixes. The newest run that lists a key, or whose selection includes the key, decides that
+//! key's state.
 //!
 //! | module | holds |
 //! |---|---|
@@ -31,16 +32,17 @@ use super::{
     unknown::UnknownKind,
 };
 
-/// A bucket's import mark records this prefix and the directory instead of a source URL.
+/// For an import from a salvage, a bucket's import mark records this prefix followed by the
+/// directory, in place of a source URL.
 pub(super) const SALVAGE_SCHEME: &str = "salvage:";
 
-/// The keys in one page.
+/// The most keys in one page of a listing.
 const PAGE_KEYS: usize = 500;
 
 /// The target directory of a salvage.
 pub(super) struct SalvageOutput {
     pub(super) root: PathBuf,
-    /// The newest first.
+    /// The finished runs, newest first.
     runs: Vec<SalvageRun>,
     buckets: BTreeMap<String, SalvagedSettings>,
 }
@@ -51,7 +53,7 @@ impl SalvageOutput {
         self.buckets.get(bucket).is_some_and(|it| it.settings.contains_key(name))
     }
 
-    /// Reads and indexes the reports. Blocks.
+    /// Reads and indexes the reports. This does blocking I/O.
     pub(super) fn open(directory: &Path) -> Result<Self, CallError> {
         let invalid = |why: &str| CallError::Invalid(format!("{} {why}", directory.display()));
         let root = directory.canonicalize().map_err(|it| invalid(&format!("is missing: {it}")))?;
@@ -116,8 +118,8 @@ impl SalvageOutput {
         Ok(())
     }
 
-    /// The lines of the keys that start with `prefix`, from the key `from` on. It examines `limit`
-    /// keys, and also returns the next one. Blocks.
+    /// The lines of the keys that start with `prefix`, from the key `from` on. It examines up to
+    /// `limit` keys, and also returns the key that follows them. This does blocking I/O.
     fn read(
         &self,
         bucket: &str,

@@ -16,8 +16,9 @@ use super::line::SalvageLine;
 /// The number of keys from one entry of the index to the next.
 const INDEX_STEP: usize = 256;
 
-/// The name that a salvage gives a bucket whose record is lost is not valid in S3. Such a bucket
-/// gets the name that `adminctl drive accept` would give it.
+/// If a bucket's record is lost, a salvage gives the bucket a name with this prefix, which is not
+/// valid in S3. The import replaces the prefix with `RECOVERED`, so the bucket gets the name that
+/// `adminctl drive accept` would give it.
 const UNNAMED: &str = "unnamed+";
 const RECOVERED: &str = "recovered-";
 
@@ -38,7 +39,7 @@ struct RunSelection {
 
 pub(super) struct SalvageRun {
     path: PathBuf,
-    /// `None` if an earlier release wrote the run.
+    /// The bucket and prefix that the run selected; `None` if an earlier release wrote the run.
     selection: Option<RunSelection>,
     /// For each bucket, some keys with the offsets of their first lines.
     index: BTreeMap<String, Vec<(String, u64)>>,
@@ -118,7 +119,7 @@ impl SalvageRun {
             && self.selection.as_ref().is_some_and(|it| key.starts_with(&it.prefix))
     }
 
-    /// Whether the run shows that a key which it does not list was deleted.
+    /// For a key that this run does not list, whether the run shows that the key was deleted.
     pub(super) fn overrules(&self, bucket: &str, key: &str) -> bool {
         let replaced = format!("{}/replaced/{bucket}/{key}", self.path.display());
         self.selects(bucket, key) || fs::metadata(replaced).is_ok_and(|it| it.is_file())

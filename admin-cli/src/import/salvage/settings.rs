@@ -43,7 +43,8 @@ pub(super) fn document(name: &str, settings: &BTreeMap<String, String>) -> Optio
         "notification" => {
             parent("NotificationConfiguration", json()?.as_array()?.iter().map(notification_rule))
         }
-        // These two are not imported, so their documents only show that they are set.
+        // The ACL and the replication setting are not imported, so their documents only show that
+        // they are set.
         "acl" => {
             let grant = parent("Grant", [parent("Grantee", [leaf("URI", text)])]);
             parent("AccessControlPolicy", [parent("AccessControlList", [grant])])
