@@ -19,7 +19,7 @@ const PART_RECORD_BYTES: u64 = 80;
 /// keeps free for merging its runs.
 const RECORD_COPIES: u64 = 3;
 
-/// Sums over object versions. Every drive of a healed set counts the same.
+/// Sums over object versions. All drives of a fully healed set arrive at the same sums.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// Versions with a [narrow](crate::Geometry::is_narrow) body or part.

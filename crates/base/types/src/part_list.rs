@@ -40,7 +40,8 @@ impl<T> PartList<T> {
         self.ends()[..index].last().copied().unwrap_or(0)
     }
 
-    /// The index of each part that has bytes of `range`, and the range of those within the part.
+    /// Yields the index of each part that overlaps `range`, together with the overlap as offsets
+    /// within that part.
     pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = (usize, Range<u64>)> {
         let ends = self.ends();
         let first = ends.partition_point(|end| *end <= range.start);

@@ -27,7 +27,7 @@ pub enum Bug {
     RetentionIgnored,
     /// The search for a key's latest version ends at a deleted one.
     TombstoneHidesOlder,
-    /// The version `null` ranks below all others, whenever it was written.
+    /// The version `null` ranks below all others, regardless of when it was written.
     NullRanksOldest,
     /// A move hands keys over without the last comparison, which runs while the keys are frozen.
     MoveSkipsLastPass,
@@ -59,7 +59,7 @@ pub enum Bug {
     DeleteOvertakesWrite,
     /// Lifecycle rules delete versions that a destination lacks.
     UnsentVersionExpires,
-    /// A site does not notice that it went back in time.
+    /// A site does not notice that it was restored to an earlier state.
     RestoreUnnoticed,
     /// A site does not report to the other one that it has abandoned a set.
     LostSetUnreported,

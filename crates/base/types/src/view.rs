@@ -83,7 +83,7 @@ pub struct ClusterView {
     pub cluster: String,
     /// Version of the layout document.
     pub layout_generation: u32,
-    /// The cluster level; 1 from releases without levels.
+    /// The cluster level. It is 1 if the view comes from a release without levels.
     pub level: ClusterLevel,
     /// Nodes in layout order.
     pub nodes: Vec<NodeView>,
@@ -163,12 +163,14 @@ pub struct SetView {
     /// How many more drives can fail before the weakest version is unreadable; `None` if reads have
     /// already stopped.
     pub read_failures_left: Option<u32>,
-    /// As `write_failures_left`, for whole nodes, whichever fail. `None` from older releases.
+    /// Like `write_failures_left`, but counts whole nodes, and holds no matter which nodes fail.
+    /// `None` from older releases.
     pub write_node_failures_left: Option<u32>,
-    /// As `read_failures_left`, for whole nodes, whichever fail. `None` from older releases.
+    /// Like `read_failures_left`, but counts whole nodes, and holds no matter which nodes fail.
+    /// `None` from older releases.
     pub read_node_failures_left: Option<u32>,
-    /// The number of the set's drives on each node, if the numbers differ; otherwise empty. The
-    /// loss of one node may then take more drives than planned.
+    /// The number of the set's drives on each node, if the numbers differ; otherwise empty. If they
+    /// differ, the loss of one node may take more drives than planned.
     pub uneven: String,
     /// The fix for an operator if writes have stopped; otherwise empty.
     pub cure: String,
@@ -399,7 +401,8 @@ pub struct ScrubPassView {
     pub started_at: u64,
     /// When it ended.
     pub finished_at: u64,
-    /// Whether it read every byte that was live at its start and still live when it got there.
+    /// Whether the pass read every byte that was live both when the pass began and when the pass
+    /// reached that byte.
     pub complete: bool,
     /// Shards read.
     pub shards: u64,
@@ -455,8 +458,8 @@ pub struct QuarantineRow {
     pub since: u64,
     /// Why the last attempt to restore it failed.
     pub why: String,
-    /// Set if the version may have been acknowledged, and its key has the previous value again.
-    /// It is the time of the lost write, in microseconds since 1970.
+    /// The time of the lost write, in microseconds since 1970. It is set if the version may have
+    /// been acknowledged, but its key has reverted to the previous value.
     pub reverted_write_micros: Option<u64>,
 }
 

@@ -17,8 +17,8 @@ use zip::{
 /// bucket.
 pub const FILES_MAX: usize = 16_384;
 
-/// The limit for the unpacked size of all files, which is enough for the largest user directory as
-/// JSON.
+/// The limit for the unpacked size of all files, which is enough for the JSON of the largest
+/// possible set of users.
 const BYTES_MAX: usize = 128 << 20;
 
 /// The signature of a file's entry in the central directory, and the offset of its 32-bit size
@@ -76,10 +76,10 @@ pub fn unpacked_bytes_max(archive: &[u8]) -> usize {
     find_iter(archive, ENTRY).filter_map(size).fold(0, usize::saturating_add).min(BYTES_MAX)
 }
 
-/// Whether [`write()`] created an archive. MinIO and zip tools record when each file was written,
-/// but Holdfast always writes 1980-01-01 00:00 and a fixed mode. Exports of older releases do not
-/// record whether a policy follows MinIO's or AWS's rules, so only this check distinguishes them
-/// from MinIO's exports.
+/// Whether this archive was created by [`write()`]. MinIO and zip tools record when each file was
+/// written, but Holdfast always writes 1980-01-01 00:00 and a fixed mode. Exports of older releases
+/// do not record whether a policy follows MinIO's or AWS's rules, so only this check distinguishes
+/// them from MinIO's exports.
 pub fn is_own(archive: &[u8]) -> bool {
     let Ok(mut zip) = open(archive) else { return false };
     zip.by_index_raw(0).is_ok_and(|first| {

@@ -60,7 +60,8 @@ pub struct RevisionSummary {
     pub pinned: bool,
     /// Why clients cannot load all of it.
     pub damage: Option<String>,
-    /// Whether damage is unknown, because its list is forbidden or has just changed.
+    /// Whether the commit could not be checked for damage, because the caller may not read its list
+    /// or the list has just changed.
     pub unchecked: bool,
 }
 
@@ -69,13 +70,13 @@ struct RepoCatalog {
     repository: Repository,
     revisions: BTreeMap<String, RevisionSummary>,
     tags: Vec<String>,
-    /// By commit.
+    /// The ETag that the listing showed for each commit's list, by commit ID.
     list_etags: BTreeMap<String, String>,
-    /// By key, for the directories of commits.
+    /// The objects in the directories of commits, by key.
     objects: BTreeMap<String, HubObject>,
 }
 
-/// The revisions below `prefix`: by repository, and the newest of a repository first.
+/// Returns the revisions below `prefix`, sorted by repository and then from newest to oldest.
 ///
 /// # Errors
 /// When a request fails.

@@ -10,17 +10,20 @@ use crate::{ModelMetadata, Repository, is_commit, is_file_path, is_hex};
 /// The most files of a revision. Its list is held in memory, and is sent in one response.
 pub const COMMIT_FILES_MAX: usize = 100_000;
 
-/// The cluster level from which all nodes read version 2, with shared and unfetched files.
+/// The cluster level from which all nodes read version 2 of a commit's list. That version allows
+/// shared and unfetched files.
 pub const SHARING_LEVEL: u32 = 5;
 
-/// Marks the objects that the hub has written. It does not prove their content: edits keep it.
+/// Marks the objects that the hub has written. It does not prove their content, because an edited
+/// object keeps the header.
 pub const HASH_HEADER: &str = "x-amz-meta-hub-hash";
 
 /// The content hash of a file that pull-through has verified. The gateway drops this header from
 /// clients' writes, so an edited object does not have it.
 pub const VERIFIED_HEADER: &str = "x-amz-meta-holdfast-verified";
 
-/// Larger than any object, and small enough that the sizes in a list add up without overflow.
+/// The limit on a file's size. It is larger than any object, and small enough that the sizes in a
+/// list add up without overflow.
 const FILE_BYTES_MAX: u64 = 1 << 46;
 
 /// The end of the year 9999, after which RFC 3339 has no dates.
@@ -34,7 +37,7 @@ const ETAG_BYTES_MAX: usize = 80;
 /// One file of a commit. Its size and hashes are fixed, and its location can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitFile {
-    /// In bytes.
+    /// The file's size in bytes.
     pub size: u64,
     /// Git's blob hash of the content or, with `sha256`, of its Git LFS pointer.
     pub oid: String,
@@ -46,7 +49,8 @@ pub struct CommitFile {
     /// object has [`VERIFIED_HEADER`] instead.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub etag: String,
-    /// The other commit in whose directory the object is, under the same path.
+    /// If the file is shared, the other commit whose directory holds the object under the same
+    /// path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
 }
@@ -111,7 +115,7 @@ pub struct CommitUpstream {
 /// The files of a commit. Storing this list publishes the commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitList {
-    /// By path.
+    /// The commit's files, by path.
     pub files: BTreeMap<String, CommitFile>,
     /// When it was published here, in seconds since 1970. Earlier releases did not record that.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,7 +123,7 @@ pub struct CommitList {
     /// The commit that its tag pointed to before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// `None` for a pushed commit.
+    /// Where the commit was copied from; `None` for a pushed commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<CommitUpstream>,
     /// Whether pull-through fetches the files that are not stored.
@@ -129,10 +133,11 @@ pub struct CommitList {
     /// ID below cluster level 6.
     #[serde(default)]
     pub pinned: bool,
-    /// Whether an import has stored files of this `on_demand` commit, so that none is evicted.
+    /// Whether an import has stored files of this `on_demand` commit, in which case none of the
+    /// commit's files is evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub imported: bool,
-    /// For the model's description.
+    /// The fields that the hub returns in the model's description.
     #[serde(default)]
     pub metadata: ModelMetadata,
 }
@@ -319,7 +324,8 @@ fn split_of(path: &str) -> (&str, &str) {
     }
 }
 
-/// `If-Match` also accepts a list or `*`, which would match more than one content.
+/// Whether `text` is a single quoted ETag. `If-Match` also accepts a list or `*`, which would match
+/// more than one content.
 fn is_one_etag(text: &str) -> bool {
     let is_plain = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let unquoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));

@@ -1,5 +1,5 @@
 //! Finds out which files of a commit are stored now. A fetch does not change the commit's list, so
-//! only the objects show that.
+//! only the objects themselves show which files have been fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,8 @@ impl CommitList {
     }
 
     /// Adds the locations of fetched files, and clears those of files that pull-through would fetch
-    /// again because they are gone. `objects` are by key, from [`RepoStore::list_by_key`].
+    /// again because they are gone. `objects` maps keys to objects, as [`RepoStore::list_by_key`]
+    /// returns them.
     pub fn add_fetched(
         &mut self,
         repository: &Repository,
@@ -44,7 +45,8 @@ impl CommitList {
 
 #[dyn_async]
 impl RepoStore<'_> {
-    /// The objects below `prefix` by their whole keys, with the marks of fetched files.
+    /// Lists the objects below `prefix` by their whole keys, including the metadata that marks
+    /// fetched files.
     pub async fn list_by_key(
         &self,
         prefix: &str,
@@ -75,7 +77,7 @@ impl RepoStore<'_> {
     }
 
     /// A commit's list with the files that pull-through has fetched; `None` if the list is missing
-    /// or corrupt. The locations in other lists are as recorded.
+    /// or corrupt. A list that is not `on_demand` is returned with the locations that it records.
     pub async fn read_with_fetched(&self, commit: &str) -> Result<Option<CommitList>, CallError> {
         let mut list = self.read_valid_list(commit).await?;
         if let Some(list) = list.as_mut().filter(|list| list.on_demand) {

@@ -40,8 +40,8 @@ pub struct CommitHold<'a> {
 }
 
 impl<'a> CommitHold<'a> {
-    /// Returns when the sweeps that may have missed the hold have ended. Only then can the caller
-    /// rely on the files that it finds.
+    /// Stores a hold, and waits until the sweeps that may have missed it have ended. Only then can
+    /// the caller rely on the files that it finds.
     pub(crate) async fn acquire(
         repo: RepoStore<'a>,
         commit: &str,
@@ -89,7 +89,8 @@ impl CommitHold<'_> {
         }
     }
 
-    /// Compares only the cluster's times, because this machine's clock may differ.
+    /// Waits until every sweep's lock is gone or has expired. It compares only times from the
+    /// cluster, because this machine's clock may differ.
     async fn wait_for_sweeps(&self) -> Result<(), CallError> {
         let mut now = Duration::from_secs(self.written_seconds().await?);
         loop {
@@ -110,7 +111,8 @@ impl CommitHold<'_> {
 pub(crate) struct SweepLock<'a> {
     pub(crate) repo: RepoStore<'a>,
     key: String,
-    /// A full bucket refuses the lock, as it does holds, but must still allow deletions.
+    /// Whether a full bucket has refused to store the lock. Such a bucket refuses holds too, and
+    /// deletions must still work in it.
     was_refused: AtomicBool,
 }
 

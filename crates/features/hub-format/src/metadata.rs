@@ -5,7 +5,7 @@ use serde_json::Value;
 
 const VALUE_BYTES_MAX: usize = 100;
 
-/// From the upstream hub, or from the model card.
+/// The fields that describe a model. They come from the upstream hub or from the model card.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelMetadata {
     /// The task, such as `text-classification`.

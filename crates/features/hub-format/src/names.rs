@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// Hugging Face's limit for the name of an organization or a repository.
 const NAME_BYTES_MAX: usize = 96;
 
-/// With the longest names before it, such a path fits the 1,024 bytes of a key.
+/// The limit on a file's path. The file's key then fits in 1,024 bytes, even if the organization,
+/// repository and revision have the longest names.
 const PATH_BYTES_MAX: usize = 720;
 
 /// Stands for the organization in the keys of repositories that have none, such as `gpt2`.
@@ -139,7 +140,8 @@ impl Repository {
         self.prefix() + LOCAL
     }
 
-    /// The repository of a key, the directory in it, and the rest.
+    /// Splits a key into its repository, the directory within that repository, and the remaining
+    /// path.
     #[must_use]
     pub fn split_key(key: &str) -> Option<(Self, &str, &str)> {
         let mut parts = key.splitn(5, '/');

@@ -12,8 +12,9 @@ use crate::{
 const EARLIER_COMMITS_MAX: usize = 15;
 
 impl<'a> RepoStore<'a> {
-    /// Holds a commit that is about to be written. With `share`, its files that are not stored yet
-    /// are pointed to equal, intact files of other commits.
+    /// Takes a hold on a commit that is about to be written. With `share`, each file in `list` that
+    /// is not stored yet gets the location of an equal, intact file of another commit, if there is
+    /// one.
     pub async fn hold_commit(
         self,
         commit: &str,
@@ -106,7 +107,7 @@ impl RepoStore<'_> {
 
 #[dyn_async]
 impl CommitHold<'_> {
-    /// Stores the commit's list unless it has one, and returns the stored list.
+    /// Stores `list` unless the commit already has a list, and returns the stored list.
     pub async fn publish(&self, list: CommitList) -> Result<CommitList, CallError> {
         let key = self.repo.repository.commit_key(&self.commit);
         self.confirm().await?;

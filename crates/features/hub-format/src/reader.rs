@@ -11,12 +11,13 @@ use holdfast_sigv4::text::decode_query;
 
 use crate::{Repository, VERIFIED_HEADER, is_commit};
 
-/// What nodes read of a tag, so that a large object in its place is not loaded into memory.
+/// The byte range that nodes read from a tag's object, so that a large object in its place is not
+/// loaded into memory.
 pub const TAG_RANGE: &str = "bytes=0-99";
 
-/// A tag's last commits, the newest first, as `COMMIT:FILES:BYTES` with spaces between them. The
-/// numbers are of the files that were stored when the tag moved there. They tell a replica when
-/// those files have arrived.
+/// A tag's last commits, the newest first, as `COMMIT:FILES:BYTES` with spaces between them.
+/// `FILES` and `BYTES` count the files that were stored when the tag moved to that commit. They
+/// tell a replica when those files have arrived.
 pub const HISTORY_HEADER: &str = "x-amz-meta-hub-history";
 
 /// Sends one user's GET requests to the hub's bucket.
@@ -75,9 +76,9 @@ pub async fn read_tag(
 pub struct HubObject {
     /// The key, without the prefix of the listing.
     pub path: String,
-    /// In bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// With its quotes.
+    /// The object's ETag, with its quotes.
     pub etag: String,
     /// When it was written, as in RFC 3339.
     pub modified: String,
@@ -88,7 +89,7 @@ pub struct HubObject {
 }
 
 impl HubObject {
-    /// When the object was written, since 1970.
+    /// When the object was written, in seconds since 1970.
     pub(crate) fn modified_seconds(&self) -> Result<u64, CallError> {
         let time = humantime::parse_rfc3339(&self.modified).map_err(|why| {
             CallError::Invalid(format!("the listing has no valid time for {}: {why}", self.path))

@@ -35,17 +35,18 @@ pub struct RemovalReport {
 /// Which commits without a tag a prune removes.
 #[derive(Default)]
 pub struct PruneRules {
-    /// This many of the most recently used are kept.
+    /// The number of most recently used commits to keep.
     pub keep: usize,
     /// The time for which a commit is kept after it was published, replaced or used.
     pub age_seconds: u64,
-    /// Since 1970.
+    /// The current time, in seconds since 1970.
     pub now_seconds: u64,
     /// When clients have last used the repository's commits.
     pub uses: CommitUses,
 }
 
-/// Deletes commits or plain directories with their tags. Running imports of them fail.
+/// Deletes commits or plain directories with their tags. An import of one of them that is still
+/// running will fail.
 #[dyn_async]
 pub async fn remove_revisions(
     repo: RepoStore<'_>,
@@ -220,6 +221,7 @@ fn select_unused(
     (report, files.into_keys().collect())
 }
 
+/// Returns the keys that holds and commit lists name, ignoring the lists of `removed` commits.
 /// Fails if a list is unreadable, because such a list may name any file.
 async fn named_keys(
     repo: RepoStore<'_>,

@@ -80,7 +80,7 @@ impl RepoStore<'_> {
         self.read(&key).await?.map(|(_, json)| parse_list(&key, &json)).transpose()
     }
 
-    /// The same for callers that can do without a corrupt list.
+    /// Like [`Self::read_list`], but returns `None` for a corrupt list instead of an error.
     pub async fn read_valid_list(&self, commit: &str) -> Result<Option<CommitList>, CallError> {
         let stored = self.read(&self.repository.commit_key(commit)).await?;
         Ok(stored.and_then(|(_, json)| CommitList::parse(&json).ok()))
@@ -164,7 +164,8 @@ impl RepoStore<'_> {
         Ok(false)
     }
 
-    /// A plain directory makes a repository local, because a fetched tag could hide it.
+    /// Finds out where the repository's revisions come from. A repository with a plain directory
+    /// counts as local, because a fetched tag could hide that directory.
     pub async fn origin(&self) -> Result<RepoOrigin, CallError> {
         let mut listing = HubListing::new(self.store, self.repository.prefix()).shallow();
         let mut first_directory = None;
@@ -186,7 +187,8 @@ impl RepoStore<'_> {
                 return Ok(RepoOrigin::Local);
             }
         }
-        // The marker is written before the first commit, so it must be read after the listing.
+        // The `.upstream` marker is written before the first commit, so it must be read after the
+        // listing.
         if self.read(&self.repository.upstream_key()).await?.is_some() {
             return Ok(RepoOrigin::Upstream);
         }
@@ -197,7 +199,7 @@ impl RepoStore<'_> {
         Ok(if is_fetched { RepoOrigin::Upstream } else { RepoOrigin::Local })
     }
 
-    /// Recognizes a repository whose marker was lost, for example to a lifecycle rule.
+    /// Recognizes a repository whose `.upstream` marker was lost, for example to a lifecycle rule.
     async fn has_only_fetched_commits(&self, directory: Option<String>) -> Result<bool, CallError> {
         let commits = self.list_names().await?.commits;
         for commit in &commits {
@@ -268,7 +270,8 @@ impl RepoStore<'_> {
         self.store.request(Method::PUT, key, &[], body).await.map(drop)
     }
 
-    /// Writes a JSON document if it still has this ETag or, without one, is still missing.
+    /// Writes a JSON document if the stored object still has `etag` or, when `etag` is `None`, if
+    /// there is still no object. Returns whether the document was written.
     pub(crate) async fn replace(
         &self,
         key: &str,

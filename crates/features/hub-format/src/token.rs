@@ -5,9 +5,9 @@ use ring::hmac::{self, HMAC_SHA256, Key};
 
 /// A token whose signature has not been checked yet.
 pub struct HubToken {
-    /// The key that it claims to belong to.
+    /// The access key that the token claims to belong to.
     pub access_key: String,
-    /// In seconds since 1970.
+    /// When the token expires, in seconds since 1970.
     pub expires_at: u64,
     signature: [u8; 32],
 }

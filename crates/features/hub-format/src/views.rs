@@ -39,13 +39,13 @@ pub enum FetchState {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FetchView {
-    /// As in `adminctl hub list`.
+    /// The repository's name, as `adminctl hub list` shows it.
     pub repository: String,
     /// The commit's ID.
     pub commit: String,
     /// The file.
     pub path: String,
-    /// In bytes.
+    /// The file's size in bytes.
     pub size: u64,
     /// The bytes that have arrived.
     pub fetched_bytes: u64,
@@ -67,13 +67,14 @@ pub struct FetchView {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullRequest {
-    /// Chosen by the caller. A pull that is running or has just ended is not started again.
+    /// The pull's ID, which the caller chooses. If a pull with this ID is running or has just
+    /// ended, it is not started again.
     pub id: String,
-    /// As in `adminctl hub list`.
+    /// The repository's name, as `adminctl hub list` shows it.
     pub repository: String,
     /// A branch, tag or commit of upstream.
     pub revision: String,
-    /// Patterns for the files to fetch; all files without any.
+    /// Patterns for the files to fetch. If there are no patterns, all files are included.
     pub include: Vec<String>,
     /// Patterns for the files to leave out.
     pub exclude: Vec<String>,
@@ -85,13 +86,13 @@ pub struct PullRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullView {
-    /// That of the request.
+    /// The ID from the request.
     pub id: String,
     /// The name under which the repository is stored.
     pub repository: String,
-    /// That of the request.
+    /// The revision from the request.
     pub revision: String,
-    /// Empty until upstream has named it.
+    /// The commit's ID; empty until upstream has reported it.
     pub commit: String,
     /// The number of selected files.
     pub files: u64,
@@ -113,7 +114,7 @@ pub struct PullView {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StaleTagView {
-    /// As in `adminctl hub list`.
+    /// The repository's name, as `adminctl hub list` shows it.
     pub repository: String,
     /// Its name.
     pub tag: String,
@@ -129,8 +130,9 @@ pub struct StaleTagView {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CommitUses {
-    /// By commit.
+    /// The time of each commit's last use, by commit ID.
     pub used_at: BTreeMap<String, u64>,
-    /// Any commit may have been used until this time, for example at the other site.
+    /// The time from which all uses are known. Before it, any commit may have been used without a
+    /// record, for example at the other site.
     pub known_since: u64,
 }

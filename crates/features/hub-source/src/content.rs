@@ -56,7 +56,7 @@ impl<'a> HashingReader<'a> {
         self.left_bytes == 0
     }
 
-    /// Empty at the end.
+    /// Reads and hashes the next part. The result is empty at the end of the file.
     ///
     /// # Errors
     /// When the source fails, or the file has another size.

@@ -38,7 +38,7 @@ pub struct UpstreamFile {
     /// Where the hub has redirected to. Only requests to the hub count against its rate limit.
     location: Mutex<Option<Url>>,
     has_ranges: OnceLock<bool>,
-    /// The rest of a response with the whole file, for the next range.
+    /// The unread rest of a response that contains the whole file. The next range is read from it.
     parked: Mutex<Option<OpenBody>>,
 }
 
@@ -95,7 +95,7 @@ impl ContentSource for UpstreamCommit {
 }
 
 impl UpstreamFile {
-    /// Exactly these bytes.
+    /// Streams exactly the bytes of `range`.
     #[must_use]
     pub fn read(
         self: &Arc<Self>,

@@ -39,7 +39,8 @@ pub struct UpstreamHub {
     pub token_setting: &'static str,
     /// A request fails if no byte arrives for this long.
     pub idle_max: Duration,
-    /// The pauses between retries double from one second, unless the hub asks for others.
+    /// The most retries of a request. The pauses between them start at one second and double,
+    /// unless the hub asks for a different pause.
     pub retries_max: u32,
     /// Whether to wait out rate limits and failures to connect, instead of returning them.
     pub is_patient: bool,
@@ -64,7 +65,7 @@ pub enum UpstreamError {
         /// The time until a rate limit ends, if the hub names it.
         wait_seconds: Option<u64>,
     },
-    /// Whether it exists is unknown.
+    /// The request failed, so it is unknown whether the requested item exists.
     #[error(transparent)]
     Failed(#[from] CallError),
 }
@@ -167,8 +168,8 @@ impl UpstreamHub {
         Ok(())
     }
 
-    /// A proxy's 404 has no error code, and does not mean "missing". A CDN's 403 is about its
-    /// signed URL, and not about the repository.
+    /// Turns an error response into an [`UpstreamError`]. A proxy's 404 has no error code, and does
+    /// not mean "missing". A CDN's 403 is about its signed URL, and not about the repository.
     fn refusal(&self, url: &Url, response: &HttpResponse, is_from_hub: bool) -> UpstreamError {
         let text = |name| header_text(&response.headers, name);
         let mut status = response.status;

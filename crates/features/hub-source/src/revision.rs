@@ -24,7 +24,8 @@ pub struct UpstreamRevision {
     pub id: Repository,
     /// Whether the repository is gated or private.
     pub is_restricted: bool,
-    /// How many files the hub says it has, apart from listing them; 0 if it does not say.
+    /// The number of files in the hub's description of the revision, which is separate from the
+    /// listing of files; 0 if the description names none.
     pub file_count: usize,
     /// What loaders read about a model.
     pub metadata: ModelMetadata,
@@ -137,7 +138,8 @@ impl UpstreamCommit {
     }
 }
 
-/// The hub shows the hashes of a gated repository as asterisks to a caller without access.
+/// The error for an entry without a valid size or hash. The hub shows the hashes of a gated
+/// repository as asterisks to a caller without access.
 fn unusable(hub: &UpstreamHub, path: &str, entry: &Value) -> UpstreamError {
     let message = format!("{path} has no valid size or hash; {}", hub.token_hint());
     if !entry["lfs"]["oid"].as_str().is_some_and(|hash| hash.starts_with('*')) {

@@ -22,7 +22,8 @@ use holdfast_types::{OperationId, VersionId, level::ClusterLevel, seam::Clock};
 use http::{Method, Request, Response, header, request};
 use http_body_util::BodyExt as _;
 
-/// The gateway finds no bucket in a host name without dots.
+/// The base URL of requests to this node's gateway. Its host name has no dots, so the gateway does
+/// not take a part of it for a bucket's name.
 pub(crate) const LOCAL_URL: &str = "http://model-hub";
 
 /// Enough for the list of a commit with the most files.
@@ -107,7 +108,7 @@ impl ServedBucket {
         }
     }
 
-    /// The store, for what S3 has no request for. Writes go through the gateway.
+    /// The object store, for reads that no S3 request offers. Writes go through the gateway.
     pub(crate) fn store(&self) -> &Arc<dyn ObjectStore> {
         &self.gateway.services().store
     }
@@ -132,7 +133,7 @@ impl ServedBucket {
         Ok(self.describe(key).await?.filter(is_file).map(|meta| format!("\"{}\"", meta.etag)))
     }
 
-    /// Passes on the versions and delete markers below `prefix`, the newest of a key first.
+    /// Calls `visit` with each version and delete marker below `prefix`, the newest of a key first.
     pub(crate) async fn scan(
         &self,
         prefix: &str,

@@ -19,7 +19,7 @@ use crate::{
 const ABOUT_CLIENT: [&str; 6] =
     ["user-agent", "referer", "x-forwarded-for", "x-forwarded-proto", "traceparent", "tracestate"];
 
-/// Acts as the sender of one request.
+/// Sends S3 requests with the identity of the client that sent one hub request.
 #[derive(Clone)]
 pub(crate) struct HubClient {
     pub(crate) bucket: Arc<ServedBucket>,

@@ -18,7 +18,8 @@ use crate::{
     route::ROOT,
 };
 
-/// All other headers are dropped. A stored `Content-Encoding` would make clients change the bytes.
+/// The headers of the S3 response that are passed on to the client. All others are dropped. A
+/// stored `Content-Encoding` would make clients change the bytes.
 const PASSED: [&str; 4] = ["accept-ranges", "content-length", "content-range", "x-amz-request-id"];
 
 pub(crate) async fn serve(
@@ -74,7 +75,8 @@ async fn read(
         let object = read_object(client, (&listed_key, &file.etag), file, range).await;
         return object.map_err(|error| explain(error, access, snapshot, &listed_key));
     }
-    // After a wrong hash, a client that resumes gets the whole file: its start may be wrong.
+    // If a fetch of this file had a wrong hash, a client that resumes gets the whole file, because
+    // the bytes that it already has may be wrong.
     if range.is_some_and(range::is_resumption)
         && access.node.rejected_at(&format!("{}{path}", snapshot.prefix)).await?.is_some()
     {
@@ -191,7 +193,8 @@ fn file_response(client: &HubClient, file: &CommitFile, body: HubBody) -> Respon
     response
 }
 
-/// Never `EntryNotFound`: a loader would continue without the file, and cache its absence.
+/// Turns a failed read into the error for the client. The error is never `EntryNotFound`, because a
+/// loader would continue without the file, and cache its absence.
 fn explain(
     error: CallError,
     access: &RepoAccess<'_>,

@@ -18,7 +18,8 @@ const CARD_RANGE: &str = "bytes=0-262143";
 /// RFC 3339 ends with the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
-/// `huggingface_hub` 0.20 fails without `private`, `downloads` and `likes`.
+/// Returns the JSON that describes a repository at a commit. `huggingface_hub` 0.20 fails without
+/// `private`, `downloads` and `likes`.
 pub(crate) async fn fields(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> HubResult<Value> {
     let metadata = metadata(access, snapshot).await?;
     let created = snapshot.list.created.map(|seconds| {

@@ -5,7 +5,8 @@ use holdfast_remote::s3::CallError;
 
 use crate::bucket::ServedBucket;
 
-/// The repository of this name, else one that differs only in letter case, else an alias's target.
+/// Finds the repository with exactly this name. If there is none, it tries names that differ only
+/// in letter case, and then the target of an alias.
 pub(crate) async fn locate(
     bucket: &ServedBucket,
     name: &Repository,

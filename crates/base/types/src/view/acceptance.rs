@@ -1,6 +1,6 @@
-//! The plan and the results of `adminctl drive accept`. That command returns drives that have lost
-//! writes to service without a rebuild (INV-ACCEPT-1). Other commands that give something up list
-//! their losses in the same form.
+//! The plan and the results of `adminctl drive accept`. When drives have lost writes, that command
+//! puts them back into service without a rebuild (INV-ACCEPT-1). Other commands that give something
+//! up list their losses in the same form.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,8 @@ pub struct InspectedDrive {
     pub place: String,
     /// A description of the loss that keeps it closed; empty if there is none.
     pub loss: String,
-    /// If it is closed, the time up to which it has recorded changes, in microseconds since the
-    /// Unix epoch; 0 if that is unknown.
+    /// For a closed drive, the time up to which the drive has recorded changes, in microseconds
+    /// since the Unix epoch; 0 if that time is unknown.
     pub current_until_micros: u64,
     /// Whether its directory contains nothing that could be opened.
     pub is_empty: bool,
@@ -91,7 +91,7 @@ pub enum LossKind {
     Renamed,
     /// Some drives still had a bucket that a client has deleted. It stays deleted.
     Deleted,
-    /// Its newest state is probably missing from the closed drives that it needs.
+    /// It depends on closed drives, and those drives probably lack its newest state.
     MaybeLost,
     /// Its encryption key is given up.
     Unreadable,

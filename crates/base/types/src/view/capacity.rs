@@ -49,8 +49,8 @@ impl DriveView {
     }
 }
 
-/// The drives that share a volume, because their pool is being widened. It maps the index of each
-/// to that of the other.
+/// Finds the pairs of drives that share a disk because their pool is being widened. The result maps
+/// the index of each such drive in `drives` to the index of its partner.
 #[must_use]
 pub fn disk_partners(drives: &[DriveView]) -> BTreeMap<usize, usize> {
     let mut partners = BTreeMap::new();
@@ -111,7 +111,8 @@ impl ClusterView {
     ///
     /// Every object has a shard on each drive of its set, so the drive with the least space limits
     /// the set. Keys are hashed to sets by weight, so the set that fills first limits the others.
-    /// A pool that shares its disks has the free space that it would have with the objects of both.
+    /// If two pools share their disks, a pool's free space is computed as if that pool had the
+    /// space and the objects of both.
     #[must_use]
     pub fn capacity_of(&self, is_chosen: impl Fn(&SetView) -> bool) -> Capacity {
         let partners = disk_partners(&self.drives);
@@ -185,8 +186,8 @@ mod tests {
     use super::*;
     use crate::{DriveIo, DriveState, view::PoolView};
 
-    /// Pools of one set of 2 data and 2 parity shards: the weight, and each drive's used and free
-    /// bytes.
+    /// Builds a cluster whose pools each have one set with 2 data and 2 parity shards. Each item of
+    /// `pools` gives a pool's weight, and the used and free bytes of each of its drives.
     fn cluster(pools: &[(u64, [(u64, u64); 4])]) -> ClusterView {
         let mut view = ClusterView::default();
         for (index, (weight, drives)) in (0..).zip(pools) {

@@ -46,7 +46,7 @@ pub struct DestinationView {
     pub sent_bytes: u64,
     /// Attempts that failed since the nodes started.
     pub failed: u64,
-    /// Why the last attempt failed; empty if it works.
+    /// Why the last attempt failed; empty if the destination works.
     pub error: String,
     /// Some keys whose last attempt failed.
     pub failing_keys: Vec<FailingKeyView>,

@@ -18,7 +18,7 @@ pub struct EventTargetView {
     pub error: String,
     /// Events that it accepted since the nodes started.
     pub delivered: u64,
-    /// Attempts to deliver an event that failed since the nodes started.
+    /// Delivery attempts that have failed since the nodes started.
     pub failed: u64,
     /// Events about reads that were discarded since the nodes started.
     pub skipped: u64,

@@ -16,7 +16,8 @@ pub struct ImportMarkView {
     pub started_micros: u64,
     /// Whether the import has ended, so that clients can write.
     pub is_finished: bool,
-    /// Whether the bucket was finished on its own, so that users still follow the source.
+    /// Whether the import was finished for this bucket alone, so that the import of user accounts
+    /// from the source has not ended yet.
     pub has_pending_users: bool,
     /// The server and the bucket that were copied.
     pub identity: ImportSourceIdentity,

@@ -47,9 +47,9 @@ pub enum JobState {
     /// Its owner works on it.
     #[default]
     Running,
-    /// It waits for a free slot, or for a retry after an error.
+    /// It waits for its turn to run, or for a retry after an error.
     Waiting,
-    /// It reached the end. Single objects may have failed.
+    /// It reached the end. Individual objects may have failed.
     Done,
     /// An error ended it.
     Failed,

@@ -80,8 +80,8 @@ pub struct NodeKmsView {
     pub root_keys: Vec<String>,
     /// Its problems with the key ring, each with its fix.
     pub warnings: Vec<String>,
-    /// The warning which says that it cannot unwrap the whole ring; empty if it can, and `None`
-    /// if it sent no report. Use [`Self::unwrap_failure`].
+    /// The warning that the node cannot unwrap the whole ring. It is empty if the node can unwrap
+    /// the ring, and `None` if the node sent no report. Use [`Self::unwrap_failure`].
     pub unwrap_error: Option<String>,
     /// Why the node sent no report; empty if it sent one.
     pub error: String,
@@ -120,7 +120,7 @@ pub struct RewrapView {
     pub rewrapped: u64,
     /// Those that could not be rewrapped.
     pub failed: u64,
-    /// The first of them, and why.
+    /// The first version that could not be rewrapped, and the reason.
     pub first_failure: String,
     /// The `key-marker` of the next page; `None` after the last page.
     pub next_key: Option<String>,

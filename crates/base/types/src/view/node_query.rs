@@ -25,7 +25,7 @@ pub enum NodeQuery {
     Condition,
     /// Its [`ProcessView`](super::ProcessView).
     Process,
-    /// The same, after the process has accepted this command but before it has carried it out.
+    /// The same, after the process has accepted this command but before the command is carried out.
     Order(ProcessCommand),
     /// Its [`HealView`](super::HealView).
     Healing,
@@ -57,14 +57,14 @@ pub enum NodeQuery {
     Machine,
     /// A [`DriveSpeedView`](super::DriveSpeedView) for each of its drives, tested one at a time.
     DriveSpeed(SpeedTestLimits),
-    /// A `NodeLink` of `holdfast-preflight` for each other node, tested one at a time, with the
-    /// speed at which that node sends to it.
+    /// A `NodeLink` of `holdfast-preflight` for each other node, with the speed at which that node
+    /// sends to the queried node. The links are tested one at a time.
     LinkSpeed(SpeedTestLimits),
     /// Its [`ObjectSpeedView`](super::ObjectSpeedView), after it has written and read test objects.
     ObjectSpeed(SpeedTestLimits),
     /// The generation of the layout, after it has read the stored one.
     LayoutGeneration,
-    /// The IDs of the cluster's drives that serve and that it reaches.
+    /// The IDs of the cluster's drives that are in service and that the queried node can reach.
     ServingDrives,
     /// The names of the connected nodes and gateways that do not record changes for a backup.
     PeersWithoutBackups,

@@ -29,7 +29,7 @@ pub struct PoolsView {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PoolStatus {
-    /// Its size. The space is 0 while it is joining or retired.
+    /// The pool's size. Its byte counts are 0 while the pool is joining or retired.
     #[serde(flatten)]
     pub pool: PoolView,
     /// Its phase.
@@ -102,7 +102,8 @@ pub struct PoolPlanView {
     pub losses: Vec<BucketLoss>,
 }
 
-/// The share of a bucket's keys that is in lost sets. The bounds differ if it is partly moved.
+/// The share of a bucket's keys that is in lost sets. The two bounds differ if the bucket is partly
+/// moved.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BucketLoss {

@@ -31,16 +31,18 @@ pub struct RedundancyView {
     pub current: Option<ComparisonView>,
     /// The last comparison that finished.
     pub last: Option<ComparisonView>,
-    /// The URLs of the nodes without which versions that lack shards would be unreadable.
+    /// The URLs of the nodes that must stay online, because some versions that already lack shards
+    /// would be unreadable without them.
     pub needed_nodes: Vec<String>,
     /// The drives with corrupt shards. They do not count until their scrub has finished.
     pub suspect_drives: Vec<String>,
-    /// The online drives that lack shards of versions which therefore survive fewer failures.
+    /// The online drives that lack shards, so that the affected versions survive fewer failures.
     pub unhealed_drives: Vec<String>,
     /// Those of them that cannot be healed until they have free space.
     pub full_drives: Vec<String>,
-    /// Whether too many versions wait for healing to examine each. They are then assumed to lack
-    /// the same drives as those that were examined, and to have no extra parity.
+    /// Whether so many versions wait for healing that only some were examined. The versions are
+    /// then assumed to lack shards on the same drives as the examined ones, and to have no extra
+    /// parity.
     pub is_estimate: bool,
     /// Why the stored result cannot be read now. The other fields are then the last known ones.
     pub error: String,
@@ -65,7 +67,7 @@ pub struct ComparisonView {
     /// The time since which the drives' scrubs have verified every byte; 0 if they have not yet.
     pub scrubbed_since: u64,
     /// The fewest spare shards of any entry after healing, at most the set's parity. It is negative
-    /// if an entry cannot be read. Shards on unseen drives do not count.
+    /// if an entry cannot be read. Shards on drives that the comparison left out do not count.
     pub spare_shards: i32,
     /// The same before healing.
     pub spare_shards_found: i32,
@@ -79,7 +81,7 @@ pub struct ComparisonView {
     pub unrecoverable: u64,
     /// The largest number of drives that the comparison had to leave out at one time.
     pub drives_unseen: u32,
-    /// Why the last entry that could not be healed failed.
+    /// The error of the last entry that could not be healed.
     pub error: String,
 }
 

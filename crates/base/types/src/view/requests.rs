@@ -91,8 +91,8 @@ pub struct DecidedPart {
     pub version_id: String,
 }
 
-/// Stands in the audit log for refused requests of unauthenticated clients that were too numerous
-/// to get a line each.
+/// A line of the audit log that sums up refused requests from unauthenticated clients, when there
+/// were too many such requests to log each one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RefusalSummary {

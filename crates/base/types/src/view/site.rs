@@ -13,13 +13,13 @@ pub enum ClusterRole {
     Primary,
     /// A read-only primary that sends its last changes before a switch.
     Draining,
-    /// It has sent them, and waits until the other site has become the primary.
+    /// It has sent its last changes, and waits until the other site has become the primary.
     HandingOver,
     /// It is read-only, and receives the primary's changes.
     Standby,
     /// It was the primary until the other site was promoted, and may have unsent changes.
     Demoted,
-    /// It saves those changes before it becomes the standby.
+    /// It is a former primary that saves its unsent changes before it becomes the standby.
     Rejoining,
     /// It is no longer paired, but its buckets may still have a role.
     Leaving,
@@ -84,7 +84,7 @@ pub struct SiteView {
     pub stopped_destinations: Vec<String>,
 }
 
-/// The body of `adminctl site add`.
+/// The body of the request that `adminctl site add` sends.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewStandby {
@@ -92,12 +92,12 @@ pub struct NewStandby {
     pub endpoints: Vec<String>,
     /// The URLs at which the standby reaches this cluster.
     pub own_endpoints: Vec<String>,
-    /// The access key of an administrator of the standby, which is not stored.
+    /// The access key of an administrator of the standby. The key is not stored.
     pub access_key: String,
     /// Its secret key.
     pub secret_key: String,
     /// The limit in bytes per second; 0 for none.
     pub bandwidth: u64,
-    /// Whether SSE-C writes are accepted and left out, instead of refused.
+    /// Whether SSE-C writes are accepted but not sent to the standby. Otherwise they are refused.
     pub exclude_sse_c: bool,
 }

@@ -54,7 +54,7 @@ pub struct DriveSizesView {
     pub segment_bytes: u64,
     /// Bytes of its largest volumes.
     pub volume_bytes: u64,
-    /// The size of the memtable at which a sorted run is written at the latest.
+    /// The largest size that the memtable reaches before it is written as a sorted run.
     pub overlay_bytes: u64,
     /// The size of the cache for blocks of sorted runs.
     pub cache_bytes: u64,

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::RequestView;
 
-/// The time that a request spent waiting, in microseconds. Besides these waits and sending the
-/// response, its duration is the node's own work: signatures, hashes and erasure coding.
+/// The time that a request spent waiting, in microseconds. The rest of its duration, apart from
+/// sending the response, is the node's own work: signatures, hashes and erasure coding.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestTimes {
@@ -30,8 +30,8 @@ impl RequestView {
         responding.saturating_sub(self.times.reading_micros)
     }
 
-    /// The duration without the waits for the client, which is the part that operators can
-    /// influence.
+    /// The part of the duration that operators can influence: everything except the waits for the
+    /// client.
     #[must_use]
     pub const fn own_micros(&self) -> u64 {
         let client = self.times.receiving_micros + self.sending_micros();

@@ -13,7 +13,7 @@ use crate::{Parity, Quorum, quorum::DRIVES_MAX};
 pub struct PoolTolerance {
     /// The data shards of an object.
     pub data_shards: u8,
-    /// Its parity shards. So many drives can fail without a loss of data.
+    /// Its parity shards. This is also how many drives can fail without a loss of data.
     pub parity: u8,
     /// How many nodes can fail without a loss of data.
     pub nodes: u8,

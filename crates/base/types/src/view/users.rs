@@ -134,7 +134,7 @@ pub struct DecisionView {
     pub note: String,
 }
 
-/// A query whether a user would be allowed an action on a resource.
+/// A query that asks whether a user would be allowed to perform an action on a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecisionQuery {

@@ -19,10 +19,11 @@ pub(super) enum OwnerCall {
     /// Starts a pull.
     Pull(Repository, PullRequest),
     /// Fetches a file. The reply has the bytes of the range, and ends early once the file is
-    /// stored. Without a range it only waits for that.
+    /// stored. Without a range, the call only waits until the file is stored.
     File(FileRequest, Option<Range<u64>>),
     /// Reads a small range without starting a fetch. The flag says that the client may be resuming
-    /// a download. If its earlier bytes may be unverified, the call is handled as `File`.
+    /// a download. If the bytes that the client already has may be unverified, the call is handled
+    /// as `File`.
     Peek(FileRequest, Range<u64>, bool),
     /// Asks for space. The reply is false if the caller must wait for other fetches.
     Reserve(SpaceClaim),
@@ -34,7 +35,7 @@ pub(super) enum OwnerCall {
     Used(BTreeMap<String, u64>),
     /// The uses of a repository's commits.
     Uses(Repository),
-    /// The work of the node itself.
+    /// Asks for the fetches, pulls and stale tags of the called node alone.
     Status,
 }
 
@@ -59,8 +60,9 @@ pub(super) struct SpaceClaim {
     /// The prefix of the commit's files.
     pub(super) commit_prefix: String,
     pub(super) bytes: u64,
-    /// A pull's claim keeps its commit from being evicted. It takes no space once it is granted,
-    /// because each of its files has a claim of its own.
+    /// Whether this is the claim of a whole pull, which keeps the pull's commit from being evicted.
+    /// Such a claim takes no space once it is granted, because each of the pull's files has a claim
+    /// of its own.
     pub(super) is_pull: bool,
     pub(super) is_for_pull: bool,
 }

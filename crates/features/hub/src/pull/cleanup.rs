@@ -34,7 +34,7 @@ struct OldFetchRecord {
     commit: String,
     path: String,
     updated_at: u64,
-    /// Names its pieces.
+    /// The number that names the directory with the fetch's pieces.
     generation: u64,
     upload: Option<String>,
 }
@@ -74,8 +74,8 @@ impl Worker for FetchCleanup {
 }
 
 impl FetchCleanup {
-    /// Checks a stale tag again, and records a new failure with it. If this node cannot reach
-    /// upstream, it calls the other nodes, and the tag is no longer stale once one succeeds.
+    /// Checks a stale tag again, and records any new failure for that tag. If this node cannot
+    /// reach upstream, it calls the other nodes, and the tag is no longer stale once one succeeds.
     async fn retry(&self, tag: StaleTag) {
         let hub = &self.0;
         let StaleTag { repository, name, .. } = tag;
@@ -103,7 +103,8 @@ impl FetchCleanup {
         let status = self.0.status().await?;
         for upload in uploads.into_iter().filter(|_| status.silent_nodes.is_empty()) {
             let key = String::from_utf8_lossy(&upload.key);
-            // A fetch that has just failed is shown too, and its client may be about to retry.
+            // The status also lists a fetch that has just failed, and its client may be about to
+            // retry.
             let is_wanted = status.fetches.iter().any(|it| {
                 it.state != FetchState::Stored
                     && key.ends_with(&format!("{}/{}", it.commit, it.path))

@@ -19,7 +19,7 @@ use crate::bucket::ServedBucket;
 #[serde(default)]
 pub(super) struct HubRules {
     pub(super) limit_bytes: Option<u64>,
-    /// In lower case.
+    /// The repositories that `adminctl hub pull` has allowed, in lower case.
     pub(super) allowed: BTreeSet<String>,
     /// When the fetch for a key last had a wrong hash, in microseconds since 1970.
     pub(super) wrong_hashes: BTreeMap<String, u64>,
@@ -29,7 +29,7 @@ pub(super) struct HubRules {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UseRecord {
-    /// By the prefix of a commit's files.
+    /// The time of each commit's last use, by the prefix of the commit's files.
     pub(super) used_at: BTreeMap<String, u64>,
     /// Uses before this time may be missing.
     pub(super) known_since: u64,

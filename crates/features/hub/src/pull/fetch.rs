@@ -19,8 +19,8 @@ use super::{
 };
 use crate::response::{HubChunks, HubError, HubResult};
 
-/// The end of a file that no client gets before the hash has matched. A smaller file is held back
-/// whole, so that its failure still has a status.
+/// The number of bytes at the end of a file that no client gets before the hash has matched. A
+/// smaller file is held back whole, so that a failure can still be reported with an HTTP status.
 const TAIL_BYTES: u64 = 64 << 10;
 
 /// The pause before a file is fetched again after a lasting failure (see `is_wasted`). It outlasts
@@ -53,7 +53,8 @@ pub(super) async fn peek(
     range: Range<u64>,
     may_resume: bool,
 ) -> HubResult<HubChunks> {
-    // A client may have the rest of the file from that fetch, so its end waits for the hash.
+    // The client may have got the earlier bytes from an unverified fetch, so the end of the file is
+    // held back until the hash has matched.
     if may_resume && has_unverified(hub, &request.key(), range.start) {
         return serve_file(hub, request, Some(range)).await;
     }
@@ -99,8 +100,8 @@ async fn open_upstream(hub: &Arc<HubNode>, request: &FileRequest) -> HubResult<A
     } else if hub.origin(repository).await? != RepoOrigin::Upstream {
         return refuse("its repository is local; add the file with `adminctl hub import`");
     }
-    // Any writer of the bucket can store a list, so the list does not prove what the token may
-    // be used for.
+    // Any writer of the bucket can store a list, so a list does not prove that the upstream token
+    // may be used for this repository.
     if upstream.token.is_some() {
         let found = commits::resolve(hub, repository, commit).await;
         let found = found.map_err(|error| error.context("FetchFailed", path))?;
@@ -111,7 +112,7 @@ async fn open_upstream(hub: &Arc<HubNode>, request: &FileRequest) -> HubResult<A
     Ok(source.file(path, file.size))
 }
 
-/// The file's fetch, which continues if the caller leaves.
+/// Returns the file's running fetch, or starts one. The fetch continues if the caller leaves.
 async fn join(hub: &Arc<HubNode>, request: FileRequest) -> HubResult<Arc<FileFetch>> {
     let key = request.key();
     if let Some(fetch) = hub.fetches.lock().running.get(&key) {

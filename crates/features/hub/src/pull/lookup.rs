@@ -67,7 +67,7 @@ async fn look_up(
     }
 }
 
-/// Lets a tag follow upstream if its check is due. After a failure the tag stays.
+/// Lets a tag follow upstream if its check is due. If the check fails, the tag keeps its commit.
 pub(crate) async fn recheck_tag(
     hub: &Arc<HubNode>,
     client: &HubClient,

@@ -16,9 +16,9 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `settings`, `documents` | the variables, and what commands and clients add to them |
+//! | `settings`, `documents` | the environment variables, and the hub's cluster documents |
 //! | `state` | what a process's requests share, and the metrics |
-//! | `calls`, `peers`, `owner` | the calls to owners, their way there, and their handler |
+//! | `calls`, `peers`, `owner` | defining, sending and handling the calls to owners |
 //! | `shared_calls` | one call for concurrent requests, and its cached result |
 //! | `lookup`, `commits`, `tags` | finding and storing upstream's commits, and their tags |
 //! | `pulls` | fetching many files: for `adminctl hub pull`, and before a tag moves |
@@ -26,7 +26,7 @@
 //! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
 //! | `space`, `uses` | the keeper's work |
 //! | `operator` | the admin API's operations |
-//! | `cleanup` | the worker |
+//! | `cleanup` | the worker that rechecks stale tags and cleans up after interrupted fetches |
 
 mod calls;
 pub(crate) mod cleanup;

@@ -28,7 +28,7 @@ pub(super) enum FilePart {
     Missing,
     Loading(BytesMut),
     Loaded(Bytes),
-    /// With its ETag.
+    /// The part is stored in the upload, and has this ETag.
     Stored(String),
 }
 
@@ -51,7 +51,7 @@ pub(super) struct FetchProgress {
     pub(super) is_admitted: bool,
     pub(super) waits_for: &'static str,
     pub(super) outcome: Option<HubResult<()>>,
-    /// By the monotonic clock.
+    /// When the fetch ended, on the monotonic clock.
     pub(super) ended_micros: u64,
 }
 

@@ -21,13 +21,13 @@ use crate::{
     route::ROOT,
 };
 
-/// Below [`ROOT`].
+/// The path of calls between nodes, relative to [`ROOT`].
 pub(crate) const PEER_PATH: &str = "api/holdfast/peer";
 
 /// In a call, this header has the signature. In a reply, it shows that the node serves such calls.
 const PEER_HEADER: &str = "x-holdfast-peer";
 
-/// As for S3's signatures.
+/// How long a call's signature is valid, which is the same as for S3's signatures.
 const SIGNATURE_SECONDS: u64 = 900;
 
 /// The codes of errors after which the next node is called.
@@ -38,8 +38,8 @@ const LIVENESS_PAUSE: Duration = Duration::from_secs(1);
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
 impl HubNode {
-    /// Calls the first storage node that can do the work. A gateway does it itself only if there is
-    /// none, as while the nodes have an earlier release.
+    /// Calls the first storage node that can do the work. A gateway does the work itself only if no
+    /// storage node can, for example while the nodes run an earlier release.
     pub(super) fn call(self: &Arc<Self>, call: OwnerCall) -> BoxFuture<'_, HubResult<HubChunks>> {
         Box::pin(async move {
             let subject = call.subject();
@@ -101,7 +101,8 @@ impl HubNode {
         let client = known.map_or_else(|| self.config.peers.client(), Ok);
         let client = client.map_err(|error| unreached(node, error))?;
         let response = self.while_connected(node, client.send(request)).await?;
-        // A new client has the current certificates.
+        // Drop the client after a failure, so that the next call creates one with the current
+        // certificates.
         *self.peer_client.lock() = response.is_ok().then_some(client);
         let response = response.map_err(|error| unreached(node, error))?;
         if !response.headers.contains_key(PEER_HEADER) {

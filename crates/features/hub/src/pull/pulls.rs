@@ -2,7 +2,7 @@
 //! `adminctl hub pull`, and before a tag follows upstream.
 //!
 //! A pull that is lost with its node is started again by the command or by the tag's next check,
-//! and finds the files that are stored.
+//! and the new pull skips the files that are already stored.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::{
     response::{HubError, HubResult},
 };
 
-/// As many as one client loads at a time.
+/// The number of files that a pull fetches at a time, which is as many as one client loads.
 const FILES_AT_ONCE: usize = 8;
 
 /// The attempts for a file with transient failures, and for a pull whose files keep being deleted.
@@ -51,7 +51,8 @@ struct CommitPull<'a> {
     needed: BTreeSet<String>,
 }
 
-/// Fails if a pull needs upstream and this node gets no commit from there. Another node may.
+/// Fails if a pull needs upstream and this node cannot get the commit from there. Another node may
+/// still be able to.
 pub(super) async fn check_upstream(
     hub: &Arc<HubNode>,
     repository: &Repository,
@@ -68,7 +69,8 @@ pub(super) async fn check_upstream(
     Ok(())
 }
 
-/// Whether a revision is the ID of a commit whose list is stored. Upstream may have deleted it.
+/// Whether a revision is the ID of a commit whose list is stored. Upstream may have deleted that
+/// commit since.
 async fn has_commit(hub: &HubNode, repository: &Repository, revision: &str) -> HubResult<bool> {
     let key = repository.commit_key(revision);
     Ok(is_commit(revision) && hub.bucket.describe(&key).await?.is_some())
@@ -145,7 +147,7 @@ async fn pull(
     CommitPull { hub, repo, request, view, commit, tag, selected, needed }.run(list).await
 }
 
-/// Returns upstream's commit, whose list is then stored.
+/// Finds the revision's commit, stores its list if that is missing, and returns the commit's ID.
 async fn store_for_pull(
     hub: &Arc<HubNode>,
     repository: &Repository,

@@ -11,7 +11,7 @@ pub struct PullSettings {
     pub upstream: Url,
     /// The patterns as they were given.
     pub allow: String,
-    /// In lower case, because upstream ignores the case of names.
+    /// The parsed patterns. They are in lower case, because upstream ignores the case of names.
     patterns: Vec<(RepoKind, Pattern)>,
 }
 
@@ -38,7 +38,8 @@ impl PullSettings {
         Ok(Self { upstream, allow: allow.to_owned(), patterns })
     }
 
-    /// A gated or private repository needs a pattern without a wildcard.
+    /// Whether a pattern allows the repository. A gated or private repository needs a pattern
+    /// without a wildcard.
     pub(crate) fn allows(&self, repository: &Repository, is_restricted: bool) -> bool {
         let name = repository.to_string().to_ascii_lowercase();
         let mut of_kind = self.patterns.iter().filter(|(kind, _)| *kind == repository.kind);
