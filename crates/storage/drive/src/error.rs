@@ -53,7 +53,7 @@ pub enum DriveFault {
         /// The evidence of the loss.
         cause: String,
     },
-    /// Data that the drive needs to open, its log's tail or its manifests, cannot be read.
+    /// The drive cannot be opened, because its log's tail or its manifests cannot be read.
     #[error(
         "cannot open drive {path}: {cause}; to save its data, unmount it, copy the device and \
          mount the copy; or move its files aside and create a new drive here with `adminctl \

@@ -40,7 +40,7 @@ const LOST_MAX: usize = 32;
 
 /// Given the result of a read at `offset`, returns how many of its bytes were actually tried, and
 /// how many blocks among those were unreadable. The rest was skipped after [`LOST_MAX`] such
-/// blocks, so a caller that needs it has to read it separately.
+/// blocks, so a caller that needs the skipped bytes has to read them separately.
 #[must_use]
 pub fn tried(offset: u64, read: &[u8]) -> (usize, usize) {
     let (mut at, mut lost) = (0, 0);

@@ -1,7 +1,8 @@
 //! [`Delay`]: the time that a simulated device takes.
 //!
-//! A real device blocks the thread that calls it. A simulation has one thread, so its calls return
-//! at once, and a drive's jobs wait here before and after them.
+//! A real device blocks the thread that calls it. A simulation has only one thread, so calls to a
+//! simulated device return at once. Instead, a drive's jobs wait on a [`Delay`] before and after
+//! each call.
 
 use std::sync::Arc;
 

@@ -59,7 +59,8 @@ impl Identity {
     }
 
     fn encode(&self, level: ClusterLevel) -> Vec<u8> {
-        // Older releases must refuse such a drive from the moment that it is formatted.
+        // Older releases must refuse a drive whose parity is not the default, from the moment that
+        // it is formatted.
         let level =
             if self.parity == Parity::DEFAULT { level } else { level.max(ClusterLevel::GROWTH) };
         let mut out = Writer::with_capacity(IDENTITY_BYTES as usize);
@@ -124,8 +125,8 @@ impl Identity {
         found.map(Some).map_err(unreadable)
     }
 
-    /// The identity in the file or its copy, or `None` if both are missing or corrupt. Fails if
-    /// one is intact but of a newer release.
+    /// The identity in the file or its copy, or `None` if both are missing or corrupt. Fails if the
+    /// first intact one of the two was written by a newer release.
     pub(crate) fn load_either(disk: &dyn Disk) -> std::io::Result<Option<Self>> {
         for path in [IDENTITY_FILE, IDENTITY_COPY] {
             let bytes = read_file(disk, path, IDENTITY_BYTES).unwrap_or_default();

@@ -102,8 +102,8 @@ impl IoPool {
         self.queue(priority, self.shared.depth, job)
     }
 
-    /// Queues one of the drive's own jobs, even if the queue is full. There are only a few at a
-    /// time, and the drive would wait forever for the outcome of one that was dropped.
+    /// Queues one of the drive's own jobs, even if the queue is full. Only a few such jobs exist at
+    /// a time, and the drive would wait forever for the outcome of a job that was dropped.
     ///
     /// # Errors
     /// [`PoolRefusal::Closed`]; the job is dropped.

@@ -477,8 +477,9 @@ impl BufPool {
         buf
     }
 
-    /// Returns a buffer to the pool. Beyond `kept_max`, the pool keeps one unused buffer for each
-    /// one that is in use, so it absorbs fluctuations at any load, and shrinks when the load ends.
+    /// Returns a buffer to the pool. The pool keeps up to `kept_max` unused buffers, plus one for
+    /// each buffer that is in use. It therefore absorbs fluctuations at any load, and shrinks when
+    /// the load ends.
     pub fn give(&self, buf: AlignedBuf) {
         let lent = self.lent.fetch_sub(1, Relaxed) - 1;
         let mut free = self.free.lock();

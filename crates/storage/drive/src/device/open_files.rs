@@ -7,7 +7,7 @@
 //! that were open at the time (INV-DRIVE-FENCE).
 //!
 //! Handles are cheap, so they can be kept or created where they are needed. If the file cannot be
-//! opened, the call that needed it fails. For lack of descriptors the error is
+//! opened, the call that needed it fails. If the cause is a lack of descriptors, the error is
 //! [`DiskErrorKind::Exhausted`], and the call had no effect.
 
 use std::{
@@ -22,14 +22,14 @@ use parking_lot::Mutex;
 
 use crate::device::{Access, Disk, DiskError, DiskErrorKind, DiskFile};
 
-/// The number of files of one kind that a drive may keep open, however low the process's limit is.
-/// It is more than the drive's threads read at once.
+/// The number of files of one kind that a drive may keep open, however low the process's descriptor
+/// limit is. This number is larger than the number of files that the drive's threads read at once.
 pub const OPEN_FILES_MAX: usize = 256;
 
 /// The number of files of one kind that a drive may keep open under this process's descriptor
 /// limit. With sixteen drives and two descriptors for each segment, the segments use half of that
-/// limit. More is better, because a small object in an open segment can be read without an I/O
-/// thread.
+/// limit. Keeping more files open is better, because a small object in an open segment can be read
+/// without an I/O thread.
 #[must_use]
 pub fn open_files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);

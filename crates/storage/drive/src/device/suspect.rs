@@ -212,7 +212,8 @@ impl Meter {
         self.delay.around(call).await
     }
 
-    /// Measures a read that a request waits for, and returns its microseconds too.
+    /// Runs and measures a read that a request waits for. Returns the read's result, and its
+    /// duration in microseconds.
     pub(crate) async fn time<T>(self: &Arc<Self>, call: impl FnOnce() -> T) -> (T, u64) {
         let began = self.clock.monotonic_micros();
         let result = self.measure_awaited(AwaitedIo::Read, call).await;
@@ -251,7 +252,8 @@ impl Meter {
         Call { meter: Arc::clone(self), number, awaited }
     }
 
-    /// For how long the log or the reads have had calls in progress without completing any.
+    /// The time for which log writes or reads have been in progress without any call of the same
+    /// kind completing. If both kinds are stalled, this is the longer of the two times.
     pub(crate) fn stalled_micros(&self) -> u64 {
         let now = self.clock.monotonic_micros();
         let state = self.state.lock();

@@ -20,7 +20,8 @@ pub struct DriveMetrics {
     pub errors: u64,
     /// The number of files that can still be created; `None` if only space limits them.
     pub free_inodes: Option<u64>,
-    /// Bytes without live data that some objects can use only after other data has been moved.
+    /// The number of bytes that hold no live data, but that become usable for some objects only
+    /// after other data has been moved.
     pub stranded_bytes: u64,
     /// Requests that wait for a lookup or for space.
     pub waiting: u64,

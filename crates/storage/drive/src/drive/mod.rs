@@ -208,8 +208,8 @@ impl Drive {
         self.parts.lsm.begin_checkpoint(&mut self.parts.core);
     }
 
-    /// Sets the sources from which the drive's facts report whether it is suspect, and how many
-    /// jobs wait for its device.
+    /// Gives the drive its meter and its I/O pools. The drive's facts use them to report whether
+    /// the drive is suspect, and how many jobs wait for its device.
     pub(crate) fn set_meter_and_pools(&mut self, meter: Arc<Meter>, threads: Vec<IoPool>) {
         self.parts.meter = Some(meter);
         self.parts.threads = threads;
@@ -233,7 +233,8 @@ impl Drive {
         scrub::status(&self.parts.core)
     }
 
-    /// The work of returning space to the file system since the drive was opened.
+    /// The counts of the segments and volumes that were removed, and of the shards that were moved,
+    /// to return space to the file system since the drive was opened.
     #[must_use]
     pub const fn given_back(&self) -> ReclaimStats {
         let Parts { log_segments, space, defragmentation, .. } = &self.parts;

@@ -163,7 +163,7 @@ impl Drive {
     }
 
     /// Writes the first batch of this opening, which makes its new open count durable. That count
-    /// is also the generation in the opening's batch headers.
+    /// is also stored as the generation in the header of each batch that this opening writes.
     fn raise_open_count(&mut self) -> Result<(), DriveFault> {
         let Parts { core, log_segments, .. } = &mut self.parts;
         let open_count = core.log.generation();
@@ -287,9 +287,9 @@ fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
     if is_new { memory.with_complete_memory() } else { memory }
 }
 
-/// Refuses a drive that is behind the progress mark that the nodes store for it. This must come
-/// before the open count is raised, which would hide the rollback from the next opening. Returns
-/// the mark at which the previous opening ended.
+/// Refuses a drive that is behind the progress mark that the nodes store for it. This check must
+/// come before the open count is raised, because a raised count would hide the rollback from the
+/// next opening. Returns the mark at which the previous opening ended.
 fn check_age(
     disk: &dyn Disk,
     facts: &DurableFacts,

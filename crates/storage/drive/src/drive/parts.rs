@@ -210,7 +210,8 @@ impl Parts {
         }
     }
 
-    /// For how long requests have waited for the device, or for a log segment, without progress.
+    /// The time for which requests have waited for the device, or for a log segment, without
+    /// progress.
     fn stalled_micros(&self) -> u64 {
         let now = self.core.micros();
         let blocked = self.core.log_blocked_since.map_or(0, |since| now.saturating_sub(since));

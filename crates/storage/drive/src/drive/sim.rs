@@ -283,7 +283,8 @@ impl SimDrive {
         core.share_space();
     }
 
-    /// Makes it behave as it does at a cluster level, even a lower one than it has had.
+    /// Makes the drive behave as it does at cluster level `level`, even if it has already been at a
+    /// higher level.
     pub fn set_level(&mut self, level: ClusterLevel) {
         let core = &mut self.drive.parts.core;
         if core.level != level {

@@ -1,5 +1,5 @@
-//! Drives the components in `maintenance`. It collects their jobs for the I/O threads, delivers the
-//! outcomes, and runs the steps that may have to wait for a lookup.
+//! Runs the components in `maintenance`. This module collects their jobs for the I/O threads,
+//! delivers the outcomes, and runs the steps that may have to wait for a lookup.
 
 use std::sync::Arc;
 
@@ -108,9 +108,9 @@ impl Drive {
         self.parts.scrub.keep_book(&mut self.parts.core);
     }
 
-    /// The next job that cannot wait for a tick. That is a new segment, because a fast writer fills
-    /// one between two ticks, or the release of space, or the next step of emptying a segment or
-    /// volume.
+    /// The next job that cannot wait for a tick. Such a job prepares a new log segment, releases
+    /// space, or takes the next step of emptying a segment or volume. A new segment is urgent
+    /// because a fast writer can fill one between two ticks.
     pub fn urgent_job_for_log(&mut self) -> Option<BackgroundJob> {
         let Parts { core, log_segments, log_compaction, defragmentation, space, .. } =
             &mut self.parts;

@@ -26,7 +26,8 @@ use crate::{
     options::DriveOptions,
 };
 
-/// Longer than any reply takes, and shorter than a test's time limit.
+/// The deadline of the suite's calls. It is longer than any reply takes, and shorter than a test's
+/// time limit.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A drive that no cluster has.
@@ -40,7 +41,7 @@ pub struct Rig {
     pub drives: Vec<DriveId>,
     /// A live bucket and the set of the drives.
     pub scope: Scope,
-    /// The drives' wall clock. Each run needs a later one.
+    /// The time on the drives' wall clock. Each run of the suite needs a later time than the last.
     pub now_micros: u64,
     /// One more drive of the node, which the suite makes hang.
     pub hanging: Hanging,
@@ -151,7 +152,7 @@ impl Rig {
         answers.remove(0)
     }
 
-    /// Has every drive accept its shard of a sample inline.
+    /// Sends every drive an Accept with its shard of `sample` inline, and checks that it accepts.
     async fn put(&self, sample: &SampleVersion) {
         let inline = |shard: usize| ShardSource::Inline(sample.shards[shard].clone());
         let request = |shard| (self.drives[shard], self.accept(sample, shard, inline(shard)));

@@ -28,7 +28,7 @@ use crate::log::commits::Completion;
 /// The permits that admitted a batch to the node. To reduce contention on the node's semaphores,
 /// they are released all at once, unless the replies come in parts.
 pub struct BatchPermits {
-    /// One for each request.
+    /// The permits for the node's operations, one for each request.
     pub(crate) operations: OwnedSemaphorePermit,
     /// The permit for the bytes that the batch adds to the log, and each request's share of them;
     /// `None` if it adds none.
@@ -45,7 +45,8 @@ impl BatchPermits {
     }
 }
 
-/// One drive's share of the node's requests. Callers never wait for it, so a counter is enough.
+/// One drive's share of the node's requests. Callers never wait for a permit, so a counter is
+/// enough.
 pub(crate) struct DriveShare {
     free: AtomicUsize,
 }
@@ -164,8 +165,9 @@ impl PendingReplies {
         stream::unfold(self, Self::next)
     }
 
-    /// The next part. It has all remaining replies once the last one has arrived, or those that
-    /// have arrived at a check. At the deadline it has an error for each missing reply.
+    /// Waits for the next part. Once the last reply has arrived, the part has all remaining
+    /// replies. If a check (see `look_at`) comes first, the part has the replies that have arrived
+    /// by then. At the deadline, the part also has an error for each missing reply.
     async fn next(mut self) -> Option<(AnswerPart, Self)> {
         if self.waiting.iter().all(Option::is_none) {
             return None;

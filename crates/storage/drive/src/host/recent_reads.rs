@@ -5,8 +5,8 @@
 //! goes to the device, and only a repeated one fills the page cache.
 //!
 //! From a fast device, a direct read costs no more CPU than a hit in the page cache, and less than
-//! a miss. There, repeated reads are direct too. Speed is measured, because cloud volumes and
-//! local drives both appear as NVMe devices.
+//! a miss. On such a device, repeated reads are therefore direct too. Speed is measured, because
+//! cloud volumes and local drives both appear as NVMe devices.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher as _},
@@ -21,17 +21,19 @@ use crate::volume::read::Medium;
 /// drive's share of a page cache.
 const SLOTS: usize = 1 << 16;
 
-/// Shorter reads always use the page cache, because neighbouring ranges share their blocks.
+/// Reads shorter than this always use the page cache, because neighbouring ranges share their
+/// blocks.
 const DIRECT_BYTES_MIN: u64 = 512 << 10;
 
 /// A direct read is fast from 1 GB/s on. Local NVMe drives exceed that, and SATA cannot.
 const FAST_BYTES_PER_MICROSECOND: u64 = 1_000;
 
-/// Shorter reads measure a device's latency rather than its speed.
+/// Reads shorter than this do not affect the speed score, because they measure a device's latency
+/// rather than its speed.
 const MEASURED_BYTES_MIN: u64 = 128 << 10;
 
-/// A fast read raises the score by 1, and a slow one lowers it. Above half of this maximum, the
-/// device counts as fast.
+/// The maximum of a device's speed score. A fast read raises the score by 1, and a slow one lowers
+/// it by 1. The device counts as fast while its score is above half of this maximum.
 const SPEED_SCORE_MAX: u8 = 32;
 
 /// The last reads of one drive.
@@ -75,7 +77,8 @@ impl RecentReads {
         if bytes < MEASURED_BYTES_MIN {
             return;
         }
-        // Concurrent reads may overwrite each other's point, which only delays a change.
+        // Concurrent reads may overwrite each other's update of the score. That only delays the
+        // moment at which the device starts or stops counting as fast.
         let score = self.speed_score.load(Relaxed);
         let score = if micros <= bytes / FAST_BYTES_PER_MICROSECOND {
             SPEED_SCORE_MAX.min(score + 1)

@@ -1,9 +1,9 @@
 //! [`IndexKeeper`]: manages one drive's index, and decides whether scans may use it.
 //!
-//! The index becomes *trusted* when it is opened with a certificate at or after the manifest's log
-//! position, or when it has been rebuilt from the runs. It stops being trusted after any
-//! [`IndexError`], or if a sample differs from the runs. While no index is trusted, the runs serve
-//! all scans.
+//! An index's *certificate* is the log position up to which the index is complete. The index
+//! becomes *trusted* when it is opened with a certificate at or after the manifest's log position,
+//! or when it has been rebuilt from the runs. It stops being trusted after any [`IndexError`], or
+//! if a sample differs from the runs. While no index is trusted, the runs serve all scans.
 //!
 //! A checkpoint makes its run durable, *feeds* it to the index ([`IndexKeeper::apply`]), stores the
 //! manifest, and then drops the memtable. The index is therefore never behind the runs that serve
@@ -308,7 +308,8 @@ impl IndexKeeper {
         if index.certified() != Some(reach(&set)) {
             return;
         }
-        // If a whole span fits into the sample or is skipped, continue with the next one.
+        // A span is one of the key ranges that the index holds. If a whole span fits into the
+        // sample or is skipped, continue with the next span.
         for _ in 0..=SPANS.len() {
             let stretch = sampler.stretch();
             let at_start = sampler.is_at_start();
@@ -323,8 +324,9 @@ impl IndexKeeper {
         }
     }
 
-    /// Compares one stretch. Returns its last key, or `None` if the span has no more keys to
-    /// compare.
+    /// Compares the index with the runs for up to [`SAMPLE_RECORDS`] records of the key range
+    /// `stretch`. Returns the last key compared, or `None` if the range has no more keys or had to
+    /// be skipped.
     fn compare(
         &self,
         index: &Arc<dyn MetaIndex>,

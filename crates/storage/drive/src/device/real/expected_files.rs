@@ -12,7 +12,8 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The files in these directories stay open for a long time.
+/// The directories of the data files. Their files are checked because they stay open for a long
+/// time.
 const DIRECTORIES: [&str; 3] = ["log/", "volumes/", "runs/"];
 
 /// The number of names that one call checks. With a call every second, checking the 15,000 volumes

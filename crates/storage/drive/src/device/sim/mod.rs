@@ -224,8 +224,8 @@ impl SimDisk {
         self.shared.state.lock().warm_reads = cold.then_some(0);
     }
 
-    /// As [`Self::set_cold`], after `reads` more such reads. The kernel can evict pages at any
-    /// moment.
+    /// Lets `reads` more non-blocking reads hit the page cache, and makes all later ones miss it.
+    /// This simulates the kernel, which can evict pages at any moment.
     pub fn set_cold_after(&self, reads: u64) {
         self.shared.state.lock().warm_reads = Some(reads);
     }

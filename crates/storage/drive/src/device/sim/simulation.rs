@@ -11,7 +11,7 @@ use crate::device::{BLOCK_U64, delay::TimedDevice};
 
 use super::{SimDisk, SimState, below, media::is_unreadable};
 
-/// tokio rounds a shorter sleep up to this.
+/// The resolution of tokio's timer. tokio rounds any shorter sleep up to this duration.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// A seeded series of latencies.

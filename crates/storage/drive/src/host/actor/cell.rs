@@ -144,7 +144,8 @@ struct ActorQueue {
     checked_micros: AtomicU64,
 }
 
-/// A drive behind its lock, and what is needed to search its runs and send its replies without it.
+/// A drive behind its lock, and what is needed to search its runs and send its replies without
+/// holding that lock.
 struct SharedDrive {
     cell: Mutex<DriveCell>,
     id: DriveId,
@@ -200,7 +201,8 @@ impl SharedDrive {
         self.run_turn(Replies::with_capacity(0), self.cell.lock(), turn);
     }
 
-    /// Starts the log's thread. That takes a system call, so it is done without the lock.
+    /// Wakes the log's thread by queueing a job for it. That takes a system call, so it is done
+    /// without the lock.
     fn wake_log(self: &Arc<Self>) {
         // The log's thread keeps the drive alive while it writes, because it has to hand the parts
         // over if the drive is released meanwhile.
@@ -231,7 +233,8 @@ fn under_lock<T>(mut cell: MutexGuard<'_, DriveCell>, work: impl FnOnce(&mut Dri
     work(&mut cell)
 }
 
-/// Requests in order, each with its completion until the drive takes that.
+/// Prepared requests in order, each with its completion. A completion becomes `None` when its
+/// request is handled.
 type Prepared = Vec<(PreparedRequest, Option<Completion>)>;
 
 /// Requests that are queued for a drive's actor. While there are any, no caller processes requests
@@ -268,8 +271,9 @@ impl DriveHandle {
         Self { shared, queue: Arc::default() }
     }
 
-    /// Records a health check that is about to be queued. Returns for how long an earlier health
-    /// check has waited without the actor taking any batch, or 0 if none has. This needs no lock.
+    /// Records a health check that is about to be queued. Returns how long an earlier health check
+    /// has waited without the actor taking any batch, or 0 if there is no such check. This needs no
+    /// lock.
     pub(crate) fn begin_health_check(&self, now_micros: u64) -> u64 {
         let checked = &self.queue.checked_micros;
         let earlier = checked.compare_exchange(0, now_micros, Ordering::Relaxed, Ordering::Relaxed);

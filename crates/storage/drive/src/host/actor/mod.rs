@@ -57,7 +57,8 @@ pub type Requests = Vec<(DriveRequest, Completion)>;
 pub(crate) struct RequestBatch {
     /// The requests, in order.
     pub requests: QueuedRequests,
-    /// On the monotonic clock. After it, the actor drops the requests, which replies with an error.
+    /// The deadline of the requests, on the monotonic clock. If it has passed, the actor drops the
+    /// requests, and their callers get an error.
     pub deadline_micros: u64,
     /// The parent span for the requests.
     pub span: tracing::Span,

@@ -1,6 +1,6 @@
 //! [`LocalNode`]: the `Node` for the drives of this process. It admits requests, enforces their
-//! deadlines and routes them. An idle drive processes them on the caller's thread, and any other
-//! drive in its actor.
+//! deadlines and routes them. An idle drive processes a few short requests on the caller's thread.
+//! All other requests go to the drive's actor.
 //!
 //! Work is limited here, because actor mailboxes give no back-pressure. There are permits for
 //! operations, for bytes on their way into the log, and for bytes of streams. A request holds its
@@ -35,8 +35,9 @@ use crate::host::{
 /// of a call's deadline.
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
-/// An actor counts as hung if it takes no batch for this long. A sender checks a late drive every
-/// 0.5 s, so it learns of the hang 3 s after its request, as it does for a hung device.
+/// An actor counts as hung if it takes no batch for this long. A sender whose reply is late sends
+/// the drive a health check every 0.5 s, so the sender learns of the hang 3 s after its request, as
+/// it does for a hung device.
 const ACTOR_STALL_MICROS: u64 = 2_400_000;
 
 /// The error message for a request that was not admitted in time.
@@ -137,8 +138,8 @@ impl LocalNode {
         }
     }
 
-    /// Passes the requests to their drives. Idle drives process them on this thread, and each other
-    /// drive's actor gets one message.
+    /// Passes the requests to their drives. An idle drive processes a few short requests on this
+    /// thread. Otherwise the drive's actor gets all the requests for that drive in one message.
     fn dispatch(
         &self,
         routes: &DriveRoutes,

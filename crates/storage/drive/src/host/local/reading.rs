@@ -123,7 +123,8 @@ impl ChunkSource {
     }
 }
 
-/// A chunk that an I/O thread reads, or the reason why none does.
+/// The receiver for a chunk that an I/O thread reads, or the error if the I/O pool rejected the
+/// read.
 type SubmittedChunk = Result<oneshot::Receiver<Result<Blocks, DriveError>>, DriveError>;
 
 /// The chunks of one stream, in order.

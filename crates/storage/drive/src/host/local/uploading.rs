@@ -35,9 +35,9 @@ const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 /// the device hangs, another target has written all its data, and [`are_few`] agrees.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Until it has waited this long, a node gives up only its share of the drives that the upload can
-/// do without ([`share_of_spare`]). It cannot see whether drives of other nodes are stalled too,
-/// and too many would be lost if each node gave up all its stalled drives.
+/// Until a node has waited this long, it gives up only its share of the drives that the upload can
+/// do without ([`share_of_spare`]). The node cannot see whether drives of other nodes are stalled
+/// too, and too many would be lost if each node gave up all its stalled drives.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(TIMEOUT.as_micros() < PROGRESS.as_micros());
@@ -371,8 +371,8 @@ impl ShardQueue {
         self.bulk.meter.measure(write).await
     }
 
-    /// Goes to the back of the drive's queue. An upload that kept its thread would starve the
-    /// others, whose senders would then give up a drive that is only busy.
+    /// Moves this lane's job to the back of the drive's I/O queue. An upload that kept its thread
+    /// would starve the others, whose senders would then give up a drive that is only busy.
     fn requeue(self: &Arc<Self>) {
         if self.bulk.io.submit_own(Priority::Foreground, Arc::clone(self).work()).is_err() {
             self.fail(&self.lost());

@@ -173,7 +173,8 @@ impl Opening {
         .map_err(|e| refuse(&format_args!("cannot open drive {path}: cannot start threads: {e}")))
     }
 
-    /// The options for this opening. They turn sled on for a real directory, given `index_timeout`.
+    /// The options for this opening. If they select no index, sled is turned on, provided that the
+    /// disk is a real directory and `index_timeout` is set.
     fn options(&self, disk: &dyn Disk) -> DriveOptions {
         let own = self.seat.options.as_ref().map(|options| options());
         let mut options = own.unwrap_or_else(|| self.config.options.clone());

@@ -74,7 +74,7 @@ pub(crate) struct SeatView {
     pub state: DriveState,
     /// Why it does not serve.
     pub reason: String,
-    /// What other nodes learn about that reason.
+    /// The category of that reason, which is reported to other nodes.
     pub cause: DriveCause,
     /// The kind of problem behind that reason.
     pub trouble: SeatProblem,

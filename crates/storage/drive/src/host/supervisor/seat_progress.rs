@@ -28,7 +28,8 @@ impl NodeHandle {
         let of_seat = |seat: &SeatView| {
             let route = seat.route.as_ref()?;
             let port = &route.bulk.uploads.shared;
-            // The last batch of an idle log is empty, and may be lost without harm.
+            // The mark leaves out the last durable batch, because the last batch of an idle log is
+            // empty, and may be lost without harm.
             let batch = port.commits.durable().saturating_sub(1);
             Some(SeatProgress {
                 drive: port.drive,

@@ -154,7 +154,8 @@ impl NodeHandle {
         let _ = self.supervisor.send(AddSeat(seat)).await;
     }
 
-    /// Closes the drive of a seat and removes the seat, which is busy until then.
+    /// Closes the drive of a seat and removes the seat. The seat is reported as busy until it has
+    /// been removed.
     pub async fn remove_seat(&self, seat: usize) {
         // This fails only while the node stops.
         let _ = self.supervisor.send(RemoveSeat(seat)).await;
@@ -165,7 +166,8 @@ impl NodeHandle {
         self.supervisor.do_send(Reseat { seat, expected: Some(expected), accepts_loss: false });
     }
 
-    /// Opens a drive although it has lost writes. Returns once the opening has begun.
+    /// Opens a drive although it has lost writes. Returns once the supervisor has marked the seat
+    /// as busy. The drive is then opened in the background.
     pub async fn accept(&self, seat: usize, drive: DriveId) {
         let reseat = Reseat { seat, expected: Some(drive), accepts_loss: true };
         // This fails only while the node stops, and the drive then stays closed.
