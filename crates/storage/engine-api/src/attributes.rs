@@ -60,15 +60,16 @@ impl Acl {
         }
     }
 
-    /// Whether it grants access to anyone but the owner.
+    /// Whether the ACL grants access to someone other than the owner.
     #[must_use]
     pub const fn is_public(self) -> bool {
         !matches!(self, Self::Private)
     }
 }
 
-/// When the attributes of a version were last changed, in microseconds since the Unix epoch. 0
-/// stands for the time of the version itself. Replication keeps the value with the later time.
+/// When the attributes of a version were last changed, in microseconds since the Unix epoch. A time
+/// of 0 stands for the time of the version itself. If two clusters have different values for an
+/// attribute, replication keeps the one that was changed later.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct AttributeTimes {
     /// When the tags were last changed.

@@ -1,8 +1,9 @@
 //! One node's copy of a cluster document, such as the users or the key ring.
 //!
 //! Concurrent callers share a read, and an unchanged document is neither fetched nor decoded again.
-//! A read that fails or is cancelled leaves the copy and its age as they were. The owner decides
-//! how old a copy may be, and what happens while the document cannot be read.
+//! A read that fails or is cancelled leaves the copy and its age as they were. The
+//! [`DocumentOwner`] that holds the copy decides how old a copy may be, and what happens while the
+//! document cannot be read.
 
 use std::sync::{
     Arc,
@@ -30,8 +31,8 @@ pub trait DocumentOwner<T>: Sync {
     /// Parses the stored form. `None` means that the document does not exist.
     fn decode(&self, bytes: Option<Bytes>) -> impl Future<Output = Result<T, StoreError>> + Send;
 
-    /// Adds what the owner stores outside the document. This is the last step of every read, also
-    /// if the document is unchanged.
+    /// Adds to `content` any data that the owner stores outside the document. This is the last step
+    /// of every read, also if the document is unchanged.
     fn complete(&self, content: T) -> impl Future<Output = Result<T, StoreError>> + Send
     where
         T: Send,
@@ -62,7 +63,7 @@ pub struct CachedDocument<T> {
     clock: Arc<dyn Clock>,
     copy: RwLock<Option<DocumentCopy<T>>>,
     reads_begun: AtomicU64,
-    /// One caller reads, and the others wait for its result.
+    /// Held during a read, so that one caller reads and the others wait for its result.
     reading: Mutex<()>,
 }
 

@@ -56,8 +56,8 @@ impl Decide for ListPending {
                 let register = (key.len() > register_at).then(|| key.slice(register_at..));
                 register.filter(|register| core.table.layers.corruption().of(register).is_none())
             };
-            // Items with a time are sorted by it, so the listing ends at the first one that is too
-            // young.
+            // Unsettled heads and tombstones are sorted by the time of their accept, so the listing
+            // ends at the first one that is younger than `age_micros`.
             let is_old = |key: &[u8]| space == REPAIR_SPACE || key[1..] < *young.as_slice();
             let old = page.items.iter().take_while(|(key, _)| is_old(key));
             core.table.layers.ready_in_bulk(old.filter_map(|(key, _)| shown(key)).collect())?;

@@ -16,7 +16,7 @@ const ENTRY_BYTES: usize = 112;
 pub struct PreparedRequest {
     pub(crate) request: DriveRequest,
     pub(crate) derived: DerivedFields,
-    /// What has been read from the runs for it.
+    /// The records that have already been read from the sorted runs for this request.
     pub(crate) prefetched: Prefetched,
 }
 
@@ -41,8 +41,8 @@ impl PreparedRequest {
         Self { derived: DerivedFields::of(&request), request, prefetched: Prefetched::default() }
     }
 
-    /// Verifies the request's inline shard, so that the decision need not. A shard that fails is
-    /// left to the decision, which reports the error in its turn.
+    /// Verifies the request's inline shard, so that the decision need not. If the shard fails,
+    /// nothing is reported here: the decision checks it again and reports the error.
     pub fn verify_shard(&mut self, drive: DriveId) {
         let (key, entry, shard, source) = match &self.request {
             DriveRequest::Accept(it) => (&it.key, &it.entry, it.shard, &it.source),
@@ -58,7 +58,8 @@ impl PreparedRequest {
         }
     }
 
-    /// Moves the request out, to be parked. The value that is left must only be dropped.
+    /// Moves the request out so that it can be parked, that is, kept for a later retry. This leaves
+    /// a placeholder in `self`, which the caller must drop without using it.
     pub(crate) fn take(&mut self) -> Self {
         std::mem::replace(self, Self::new(DriveRequest::Facts))
     }

@@ -35,8 +35,8 @@ use super::Decide;
 /// The most keys in a page.
 const SCAN_KEYS_MAX: u32 = 4096;
 
-/// A page ends at this many bytes of names and metadata. One message must fit the replies of 16
-/// drives, each of which can exceed this by one record.
+/// A page ends at this many bytes of names and metadata. The replies of 16 drives must fit into one
+/// message, and each reply can exceed this limit by one record.
 const SCAN_BYTES_MAX: usize = limits::CONTROL_MESSAGE_BYTES_MAX / 32;
 
 /// A page ends after reading this many deleted or removed keys, which takes a few milliseconds.
@@ -72,8 +72,9 @@ struct FoundKeys {
     skipped_bytes: usize,
     /// The name and version at which the scan stopped early.
     next: Option<(Bytes, VersionId)>,
-    /// Set instead of `keys` for the digest of a *plain* page, which has neither deleted nor
-    /// versioned keys: the digest's input, and whether more keys follow.
+    /// The input of the digest, and whether more keys follow. This is set instead of `keys` if the
+    /// scan asks for a digest and the page is *plain*, that is, has neither deleted nor versioned
+    /// keys.
     digested: Option<(DigestInput, bool)>,
 }
 
@@ -209,8 +210,8 @@ impl FoundKeys {
                 return self.stop_at(stop);
             }
             // Read more records where many keys are deleted, because a page of `limit` records has
-            // few live keys there. Also read more after each wait, because the walk then starts
-            // again.
+            // few live keys there. Also read more each time the request has had to wait for the
+            // device, because the walk starts again after every such wait.
             let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
             let wanted = (self.limit + 1 - self.count).max(grown);
             let (step, batch) = match (walk.step(layers, wanted), stop) {

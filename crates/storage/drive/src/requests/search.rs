@@ -29,9 +29,9 @@ pub struct RunSearcher(pub(crate) PublishedBase);
 /// The records that the decision of a request will look up.
 struct WantedRecords<'a> {
     extent: KeyExtent,
-    /// Whether it needs the shard locations of the entries that it finds.
+    /// Whether the decision needs the shard locations of the entries that it finds.
     locations: bool,
-    /// The entry that it stores.
+    /// The entry that the request stores, if it is an Accept or an Install.
     incoming: Option<&'a Entry>,
 }
 
@@ -57,7 +57,8 @@ impl RunSearcher {
 }
 
 impl<'a> WantedRecords<'a> {
-    /// `None` for requests that read no key with its versions.
+    /// The records that `request` will look up. Returns `None` unless it is a Read, a Prepare, an
+    /// Accept or an Install, which are the requests that read a key together with its versions.
     fn of(request: &'a DriveRequest) -> Option<Self> {
         let reading = |extent, locations| Self { extent, locations, incoming: None };
         let storing = |version, locations, entry| Self {
@@ -68,14 +69,16 @@ impl<'a> WantedRecords<'a> {
         Some(match request {
             DriveRequest::Read(it) => reading(it.extent, it.inline),
             DriveRequest::Prepare(it) => reading(it.extent, it.inline),
-            // An Accept keeps the locations of the entries that it finds for its Settle.
+            // An Accept keeps the shard locations of the existing entries, because the Settle that
+            // follows it will need them.
             DriveRequest::Accept(it) => storing(it.version, true, &it.entry),
             DriveRequest::Install(it) => storing(it.version, false, &it.entry),
             _ => return None,
         })
     }
 
-    /// Returns `None` if it stopped early.
+    /// Adds the wanted records of `key` to `prefetched`. Returns `None` if the search stopped
+    /// early.
     fn search(&self, key: &Bytes, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
         let span = VersionSpan { key: key.clone(), from: VersionId::NULL, versions: 1 };
         let page = base.try_key(&span).ok()??;

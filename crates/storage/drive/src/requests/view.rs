@@ -194,7 +194,8 @@ impl InlineShards {
         let shapes = registers
             .filter(|held| asked && held.entry.geometry.has_data())
             .map(|held| (held.entry.operation, held.entry.geometry));
-        // Load all locations in one wait, because a key can have more versions than `ROUNDS_MAX`.
+        // Load all missing locations together. A key can have more versions than `ROUNDS_MAX`,
+        // which limits how often one request may wait for a lookup.
         let mut missing = Vec::new();
         let mut shards = Self::default();
         for (operation, geometry) in shapes {

@@ -19,7 +19,8 @@ pub(crate) struct BallotBounds {
     /// The bound of all keys that are in neither `newer` nor `older`. It also covers the writes
     /// from before the drive opened.
     floor: Ballot,
-    /// By the hash of the encoded key. A collision only raises a bound.
+    /// The bounds of recently written keys, by the hash of the encoded key. A hash collision can
+    /// only raise a bound.
     newer: HashMap<u64, Ballot>,
     older: HashMap<u64, Ballot>,
     /// The last batch that raised a bound.

@@ -98,8 +98,8 @@ pub(crate) struct Core {
     /// Newly deleted buckets, which `Erasing` has not queued yet.
     pub deleted_buckets: Vec<BucketId>,
     pub unsynced: Unsynced,
-    /// Requests a scrub pass to find lost shards, for example after a file with live shards is
-    /// lost.
+    /// Whether a scrub pass is needed to find lost shards, for example because a file with live
+    /// shards was lost.
     pub wants_scrub: bool,
     /// Set while writes wait for a log segment: the time at which they began to wait or, if later,
     /// at which the last batch was written.
@@ -116,9 +116,10 @@ impl Core {
         self.identity.drive
     }
 
-    /// Whether the drive keeps the provably current keys of a corrupt range (INV-FILL-3). The only
-    /// drive of a set always does. Other drives do so from [`ClusterLevel::INTEGRITY`] on, because
-    /// below that level their node can still be rolled back to the previous release.
+    /// Whether the drive keeps those keys of a corrupt range whose values it can prove to be
+    /// current (INV-FILL-3). The only drive of a set always does. Other drives do so from
+    /// [`ClusterLevel::INTEGRITY`] on, because below that level their node can still be rolled back
+    /// to the previous release.
     pub(crate) fn keeps_intact_keys(&self) -> bool {
         self.options.is_only_drive || self.level >= ClusterLevel::INTEGRITY
     }

@@ -3,16 +3,17 @@
 //! A write is refused once the file system's free bytes fall below its *floor*, which here is not a
 //! ballot. Each floor is a share of the reserve, plus what a merge of all runs would write:
 //!
-//! | floor | share | stops |
+//! | floor | share of the reserve | what is refused below the floor |
 //! |---|---|---|
 //! | volume | 1 | new volumes for clients' large objects |
 //! | client | 1/2 | all writes of clients' data |
 //! | repair | 1/4 | healing, rebuilding, shards of interrupted writes, new buckets |
 //! | record | 1/8 | large records of the cluster |
 //!
-//! The rest is for deletes, adoptions that add no shard, small records of the cluster, compaction,
-//! runs, manifests and spare segments. Free segments beyond the spare ones count as free bytes.
-//! Below the volume floor, free blocks of volumes are returned to the file system.
+//! The space below the lowest floor is for deletes, adoptions that add no shard, small records of
+//! the cluster, compaction, runs, manifests and spare segments. Free segments beyond the spare ones
+//! count as free bytes. Below the volume floor, free blocks of volumes are returned to the file
+//! system.
 //!
 //! INV-SPACE-1: the floors rise with the size of the runs, so there is always space for a merge of
 //! all runs, which turns deletes into free space. The device's free bytes are measured every
@@ -78,7 +79,8 @@ impl SpaceClass {
 }
 
 impl Core {
-    /// The free bytes that writes of a class leave; 0 on a drive without a reserve.
+    /// The bytes of the file system that writes of this class must leave free. This is 0 for
+    /// essential writes, and on a drive without a reserve.
     fn floor(&self, class: SpaceClass) -> u64 {
         let divisor = match class {
             SpaceClass::Client => 2,
@@ -131,8 +133,9 @@ impl Core {
         self.options.shares_disk.load(Ordering::Relaxed)
     }
 
-    /// The free bytes that the file system should have, if it has fewer and holes would help. That
-    /// is the volume floor, or more if the drive has free blocks that it must share.
+    /// The number of free bytes that punching holes should restore in the file system. That is the
+    /// volume floor, or more if the drive must return free blocks to a shared disk. Returns `None`
+    /// if the file system already has that many, or if no hole can be punched.
     pub(crate) fn floor_to_restore(&self) -> Option<u64> {
         let free = self.room.device.free_bytes.saturating_sub(self.unmeasured_bytes());
         let floor = self.volume_floor(self.upload_class()).max(free + self.bytes_to_share());
@@ -140,8 +143,9 @@ impl Core {
             .then_some(floor)
     }
 
-    /// The free blocks that a drive on a shared disk returns to the file system, in bytes. It may
-    /// keep more than one step of growth, so that it does not punch out what it has just added.
+    /// The free blocks that a drive on a shared disk returns to the file system, in bytes. The
+    /// drive may keep more free blocks than it adds when it grows once, so that it does not punch
+    /// out the blocks that it has just added.
     fn bytes_to_share(&self) -> u64 {
         if !self.shares_disk() {
             return 0;
@@ -158,7 +162,9 @@ impl Core {
         self.is_full() || self.table.usage.segments.dead_bytes() > self.puttable_bytes()
     }
 
-    /// The unused bytes that some objects can use only after live data has been moved.
+    /// The bytes that are unused, but that the file system gets back only after live data has been
+    /// moved: the dead bytes in log segments and, if holes cannot be punched, the free blocks of
+    /// volumes.
     pub(crate) fn stranded_bytes(&self) -> u64 {
         let blocks = if self.volumes.can_punch() { 0 } else { self.volumes.free_blocks() };
         self.table.usage.segments.dead_bytes() + blocks * BLOCK_U64
@@ -211,8 +217,8 @@ impl Core {
 
     /// Whether a range has been opened with its intact keys, but no manifest records that yet. The
     /// previous release ignores the log record that opens such a range, so a rollback now would
-    /// lose new writes to it. This applies only to the only drive of a set, below
-    /// `ClusterLevel::INTEGRITY`.
+    /// lose new writes to it. This can be true only if the set has a single drive and the cluster
+    /// level is below `ClusterLevel::INTEGRITY`.
     fn is_opening_range(&self) -> bool {
         let mut hidden = self.saved.last.corruption.of_data().filter(|range| range.is_hidden());
         self.options.is_only_drive
@@ -255,7 +261,8 @@ impl Core {
         self.puttable_bytes().saturating_sub(self.growth_bytes() - usable)
     }
 
-    /// Bytes that the log can take and still leave clients a quarter of the reserve.
+    /// The bytes that the log can still use while the free space stays a quarter of the reserve
+    /// above the client floor.
     pub(crate) fn log_spare_bytes(&self) -> u64 {
         let free = self.room.device.free_bytes + self.table.usage.segments.free_bytes();
         let floor = self.floor(SpaceClass::Client) + self.options.volumes.reserve / 4;

@@ -47,7 +47,8 @@ pub(crate) fn complete(
     if !manifests.lacks_blocks() && !manifests.lacks_segments() {
         return Ok(());
     }
-    // The layers do not depend on the parity.
+    // Only the table's layers are used here. They do not depend on the parity, so any value will
+    // do.
     let base = Arc::new(RunsBase::new(runs.clone()));
     let mut layers = Table::restore(checkpoint, base, holdfast_types::Parity::DEFAULT).layers;
     let uncounted = |cause: String| {
@@ -55,7 +56,8 @@ pub(crate) fn complete(
         DriveFault::Unread { path, cause, is_log: false }
     };
     let account = SpaceAccount::of(&layers).map_err(|error| uncounted(error.to_string()))?;
-    // Ranges that are already recorded do no harm: their old locations are never used again.
+    // Only newly found corruption is an error. Corrupt ranges that are already recorded do no harm,
+    // because their old shard locations are never used again.
     if let Some(met) = layers.take_found_corruption().pop() {
         let cause = "neither its manifests nor its runs record which blocks are in use";
         return Err(uncounted(format!(
@@ -68,8 +70,8 @@ pub(crate) fn complete(
     }
     if manifests.lacks_segments() {
         let log = checkpoint.log;
-        // These include every segment that a replay from the older manifest needs. Those without
-        // live shards are recycled soon.
+        // The segments listed here include every one that a replay from the older manifest needs.
+        // Those without live shards are recycled soon.
         let written = list_segments(disk)?.into_iter();
         let written = written.filter(|id| !log.is_ordered || *id <= log.segment);
         checkpoint.segments = written.map(|id| (id, SegmentUse::default())).collect();

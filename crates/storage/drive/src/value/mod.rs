@@ -195,8 +195,8 @@ impl RegisterRecord {
         naming.map(|(_, note)| note.shard)
     }
 
-    /// The shards of the settled entry that some drive lacks. The shards that other drives lack are
-    /// known only once a Settle has reported the set's size.
+    /// The shards of the settled entry that are missing from the drives that should store them. The
+    /// shards that other drives lack are known only once a Settle has reported the set's size.
     #[must_use]
     pub fn missing(&self) -> HolderMask {
         let entries = self.state.entries.iter().zip(&self.notes);
@@ -245,8 +245,8 @@ fn claims_shard(held: &Held, operation: OperationId) -> bool {
 }
 
 /// Whether this entry gets the status `Missing` if the shard of the part `operation` is lost. Only
-/// a settled entry does, because an unsettled entry with that status might never reach the holders
-/// that it needs. The next reader of an unsettled entry reports the loss again.
+/// a settled entry does, because an unsettled entry with that status might never get as many
+/// holders as it needs. The next reader of an unsettled entry reports the loss again.
 fn lacks_by_part(held: &Held, operation: OperationId) -> bool {
     held.settled
         && held.shard == ShardStatus::NoData

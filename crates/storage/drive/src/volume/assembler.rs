@@ -58,7 +58,7 @@ impl BlockAssembler {
         self.copy_block(bytes)
     }
 
-    /// As [`Self::next_block`], for bytes that cannot be shared.
+    /// As [`Self::next_block`], but always copies the bytes into an aligned buffer.
     pub(super) fn copy_block(
         &mut self,
         bytes: &mut impl Buf,

@@ -43,7 +43,7 @@ impl VolumeSet {
         self.inner.lock().maps.has_assumed_holes()
     }
 
-    /// Punches one step's worth of holes, with the aim of `floor` free bytes in the file system.
+    /// Punches a limited number of holes, to bring the file system's free bytes up to `floor`.
     /// Returns the free bytes afterwards. This call blocks.
     ///
     /// # Errors

@@ -374,7 +374,9 @@ impl VolumeSet {
         })
     }
 
-    /// Calls `add`, unless a closed volume or another thread may supply the blocks.
+    /// Calls `add` to get more free blocks. It skips the call if it can reopen a closed volume
+    /// instead, or if another thread is resizing the volumes, in which case it waits for that
+    /// thread.
     fn grow_by(&self, add: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
         if self.reopen_closed_volumes() {
             return Ok(());
@@ -432,7 +434,8 @@ impl VolumeSet {
         (wanted, least.min(wanted))
     }
 
-    /// The free space beyond the reserve that the file system needs for another volume.
+    /// The minimum size of the next volume in bytes. A volume can be created only if the file
+    /// system has this much free space beyond the reserve.
     #[must_use]
     pub(crate) fn least_bytes(&self) -> u64 {
         let largest = self.inner.lock().maps.fullness().largest();

@@ -51,7 +51,8 @@ const SPARSE_PERCENT_TIGHT: u8 = 90;
 const SPARSE_PERCENT_FULL: u8 = 97;
 
 /// The most blocks (4 GiB) that are moved to empty one volume while the file system has space, so a
-/// large volume is emptied only when it is nearly empty. The drive's `scale` option divides it.
+/// large volume is emptied only when it is nearly empty. This limit is divided by the drive's
+/// `scale` option.
 const MOVED_BLOCKS_MAX: u32 = 1 << 20;
 
 /// Only this many of the sparsest volumes are considered for emptying. If none of them qualifies, a
@@ -216,7 +217,8 @@ impl Fullness {
         self.sparsest_that_fits(SPARSE_PERCENT_FULL, u32::MAX, true, barred)
     }
 
-    /// The sparsest volume with at most `percent` of its blocks, and at most `moved` blocks, taken.
+    /// The sparsest volume that is not empty or `barred`, and whose shards fit into the others. Its
+    /// taken blocks must be at most `percent` percent of its size, and number at most `moved`.
     fn sparsest_that_fits(
         &self,
         percent: u8,

@@ -18,7 +18,8 @@ use crate::{
     },
 };
 
-/// Bytes read at once while a whole shard is verified; one block when that is longer.
+/// The most bytes that are read at once while a whole shard is verified. If a block is longer than
+/// this, one block is read at a time.
 const VERIFY_BYTES: u32 = 1 << 20;
 
 /// Reads blocks of one shard. The shard's space is not reused while the reader lives.
@@ -192,7 +193,7 @@ fn read_extents(
 }
 
 impl ShardReader {
-    /// Blocks of the shard.
+    /// The number of blocks in the shard.
     #[must_use]
     pub const fn block_count(&self) -> u64 {
         self.geometry.stripe_count()

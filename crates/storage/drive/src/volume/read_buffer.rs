@@ -20,7 +20,7 @@ static POOLS: [BufPool; 4] = [
 
 /// An aligned buffer that returns to its pool when it is dropped.
 pub(super) struct ReadBuffer {
-    /// `None` only while it is dropped.
+    /// The memory. It is `None` only while the `ReadBuffer` is being dropped.
     buffer: Option<AlignedBuf>,
     pool: Option<&'static BufPool>,
 }

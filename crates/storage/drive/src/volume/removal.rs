@@ -23,7 +23,8 @@ impl VolumeSet {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Records that an upload found no free run, and that growing the volumes failed with `error`.
+    /// Call this when an upload found no free run and growing the volumes failed with `error`. If
+    /// the error is a lack of space, [`Self::has_refused_upload`] becomes true.
     pub(super) fn refused(&self, error: &DiskError) {
         if error.kind == DiskErrorKind::Full {
             self.cramped.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Writes streamed shards into volumes. The writes block, so they run on I/O threads.
+//! Writes streamed shards into volumes. The writes are blocking calls, so they run on I/O threads.
 //!
 //! An upload has these steps. A crash before step 4 leaves its blocks free, and after step 5 the
 //! shard is durable (INV-VOL-2).
@@ -229,7 +229,7 @@ pub struct VolumeUpload {
     assembler: BlockAssembler,
     /// Bytes of the shard as announced; 0 when they are not known.
     announced: u64,
-    /// Whether a volume may be added for it.
+    /// Whether the drive may grow its volumes if this upload finds no free blocks.
     grows: bool,
 }
 

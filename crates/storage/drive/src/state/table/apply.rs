@@ -189,8 +189,9 @@ impl Table {
         self.bucket_usage.change(&self.layers, register, (&known.state, &record.state));
         self.footprints.change(register, &known.state, &record.state);
         let is_held = !record.notes.is_empty();
-        // This count and that of repairs saturate, because a tally by an earlier release may have
-        // missed hidden registers. The next tally corrects both.
+        // The counts of registers and of repair records stop at zero, because a tally by an earlier
+        // release may have missed the registers that a corrupt range hid. The next tally corrects
+        // both.
         let registers = self.facts.registers + u64::from(is_held);
         self.facts.registers = registers.saturating_sub(u64::from(was_held));
         if let Some(tally) = &mut self.usage.tally {
@@ -303,8 +304,9 @@ impl Table {
             self.layers.put(key, Some(Value::Location(record)), basis, was_absent);
             return Ok(None);
         }
-        // A location that was unreadable counts as absent, but still gets a removal below.
-        // Otherwise, it would return if its block became readable again (INV-FILL-3).
+        // A location that was unreadable counts as absent, but the code below still stores a
+        // removal for it. Otherwise, the location would reappear if its block of the sorted run
+        // became readable again (INV-FILL-3).
         if !was_absent && self.layers.is_hidden(&key) {
             // In a corrupt range, the count may be too low, so nothing is freed.
             return Ok(None);

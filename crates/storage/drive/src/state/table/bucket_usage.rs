@@ -1,8 +1,8 @@
 //! [`UsageCounts`]: how much each bucket contains on this drive (INV-USAGE-1).
 //!
-//! A register counts as its entry of the highest ballot, so a write counts as soon as it is
-//! acknowledged. Each change applies its difference, in replay too. When the counts are unknown, a
-//! walk over all objects restores them:
+//! Only the head of each register is counted, so a write counts as soon as it is acknowledged. Each
+//! change of a register adjusts the counts by the difference that it makes, also during replay.
+//! When the counts are unknown, a walk over all objects restores them:
 //!
 //! ```text
 //! registers:  counted; changes are applied  |  changes are ignored until the walk arrives
@@ -187,7 +187,8 @@ impl UsageCounts {
         Ok(())
     }
 
-    /// Whether the walk has passed a register, or entered a key.
+    /// Whether `position` is before the walk's cursor. For a register, this means that the walk has
+    /// counted it. For a key, it means that the walk has at least begun on the key's registers.
     fn is_counted(&self, position: &[u8]) -> bool {
         self.cursor.as_ref().is_none_or(|cursor| position < &cursor[..])
     }

@@ -126,8 +126,8 @@ impl Footprints {
     }
 
     /// Up to `limit` narrow registers from `start` on, and the position at which the search
-    /// continues. It reads at most one page, and only of a bucket that has narrow versions. Until
-    /// the counts are complete, it returns only cached registers.
+    /// continues. One call scans at most one page of registers, and skips the buckets that have no
+    /// narrow versions. Until the counts are complete, it returns only cached registers.
     ///
     /// # Errors
     /// When the scan fails or has to wait.
@@ -180,7 +180,7 @@ impl Footprints {
     }
 }
 
-/// A register counts as its entry with the highest ballot.
+/// The footprint of a register, which is that of its head, or zero if it has no entries.
 fn footprint_of(register: &[u8], state: &RegisterState, parity: Parity) -> Footprint {
     let footprint = state.head().map(|it| Footprint::of_version(register.len(), &it.entry, parity));
     footprint.unwrap_or_default()

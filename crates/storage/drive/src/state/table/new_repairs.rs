@@ -44,8 +44,8 @@ pub(crate) struct NewRepairs {
 }
 
 impl NewRepairs {
-    /// Notes a change of a register. It is new work if another shard is missing, or if a different
-    /// entry is now settled and lacks shards.
+    /// Notes a change of a register. The change is new work for the healer if a shard is missing
+    /// that was not missing before, or if a different entry is now settled and lacks shards.
     pub(super) fn note(&mut self, register: &Bytes, before: &PendingWork, now: &PendingWork) {
         let missing = now.missing;
         let missed = before.missing;

@@ -63,8 +63,9 @@ impl TallyWalk {
     /// Takes one step of the comparison that follows the scan. It corrects the usage of the
     /// segments, and then collects the leaked blocks. Returns `false` when no step is left.
     ///
-    /// Requests may run between the steps. They now change the tally and the drive's usage alike,
-    /// so a leaked block stays leaked.
+    /// Requests may run between the steps. Because the scan has finished, each of their changes
+    /// updates both the tally and the drive's usage, so a block that was found to be leaked stays
+    /// leaked.
     pub(crate) fn compare(
         &mut self,
         recorded: &RecordedBlocks,

@@ -6,9 +6,9 @@
 //!
 //! A pass proves that it was complete with its [`Ledger`], which counts the shards that it has yet
 //! to read (INV-SCRUB-1). The count starts at the drive's live shards. The code that adds or drops
-//! a shard ahead of the pass adjusts it, and the pass subtracts each shard that it reads. A
+//! a shard ahead of the pass adjusts the count, and the pass subtracts each shard that it reads. A
 //! remainder at the end means that shards were missed, for whatever reason, and the pass is
-//! incomplete. Shards written behind the pass do not count.
+//! incomplete. A new shard does not count if the pass has already gone past its key.
 //!
 //! ```text
 //! state phase u8 (0 idle, 1 shards, 2 runs) | paused u8 | rate varint | current pass
