@@ -38,11 +38,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// choose between two formats that both work.
     fn level(&self) -> ClusterLevel;
 
-    /// How many times an erasure set was abandoned or its loss accepted, as far as this node knows.
+    /// How many times an erasure set was abandoned, or an operator accepted the loss of a set's
+    /// writes, as far as this node knows.
     fn losses(&self) -> usize;
 
-    /// Waits while a backup holds writes. Writes wait anyway, but a request that calls this first
-    /// uses no resources meanwhile, which stay free for reads.
+    /// Waits while writes are held back for a backup. A write would wait anyway, but a request that
+    /// calls this first takes no resources while it waits, so they stay free for reads.
     async fn wait_until_writes_resume(&self);
 
     /// Fails with [`StoreError::LevelTooLow`] unless the cluster has reached `level`. Success
@@ -205,8 +206,8 @@ pub trait ObjectStore: Send + Sync + 'static {
         version: Option<VersionId>,
     ) -> Result<bool, StoreError>;
 
-    /// The bucket's ID, and the given version or delete marker if it exists. The default is the
-    /// latest.
+    /// Returns the bucket's ID, and the given version or delete marker if it exists. If `version`
+    /// is `None`, the key's latest version is read.
     async fn version_state(
         &self,
         bucket: &str,

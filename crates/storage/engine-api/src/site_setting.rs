@@ -1,4 +1,5 @@
-//! The setting [`SITE`], which every bucket has while its cluster is one of a pair of sites.
+//! The setting [`SITE`], which every bucket has while its cluster is one of a pair of sites. The
+//! exception is a local bucket, which is not copied to the other site.
 
 use std::collections::BTreeMap;
 

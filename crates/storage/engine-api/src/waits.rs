@@ -19,7 +19,8 @@ tokio::task_local! {
     static WAITS: Arc<DriveWaits>;
 }
 
-/// Identifies a user for admission without an allocation. The default is the node's own work.
+/// Identifies a user for admission without an allocation. The default value stands for the node's
+/// own work, which has no user.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct UserHash(u64);
 

@@ -32,7 +32,8 @@ impl KeyRing {
         self.settings().default_key.as_deref().unwrap_or(DEFAULT_KEY).to_owned()
     }
 
-    /// Fails while a node may run a release that would serve ciphertext as the body.
+    /// Fails while the cluster level allows a node to run a release without encryption, which would
+    /// serve an object's ciphertext as its body.
     pub async fn require_level(&self) -> Result<(), StoreError> {
         self.store()?.require_level(ClusterLevel::VERSIONS, "encryption").await
     }
@@ -310,7 +311,8 @@ impl KeyRing {
         Ok((known, ring, root))
     }
 
-    /// Fails, with a key's name and error, if the ring's root key unwraps none of its versions.
+    /// Fails, with a key's name and error, if the ring has regular key versions and its root key
+    /// unwraps none of them.
     pub(super) async fn opens_any(
         &self,
         ring: &RingDocument,

@@ -83,8 +83,9 @@ pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
     read_lost(keys).await.map(drop)
 }
 
-/// Declares the ring's root key lost, and starts over without keys under the first root key.
-/// The caller makes sure that no other node can open the ring.
+/// Declares the ring's root key lost, and starts over with no active keys. The first configured
+/// root key becomes the ring's root key. The caller makes sure that no other node can open the
+/// ring.
 ///
 /// # Errors
 /// As [`check_reset`].

@@ -76,7 +76,7 @@ pub struct KeyRing {
     /// When an object write last tried to read the document, by `Clock::boottime_micros`.
     tried_micros: AtomicU64,
     unwrapped: RwLock<HashMap<KeyVersionId, Unwrapped>>,
-    /// One request unwraps a key, and the others wait for its result.
+    /// Held while a request unwraps a key, so that other requests wait for its result.
     unwrapping: Mutex<()>,
     /// Serializes this node's changes, so that concurrent first writes create one default key.
     pub(super) changing: Mutex<()>,
@@ -94,9 +94,10 @@ pub(super) type KnownRing = DocumentCopy<StoredRing>;
 struct Unwrapped {
     key: Option<(Key, u64)>,
     failure: Option<(StoreError, u64)>,
-    /// Whether this process has ever unwrapped it.
+    /// Whether this process has ever unwrapped the version.
     was_unwrapped: bool,
-    /// The root key's last refusal, if this process has never unwrapped it. An outage keeps it.
+    /// The root key's last refusal to unwrap the version, if this process has never unwrapped the
+    /// version. A later outage of the KMS does not replace or clear the refusal.
     refusal: Option<RootKeyError>,
 }
 

@@ -96,8 +96,8 @@ impl LocalRootKey {
         Self { id: format!("secret:{}", key.fingerprint()), key }
     }
 
-    /// A publicly known key, for a single node that has no secret apart from its drives. The ring
-    /// moves to a real root key as soon as the node has one.
+    /// A publicly known key, for a single node that has no secret stored outside its drives. The
+    /// ring moves to a real root key as soon as the node has one.
     #[must_use]
     pub fn unprotected() -> Self {
         Self { id: Self::UNPROTECTED.to_owned(), ..Self::of_cluster_secret(b"") }

@@ -37,14 +37,16 @@ pub struct RingStatus {
 /// A key that the ring needs and a node does not have. Such a node is not ready.
 ///
 /// An outage of the KMS, a denied key, and a key that was changed in the KMS after the node had
-/// used it do not count. They affect all nodes at once, which must keep serving the other objects.
+/// used it do not count. These problems affect all nodes at once, and the nodes must keep serving
+/// the other objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissingKey {
     /// The cluster secret from which the root key is derived.
     ClusterSecret,
     /// Any other root key.
     RootKey,
-    /// The node has a root key of the right name, but that cannot unwrap the ring.
+    /// The node has a root key with the ID that the ring names, but this root key cannot unwrap the
+    /// ring.
     SameName,
 }
 

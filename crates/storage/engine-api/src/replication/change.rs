@@ -29,7 +29,7 @@ pub enum ChangeKind {
 }
 
 /// Why a write cannot arrive, however often it is retried. Deletes need not wait for such a write,
-/// unless it may be the new name of the object that they delete (INV-FEED-9).
+/// unless it may be the copy that renamed the object which they delete (INV-FEED-9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum SendObstacle {
     /// None is known.
@@ -146,8 +146,8 @@ pub enum SendOutcome {
     Obstructed(SendObstacle),
     /// The change turns out to need a large body, and moves to [`ChangeQueue::Large`].
     TooLarge,
-    /// The version has changed at the source meanwhile. This correction replaces the change in the
-    /// feed.
+    /// The version has changed at the source meanwhile. The corrected change in this variant
+    /// replaces the original one in the feed.
     Replaced(Box<VersionChange>),
 }
 
@@ -170,8 +170,8 @@ pub trait ChangeSink: Send + Sync + 'static {
         queue: ChangeQueue,
     ) -> SendOutcome;
 
-    /// Sends a delete although earlier writes wait behind a [`SendObstacle`], unless one of them
-    /// may need the object that it deletes.
+    /// Sends a delete although earlier writes are held up by a [`SendObstacle`]. The delete is not
+    /// sent if one of those writes may need the object that would be deleted.
     async fn send_early(
         &self,
         _destination: &str,
@@ -181,7 +181,8 @@ pub trait ChangeSink: Send + Sync + 'static {
         SendOutcome::Failed
     }
 
-    /// When an operator last unblocked changes. Those that have failed are then retried at once.
+    /// The time at which an operator last ran `adminctl replicate unblock` for the destination.
+    /// After that command, changes that have failed are retried at once.
     fn unblocked_micros(&self, _destination: &str) -> u64 {
         0
     }

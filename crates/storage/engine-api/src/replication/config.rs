@@ -55,7 +55,7 @@ pub struct MirrorScope {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplicationRule {
-    /// Unique in its bucket.
+    /// The rule's ID, which is unique in its bucket.
     pub id: String,
     /// The ID of the destination.
     pub destination: String,

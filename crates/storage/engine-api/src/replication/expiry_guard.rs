@@ -20,7 +20,8 @@ use super::{
 };
 
 /// The progress of a bucket's destinations is cached this many times as long as it took to read,
-/// within these limits. A long backlog takes long to read.
+/// but for at least `CACHED_MICROS_MIN` and at most `CACHED_MICROS_MAX`. A long backlog takes long
+/// to read.
 const CACHED_FACTOR: u64 = 10;
 const CACHED_MICROS_MIN: u64 = 1_000_000;
 const CACHED_MICROS_MAX: u64 = 10_000_000;

@@ -1,4 +1,6 @@
-//! Decides which destinations get a write, from the bucket's settings alone.
+//! Decides which destinations get a write, from the bucket's settings alone. The table shows, for
+//! each cause of a write, whether the write is sent to the destination of a rule, to a mirror and
+//! to the standby site.
 //!
 //! | Cause | Rule | Mirror | Standby site |
 //! |---|---|---|---|
@@ -103,7 +105,7 @@ impl ReplicationPolicy {
     }
 
     /// All destinations, including the standby site. The standby counts as a mirror of all keys,
-    /// because versions store no replication status for it, as for a mirror.
+    /// because versions store a replication status neither for mirrors nor for the standby.
     fn destinations(&self) -> impl Iterator<Item = Cow<'_, BucketDestination>> {
         let standby = self.site.as_ref().map(|site| BucketDestination {
             id: site.destination.clone(),
@@ -139,7 +141,8 @@ impl ReplicationPolicy {
                 is_selected && (is_unsent || progress.complete_micros.is_none())
             }
             Some(_) => rules.next().is_some(),
-            // Only a repair sends a version without a status.
+            // A version without a status is sent only by a repair, which compares the bucket with
+            // its destination.
             None if is_selected => is_unsent || !(progress.is_compared || progress.covers(due)),
             None => !due.is_delete_marker && rules.any(|it| it.matches_tags(&meta.tags)),
         }

@@ -30,15 +30,17 @@ pub struct DestinationProgress {
     /// The versions that were stored before this time have arrived, except the unsent ones. It is
     /// `None` while the destination may have lost data.
     pub complete_micros: Option<u64>,
-    /// Whether a comparison under the present rules has queued all that the destination lacked.
+    /// Whether the bucket was compared with the destination under the present rules, and everything
+    /// that the destination lacked was queued.
     pub is_compared: bool,
     /// The replicas that were stored before this time came from the destination, because it was the
     /// primary site.
     pub promoted_micros: u64,
     /// The prefixes under which an operator lets versions expire unsent, each with the time of the
-    /// command. It applies to the versions from before that time.
+    /// command. The command applies to the versions that were stored before that time.
     pub released: Vec<(String, u64)>,
-    /// By the hash of a version or a key, the time from which its entries are unsent.
+    /// Maps the hash of one version, or of a whole key, to a time. That version, or any version of
+    /// that key, counts as unsent if it was stored at that time or later.
     pub unsent: BTreeMap<u64, u64>,
 }
 
@@ -70,7 +72,8 @@ impl DestinationProgress {
     }
 }
 
-/// A collision only keeps a version a little longer.
+/// The hash for [`DestinationProgress::unsent`]. A collision only delays the expiry of a version a
+/// little.
 fn hash_of(key: &[u8], version: Option<VersionId>) -> u64 {
     let mut hasher = DefaultHasher::new();
     (key, version).hash(&mut hasher);

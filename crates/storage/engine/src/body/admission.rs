@@ -183,7 +183,7 @@ impl Admission {
         CountGuard::of(&self.operations)
     }
 
-    /// Counts a GET among those that share the read-ahead budget, until this is dropped.
+    /// Counts a GET among those that share the read-ahead budget, until the guard is dropped.
     pub(super) fn reader(&self) -> CountGuard<'_> {
         CountGuard::of(&self.readers)
     }
@@ -193,7 +193,8 @@ impl Admission {
         self.readers.load(Ordering::Relaxed) > 0
     }
 
-    /// Each GET's share of the read-ahead budget; unlimited for a single one.
+    /// Each GET's share of the read-ahead budget. The share is unlimited if only one GET is
+    /// reading.
     pub(super) fn read_ahead_share(&self) -> u64 {
         match self.readers.load(Ordering::Relaxed) {
             0 | 1 => u64::MAX,

@@ -54,8 +54,8 @@ pub(crate) struct UploadedShards {
     /// The body, if it was kept.
     pub(crate) body: Option<Arc<KeptBody>>,
     pub(crate) lease: Arc<UploadLease>,
-    /// The upload that replaces this one, with its set, if this one is spent or its key has moved.
-    /// All clones share the field.
+    /// The upload that replaces this one, and the set that stores the replacement. An upload is
+    /// replaced if it is spent or its key has moved. All clones share the field.
     pub(super) moved: Arc<Mutex<Option<(SetIndex, Self)>>>,
 }
 
@@ -104,7 +104,7 @@ impl KeptBody {
 /// A body that was received completely.
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
-    /// The body, for an entry of the key and in the set that it was received for.
+    /// The body. It can be used in an entry for the key and the set that it was received for.
     pub(crate) data: Data,
     /// The number of bytes received.
     pub(crate) size: u64,

@@ -13,7 +13,8 @@ use super::{
     source::UploadSource,
 };
 
-/// The blocks of a stripe, one buffer for each group of shards, and their memory.
+/// The blocks of a stripe, and the permit for their memory. There is one buffer for each *group*:
+/// the shards whose blocks are sent to a node in one message.
 pub(super) struct EncodedStripe {
     pub(super) blocks: Vec<Bytes>,
     _memory: Permit,

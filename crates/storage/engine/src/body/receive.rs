@@ -123,7 +123,7 @@ impl Bodies {
 
 /// The beginning of a body.
 enum BodyHead {
-    /// The whole body, which is within the limit.
+    /// The whole body, which is within the limit that was passed to [`gather`].
     Whole(Bytes),
     /// The first pieces of a body that exceeds the limit.
     More(Vec<Bytes>),

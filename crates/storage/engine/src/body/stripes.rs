@@ -374,8 +374,9 @@ impl StripeReader {
             }
         }
         let start = self.block_start(stripe, needed.start);
-        // Only for the last stripe may late excerpts still win, because cancelling `fetch_stripe`
-        // drops the sources that a further stripe would need.
+        // If the late excerpts arrive before the whole blocks, they are used only for the last
+        // stripe. Using them cancels `fetch_stripe`, which drops the sources that a further stripe
+        // would need.
         let is_last = stripe == self.last;
         tokio::select! {
             biased;

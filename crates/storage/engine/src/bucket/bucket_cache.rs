@@ -40,8 +40,8 @@ pub(crate) struct LiveBucket {
 pub(super) struct Routing {
     pub(super) name: String,
     pub(super) ownership: Ownership,
-    /// The stamp that follows this one. The requests that wait for the end of a move's freeze under
-    /// this stamp share it (see `moves`).
+    /// The bucket's next stamp, once a move's freeze has ended (see `moves`). All requests that
+    /// wait for the end of the freeze under the present stamp share this result.
     pub(super) after_freeze: OnceCell<Result<BucketStamp, StoreError>>,
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct MoveDocument {
     pub(crate) rate_limit: u64,
     #[prost(uint64, tag = "4")]
     pub(crate) started_micros: u64,
-    /// 0 until every bucket has reached the goal.
+    /// When the move finished; 0 until every bucket has reached the goal.
     #[prost(uint64, tag = "5")]
     pub(crate) finished_micros: u64,
     #[prost(message, required, tag = "6")]
@@ -64,7 +64,8 @@ pub(crate) struct MoveDocument {
     /// removed from both lists when it serves again.
     #[prost(string, repeated, tag = "14")]
     pub(crate) stopped_drives: Vec<String>,
-    /// The time limit of the backup that was started and not finished, or 0. From level 5 on.
+    /// The time at which the backup in progress expires, or 0 if no backup is unfinished. From
+    /// cluster level 5 on.
     #[prost(uint64, tag = "15")]
     pub(crate) backup_until_micros: u64,
 }
@@ -86,7 +87,7 @@ pub(crate) struct MoveCounts {
 /// decides which mover may write.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct MoverLease {
-    /// Empty for the registry.
+    /// The bucket's name, or empty if the lease is on the registry.
     #[prost(string, tag = "1")]
     pub(crate) bucket: String,
     #[prost(uint64, tag = "2")]
@@ -223,7 +224,7 @@ pub(crate) async fn edit_progress(
     buckets.sets.update_registry(&key, decide).await
 }
 
-/// The ranges that are being moved, by bucket. The registry's is under the nil ID.
+/// The ranges that are being moved, by bucket. The registry's range is under the nil ID.
 pub(crate) async fn open_windows(
     buckets: &Buckets,
 ) -> Result<BTreeMap<BucketId, KeyRange>, StoreError> {

@@ -49,8 +49,8 @@ pub(crate) struct BucketRecord {
     /// The stored form of an [`Ownership`]; empty if the first map places all keys.
     #[prost(bytes = "bytes", tag = "9")]
     pub(crate) ownership: Bytes,
-    /// The number of the map that recorded the latest loss of erasure sets that this record
-    /// accounts for; 0 for none.
+    /// The latest loss of erasure sets that this record accounts for, identified by the number of
+    /// the map that recorded the loss. It is 0 if there is no such loss.
     #[prost(uint32, tag = "14")]
     pub(crate) loss_known: u32,
     /// As `loss_known`, but set only once the copies of the lost keys were removed from the window

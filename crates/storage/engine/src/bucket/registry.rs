@@ -390,8 +390,9 @@ impl WriteClient for BucketClient {
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
         // INV-MOVE-1. The key has moved, so the write must be withdrawn. The move has copied the
-        // write only if the old set had chosen it. That also holds if the key has returned, because
-        // a mover may have adopted the write while another set owned the key.
+        // write only if the old set had chosen it. The write must also be withdrawn if the key has
+        // returned to this set, because a mover may have adopted the write while another set owned
+        // the key.
         if has_moved {
             return Err(StoreError::BucketChanged { current: stamp });
         }
