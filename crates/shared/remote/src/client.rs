@@ -20,10 +20,12 @@ use crate::{
 
 const AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 
-/// More than any caller has in flight to one server by default.
+/// The most idle connections that are kept to one server. By default, no caller has that many
+/// requests in flight.
 const IDLE_CONNECTIONS_MAX: usize = 256;
 
-/// A connection that is never idle is replaced after this many, so that it follows changes in DNS.
+/// A connection that is never idle is replaced after this many responses, so that it follows
+/// changes in DNS.
 const RESPONSES_PER_CONNECTION_MAX: u32 = 1000;
 
 /// The limits for skipping an unwanted body. Beyond them, its connection is closed instead.
@@ -122,7 +124,8 @@ impl HttpClient {
             let status = response.status();
             let count = response.extensions().get::<ResponseCount>();
             let count = count.map_or(0, |count| count.0.fetch_add(1, Relaxed) + 1);
-            // A load balancer may take a new connection to a healthy server.
+            // A connection is not reused after a 503, because a load balancer may route a new one
+            // to a healthy server.
             if (status == StatusCode::SERVICE_UNAVAILABLE || count >= RESPONSES_PER_CONNECTION_MAX)
                 && let Some(connection) = &*connection.connection_metadata()
             {

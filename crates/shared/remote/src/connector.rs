@@ -64,7 +64,8 @@ impl Connector {
         Self { network, ..self }
     }
 
-    /// This connector, for addresses that come from a request or a response.
+    /// This connector with an address guard. Use it for addresses that come from a request or a
+    /// response.
     #[must_use]
     pub fn with_guard(self, guard: OutboundGuard) -> Self {
         Self { guard: Some(guard), ..self }

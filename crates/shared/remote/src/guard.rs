@@ -1,5 +1,5 @@
-//! The addresses that targets must not have. Private and loopback addresses are allowed, because
-//! that is where most targets run.
+//! Decides which addresses are forbidden for targets, the outside servers that a node connects to.
+//! Private and loopback addresses are allowed, because that is where most targets run.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -49,8 +49,9 @@ impl OutboundGuard {
         Err(format!("{address} is not in HOLDFAST_OUTBOUND_ALLOW"))
     }
 
-    /// Checks a name that only a proxy can resolve. A proxy may read an address in a spelling that
-    /// this machine does not, and no top-level domain starts with a digit.
+    /// Checks a name that only a proxy can resolve. A proxy may accept spellings of an IP address
+    /// that this machine does not, so the last label must start with a letter. No top-level domain
+    /// starts with a digit.
     pub(crate) fn check_name(host: &str) -> Result<(), String> {
         let name = host.trim_end_matches('.');
         let last_label = name.rsplit('.').next().unwrap_or_default();
@@ -67,7 +68,8 @@ impl OutboundGuard {
         !self.allowed.is_empty()
     }
 
-    /// The permitted addresses; there is at least one. With `needs_all`, none may be refused.
+    /// Returns the permitted addresses. Fails if there is none or, with `needs_all`, if any address
+    /// is refused.
     pub(crate) fn permitted(
         &self,
         all: impl Iterator<Item = SocketAddr>,

@@ -24,7 +24,8 @@ use crate::{Connector, StreamedBody, network::TargetStream};
 /// Shorter than the 60 s after which many load balancers drop an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Each entry of an object's user metadata is a header, and 2 KiB allow some hundreds.
+/// The most headers in a response. Each entry of an object's user metadata is a header, and 2 KiB
+/// of metadata can have several hundred entries.
 const HEADERS_MAX: usize = 1024;
 
 pub(crate) type ConnectionPool = Client<PoolConnector, StreamedBody>;

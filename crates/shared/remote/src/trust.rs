@@ -15,7 +15,8 @@ use crate::unverified::unverified_config;
 pub struct TrustedCas(Vec<PathBuf>);
 
 impl TrustedCas {
-    /// Those of a node's certificates directory, `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    /// Collects the paths of the CAs from a node's certificates directory, `SSL_CERT_FILE` and
+    /// `SSL_CERT_DIR`.
     pub fn read(certs_dir: Option<&Path>, env: impl Fn(&str) -> Option<String>) -> Self {
         let own = certs_dir.into_iter().flat_map(|dir| [dir.join("CAs"), dir.join("public.crt")]);
         let file = env("SSL_CERT_FILE").unwrap_or_default();

@@ -52,7 +52,8 @@ impl Users {
         let is_ordered = !is_workload && user.token_micros > 0 && self.has_extended_records();
         let find = |known: &Directory| known.external().of_client(name, user.client()).cloned();
         let Some(first) = self.find(find).await? else {
-            // `find` has just read the directory. A first token has no other to be ordered against.
+            // `find` has just read the directory. This is the user's first token, so there is no
+            // earlier one to compare it with.
             let directory = self.directory().await?;
             return self.record_sign_in_after(directory, name, user, keep_micros).await;
         };
@@ -137,7 +138,8 @@ impl Users {
                 sessions_end_micros: keep_micros + RECORD_RESERVE_MICROS,
                 now_micros: self.clock.wall_micros(),
             };
-            // An entry is lost if the directory was replaced by one with another log.
+            // Check again after appending, because the log entry is lost if the directory was
+            // replaced by one with another log.
             let is_logged = Box::pin(self.append_to_log(&sign_in)).await?
                 && is_recorded(&self.document.read(self).await?.content);
             if !is_logged {
@@ -209,8 +211,9 @@ impl Users {
             }
         };
         for former in former_names {
-            // A copy of an entry may have its ID, and must not take over its keys and policies. A
-            // lookup by DN finds no locked account, whose keys the move would enable again.
+            // A copy of an LDAP entry may have the original's ID, and must not take over the
+            // original's keys and policies. A locked account is not moved either, because that
+            // would enable its keys again. A lookup by DN does not find such an account.
             if is_entry(server.find_user(&former).await)?
                 || !(has_signed_in || is_entry(server.find_user(user.dn.as_str()).await)?)
             {

@@ -60,7 +60,8 @@ impl SignInLog {
         Ok(slot)
     }
 
-    /// Stores `content` if the slot has not changed since it was read. Returns whether it did.
+    /// Stores `content` if the slot has not changed since it was read. Returns whether `content`
+    /// was stored.
     pub(crate) async fn replace(
         &self,
         slot: &LogSlot,
@@ -69,7 +70,8 @@ impl SignInLog {
         self.store.replace_document(&self.name_of(slot.number), slot.version, content.into()).await
     }
 
-    /// A backup treats a document with this prefix as a part of the directory.
+    /// The name of a slot's document. It starts with the name of the directory's document, so that
+    /// a backup treats it as a part of the directory.
     fn name_of(&self, slot: u64) -> String {
         format!("{}/log-{slot:02x}", self.document)
     }

@@ -108,12 +108,12 @@ pub trait LoginProvider: Send + Sync + 'static {
     /// The URL of the provider's sign-in page, with `parameters`, client id and scopes.
     ///
     /// # Errors
-    /// Why the provider cannot be used, for an unauthenticated user.
+    /// Why the provider cannot be used, in words that may be shown to an unauthenticated user.
     async fn authorization_url(&self, parameters: &[(&str, &str)]) -> Result<String, String>;
 
     /// Exchanges a code for tokens.
     ///
     /// # Errors
-    /// Why there is no token, for an unauthenticated user.
+    /// Why there is no token, in words that may be shown to an unauthenticated user.
     async fn redeem(&self, exchange: CodeExchange<'_>) -> Result<ProviderTokens, String>;
 }

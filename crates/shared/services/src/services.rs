@@ -34,7 +34,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// Reads and starts nothing yet.
+    /// Creates the services, without reading from the store or starting any worker.
     #[must_use]
     pub fn new(store: Arc<dyn ObjectStore>, config: &ServicesConfig) -> Arc<Self> {
         let ServicesConfig { root, secrets, clock, random, node, workers, .. } = config;

@@ -42,7 +42,8 @@ struct NewestToken {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TokenRank {
     Older,
-    /// The user's record must have at least this time, or an older sign-in could still replace it.
+    /// The token has the user's newest grant. The time in the user's record must be at least
+    /// `changed_micros`, or an older sign-in could still replace the record.
     Newest {
         changed_micros: u64,
     },

@@ -209,7 +209,8 @@ impl Users {
                 self.store.require_level(ClusterLevel::GROWTH, feature).await?;
                 let mut trial = Directory::clone(&*self.newest().await?);
                 change(&mut trial, self.clock.wall_micros())?;
-                // The entry comes first, because the primary's users may arrive at any time.
+                // The revocation is logged before the directory is changed, because the primary's
+                // users may arrive at any time.
                 let site = self.site.read().await?;
                 Box::pin(self.site.revocations.add(&site, &revocation)).await?;
                 site

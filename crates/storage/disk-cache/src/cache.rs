@@ -29,7 +29,7 @@ use crate::{
 const READER_THREADS: usize = 16;
 const WRITER_THREADS: usize = 8;
 
-/// Further reads are misses at once.
+/// While this many reads are queued, any further read is a miss at once.
 const QUEUED_READS_MAX: usize = 4096;
 
 /// The longest that a request waits for the disk. The request's open streams from the drives
@@ -66,7 +66,8 @@ struct CacheReaders {
 
 impl DiskCache {
     /// Returns at once, and opens the directory in the background, with retries. Fills are dropped
-    /// while `queue_bytes_max` wait to be written. Eviction waits for [`Self::resume_eviction`].
+    /// while at least `queue_bytes_max` bytes wait to be written. Eviction waits for
+    /// [`Self::resume_eviction`].
     ///
     /// # Errors
     /// If the system refuses a thread.
@@ -119,7 +120,8 @@ impl DiskCache {
     }
 
     /// Offers verified payloads, which are written in the background if they are missing. `wanted`
-    /// is the range of the body that their request reads. A first read uses only free space.
+    /// is the range of the body that their request reads. Data that is read for the first time is
+    /// cached only if that needs no eviction.
     pub fn fill(&self, blocks: &StripeBlocks, payloads: &[Bytes], wanted: &Range<u64>) {
         assert_eq!(payloads.len(), blocks.blocks.len(), "each block has a payload");
         self.state.lock().fill(blocks, payloads, wanted);
@@ -131,7 +133,7 @@ impl DiskCache {
     }
 
     /// Notes that a client has taken `range` of a body, from whatever source. That delays the
-    /// expiry of cached data, and lets the next read of uncached data evict.
+    /// expiry of cached data, and allows uncached data to evict other files when it is read again.
     pub fn record_read(&self, operation: OperationId, geometry: Geometry, range: &Range<u64>) {
         let mut offset = range.start;
         while offset < range.end {

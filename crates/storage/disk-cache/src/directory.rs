@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/holdfast-cache/lock                          locked by the process that uses the cache
-//! DIR/holdfast-cache/3f/3f0123456789abcd.blocks    modified when it was last read
+//! DIR/holdfast-cache/3f/3f0123456789abcd.blocks    its mtime is the time of its last read
 //! ```
 //!
 //! Only regular files with exactly such a path are counted and deleted.
@@ -82,7 +82,7 @@ impl CacheDirectory {
         Ok(found)
     }
 
-    /// Reads into `buffer`, whose rest stays as it is if the file is too short or missing.
+    /// Reads into `buffer`. If the file is too short or missing, the rest of `buffer` is unchanged.
     pub(crate) fn read(&self, id: CacheFileId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         if let Some(file) = if_present(open_direct(&self.path(id), OpenOptions::new().read(true)))?
         {
@@ -149,7 +149,8 @@ fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options.mode(0o600).custom_flags(OFlags::NOFOLLOW.bits() as i32).open(path)
 }
 
-/// Bypasses the page cache, which counts against a container, if the file system allows that.
+/// Opens a file for direct I/O if the file system allows that. This bypasses the page cache, which
+/// counts against a container's memory limit.
 fn open_direct(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::DIRECT;
     match options.mode(0o600).custom_flags(flags.bits() as i32).open(path) {

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::layout::CacheFileId;
 
-/// The cache keeps at most one file for this much of its size, which limits its memory however
-/// small the objects are. A file costs about 160 bytes here and in `uncached_reads` together.
+/// The number of files is limited to the cache's size divided by this, which limits the cache's
+/// memory however small the objects are. A file costs about 160 bytes here and in `uncached_reads`
+/// together.
 const BYTES_PER_FILE: u64 = 2 << 20;
 
 /// Even a small cache can keep this many files.
@@ -95,7 +96,8 @@ impl CacheIndex {
             && (self.files.len() < self.files_max || self.files.contains_key(&id))
     }
 
-    /// Checks that `files` fit beside the pins. The error is the space that all would take.
+    /// Checks that `files` fit beside the pins. The error is the number of bytes that `files` and
+    /// the pins would take together.
     pub(crate) fn check_fit(&self, files: &PinnedFiles) -> Result<(), u64> {
         let added = files.iter().filter(|(id, _)| !self.pins.files.contains_key(id));
         let pinned = (self.pins.files.len(), self.pins.bytes);

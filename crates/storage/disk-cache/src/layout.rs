@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 use holdfast_types::{Geometry, OperationId};
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-/// Files of another version have other names, so they are never read and expire.
+/// Files of another version have other names, so they are never read, and eventually expire.
 const FORMAT_VERSION: u8 = 1;
 
 /// The alignment of offsets, lengths and memory that direct I/O needs.

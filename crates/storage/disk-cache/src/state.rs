@@ -27,7 +27,7 @@ const SECOND_MICROS: u64 = 1_000_000;
 /// A fault is reported for this long, and a failed deletion is retried after it.
 const FAULT_MICROS: u64 = 60 * SECOND_MICROS;
 
-/// Reads stop for this long when the disk is slow, and fills when a write fails.
+/// Reads pause for this long when the disk is slow. Fills pause for as long when a write fails.
 const PAUSE_MICROS: u64 = 10 * SECOND_MICROS;
 
 /// Background work that makes no progress for this long is reported.
@@ -225,7 +225,8 @@ impl DiskCacheState {
         (missing, bytes.min(target.full_bytes.saturating_sub(known.bytes)))
     }
 
-    /// Evicts for the blocks, and queues their write. Returns `false` if there is no space.
+    /// Evicts files until the blocks fit, and queues their write. Returns `false` if there is no
+    /// space.
     pub(crate) fn write(
         &mut self,
         blocks: &StripeBlocks,

@@ -1,5 +1,5 @@
-//! Recognizes uncached data that clients read for the second time. Of the data that clients read,
-//! only that may evict cached files.
+//! Recognizes uncached data that clients read for the second time. A client's read may evict cached
+//! files only if it is such a repeated read.
 //!
 //! The bytes that clients took are counted, not the blocks that were fetched. A single scan fetches
 //! many blocks twice, because its ranges are unaligned or its client pauses.
@@ -11,7 +11,8 @@ use crate::{
     layout::{CacheFile, CacheFileId},
 };
 
-/// One pass may read this much of a file twice, or an eighth of it, such as headers and footers.
+/// A single pass may read some bytes of a file twice, such as headers and footers. The allowance
+/// for that is this many bytes or an eighth of the file, whichever is more.
 const REPEATED_BYTES_MIN: u64 = 256 << 10;
 
 /// The files that were most recently read without being cached. Together they would fit the cache,

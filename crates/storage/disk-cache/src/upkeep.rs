@@ -21,14 +21,15 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// The pause while more files are to be deleted.
 const BATCH_PAUSE: Duration = Duration::from_millis(10);
 
-/// Deletions are queued only up to this many changes, so that they do not hold up fills.
+/// Deletions are queued only while the queue has fewer changes than this, so that they do not hold
+/// up fills.
 const BATCH_CHANGES: usize = 256;
 
 /// A round checks the lengths of this many pinned files.
 const CHECKED_FILES: usize = 256;
 
-/// A file that is dated further ahead was written under a wrong clock. It is deleted, because it
-/// would not expire in time.
+/// A file that is dated more than this far in the future was written under a wrong clock. It is
+/// deleted, because it would not expire in time.
 const CLOCK_SKEW_MICROS_MAX: u64 = 3_600_000_000;
 
 #[derive(Default)]
@@ -110,7 +111,8 @@ impl CacheUpkeep {
                 file.is_some_and(|it| it.bytes >= full_bytes && state.has_written(id, it.blocks))
             };
             if is_full && directory.length(id)? < full_bytes {
-                // Without its size, the file is not checked again while it is being filled.
+                // Resetting the size to 0 keeps the file from being checked again while it is being
+                // filled.
                 let index = &mut state.lock().index;
                 if let Some(file) = index.get(id) {
                     index.insert(id, IndexedFile { blocks: 0, bytes: 0, ..file });

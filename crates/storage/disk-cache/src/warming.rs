@@ -1,7 +1,8 @@
 //! Pins, and fills that an operator has requested.
 //!
-//! These calls wait for the disk and report its errors, so nothing is dropped. They use the writer
-//! threads, which leaves the reader threads to clients, and orders them after a file's writes.
+//! These calls wait for the disk and report its errors, so nothing is dropped. They run on the
+//! writer threads, so the reader threads stay free for clients, and each call runs after the writes
+//! that are already queued for its file.
 
 use std::time::Duration;
 
@@ -26,11 +27,13 @@ impl DiskCache {
     /// Makes `bodies` the content of the pin `name`. Their files, present or not, are then safe
     /// from eviction and expiry.
     ///
-    /// # Errors If they do not fit beside the other pins. The pin then keeps only those of them
-    /// that it had before.
+    /// # Errors
+    /// If they do not fit beside the other pins. The pin then keeps only those of them that it had
+    /// before.
     pub fn pin(&self, name: &str, bodies: &[CachedBody]) -> Result<(), String> {
         let files = files_of(bodies);
-        // Pins are only in memory. Recent times protect their files if a restart loses them.
+        // Pins are only in memory. Pinned files are marked as recently read, which protects them if
+        // a restart loses the pins.
         let recent_micros = {
             let state = self.state.lock();
             state.expiry_cutoff_micros().midpoint(state.clock.wall_micros())
@@ -50,7 +53,8 @@ impl DiskCache {
         self.state.lock().evictions_resume_at = 0;
     }
 
-    /// Makes the files of `bodies` the last to be evicted, so that storing the rest spares them.
+    /// Makes the files of `bodies` the last to be evicted, so that storing the missing parts of
+    /// `bodies` does not evict the parts that are cached already.
     ///
     /// # Errors
     /// If they do not fit beside the pins.
@@ -151,7 +155,8 @@ impl DiskCache {
         Err(self.state.lock().describe("the disk does not respond; check it"))
     }
 
-    /// Locks for each file, so that clients do not wait for all of them.
+    /// Marks the files that were last read before `than_micros` as read now. The lock is taken
+    /// separately for each file, so that clients do not wait for the whole loop.
     fn touch_older(&self, files: &PinnedFiles, than_micros: u64) {
         for id in files.keys() {
             let mut state = self.state.lock();

@@ -8,8 +8,8 @@ use crate::ScannedKey;
 /// The size of the input for a key with one entry and a name of ordinary length.
 const KEY_BYTES_TYPICAL: usize = 128;
 
-/// Everything about the keys of a page that their evaluation depends on (INV-LIST-4). An operation
-/// and a ballot determine the rest of an entry.
+/// Everything about the keys of a page that their evaluation depends on (INV-LIST-4). An entry's
+/// content is left out, because its operation and ballot determine it.
 ///
 /// Nodes compare digests across the network. If this encoding changes, lists stay correct during an
 /// upgrade, but fetch every page in full.

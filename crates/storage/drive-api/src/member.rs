@@ -101,7 +101,7 @@ pub struct ListIndex {
     pub scope: Scope,
     /// The first register to list, encoded. Empty to start at the beginning.
     pub start: Bytes,
-    /// Registers at or beyond this are not listed; all are when `None`.
+    /// Registers at or beyond this one are not listed. `None` means that there is no upper limit.
     pub end: Option<Bytes>,
     /// The most registers to return.
     pub limit: u32,

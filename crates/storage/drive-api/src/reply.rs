@@ -26,7 +26,8 @@ pub struct InlineShard {
 pub struct ScannedKey {
     /// Its name.
     pub name: Bytes,
-    /// The key's registers, without their lists of parts and without the memory of operations.
+    /// The key's registers, without their lists of parts and without the operations that the drive
+    /// remembers for the key.
     pub view: KeyView,
 }
 
@@ -47,7 +48,7 @@ pub struct ScanPage {
     /// Set when the page ends early. The page then covers the names below this one, even if it has
     /// no keys.
     pub next: Option<Bytes>,
-    /// Of the key `next`, the page also covers the versions whose IDs are below this one.
+    /// The page also covers those versions of the key `next` whose IDs are below this one.
     pub next_version: VersionId,
     /// The XXH3-128 of the keys' [`crate::DigestInput`]. If it is set, `keys` is empty.
     pub digest: Option<[u8; 16]>,
@@ -131,7 +132,7 @@ pub struct DriveFacts {
 pub struct DeviceFacts {
     /// The I/O statistics since the drive was opened.
     pub io: DriveIo,
-    /// The same for drives on one file system, and different otherwise; 0 when unknown.
+    /// An ID of the file system, which is equal only for drives that share one; 0 when unknown.
     pub file_system: u64,
     /// The part of [`DriveFacts::free_bytes`] that other drives on the file system can take, too.
     pub shared_free_bytes: u64,

@@ -25,7 +25,7 @@ const KEYS_MAX: usize = 100;
 pub(super) struct VerifyingKey {
     /// The key ID (`kid`).
     pub id: Option<String>,
-    /// The only algorithm that it is for, if the provider names one.
+    /// The only algorithm that this key may be used with, if the provider names one.
     algorithm: Option<String>,
     material: Material,
 }

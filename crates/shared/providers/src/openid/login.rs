@@ -45,7 +45,8 @@ impl OpenId {
         let takes_basic = self.provider.last_published().is_none_or(|it| it.takes_basic_auth);
         match &self.settings.client_secret {
             Some(secret) if takes_basic => {
-                // RFC 6749, section 2.3.1: both are URL-encoded first. Only the separator is a `=`.
+                // RFC 6749, section 2.3.1: the client ID and the secret are URL-encoded first. The
+                // only `=` left is then the one between them, which becomes a colon.
                 let pair = text::query(&[(client_id, &secret.0)]).replace('=', ":");
                 let basic = format!("Basic {}", STANDARD.encode(pair));
                 request = request.header(header::AUTHORIZATION, basic);

@@ -51,7 +51,7 @@ pub(super) struct Published {
     pub login_endpoints: Option<(Uri, Uri)>,
     /// Whether the token endpoint takes the client secret in a header, and not only in the form.
     pub takes_basic_auth: bool,
-    /// Returns further claims for an access token.
+    /// The URL that returns further claims for an access token.
     pub userinfo_endpoint: Option<Uri>,
     /// The page that signs a user out.
     pub end_session_endpoint: Option<Uri>,
@@ -130,7 +130,7 @@ impl Provider {
     /// key.
     ///
     /// # Errors
-    /// When the last fetch failed, so that the provider may have further keys.
+    /// When the last fetch failed. The provider may then have keys that the cache lacks.
     pub(crate) async fn published_now(
         self: &Arc<Self>,
     ) -> Result<Arc<Published>, ProviderUnreachable> {
@@ -210,7 +210,7 @@ impl Provider {
         };
         let keys = self.get(&url, KEY_SET).await?;
         let keys = key::read_set(&keys).map_err(|why| format!("{url}: {why}"))?;
-        // The same rule for TLS applies to these URLs.
+        // These endpoints must use TLS under the same rule as the URL of the keys.
         let endpoint = |url: Option<String>| self.url_of_keys(&url?).ok();
         let login_endpoints =
             endpoint(document.authorization_endpoint).zip(endpoint(document.token_endpoint));

@@ -48,13 +48,14 @@ impl OpenIdProviders {
         for_people.map(|it| it.clone() as Arc<dyn LoginProvider>).collect()
     }
 
-    /// The providers as sessions and access keys are checked against them.
+    /// The providers in the form that the user directory needs to check sessions and access keys.
     pub fn for_directory(&self, has_ldap: bool) -> Arc<dyn ConfiguredProviders> {
         Arc::new(NodeProviders { openid: self.clone(), has_ldap })
     }
 
-    /// The provider that made the claims of a session or record. One whose issuer is not known yet
-    /// may be that provider, so that an outage does not end the sessions of its users.
+    /// The provider that made the claims of a session or of a user's record. If none is known to
+    /// match, this returns one whose issuer has not been fetched yet, so that a provider's outage
+    /// does not end the sessions of its users.
     fn of_claims(&self, claims: &BTreeMap<String, String>) -> Option<&OpenId> {
         let client = claims.get(ExternalUser::CLIENT_CLAIM);
         let issuer = claims.get("jwt:iss");

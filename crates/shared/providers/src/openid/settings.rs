@@ -35,8 +35,8 @@ pub struct OpenIdSettings {
 }
 
 impl OpenIdSettings {
-    /// The subject policies, with the role policy as that of all subjects. Empty if policies come
-    /// from a claim instead.
+    /// The subject policies, followed by the role policy as an entry for the subject `*`. Empty if
+    /// policies come from a claim instead.
     pub(crate) fn assigned_policies(&self) -> Vec<(String, String)> {
         let role = self.role_policy.clone().map(|policies| ("*".to_owned(), policies));
         self.subject_policies.iter().cloned().chain(role).collect()

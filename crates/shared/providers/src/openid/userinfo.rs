@@ -49,7 +49,8 @@ fn rejected() -> WebIdentityError {
     )
 }
 
-/// The cause goes only to the log, because it names the provider's address.
+/// The error for a failed UserInfo request. The cause goes only to the log, because it names the
+/// provider's address.
 fn unavailable(why: &str) -> WebIdentityError {
     tracing::warn!("cannot fetch UserInfo from the identity provider: {why}");
     let message = "cannot fetch UserInfo from the identity provider; see the node's log";

@@ -26,7 +26,8 @@ use super::{
     vault_client::{VaultClient, VaultFailure, VaultResponse, unavailable},
 };
 
-/// The time for one request. A login outlives the S3 request that needed it.
+/// The time limit for one request to Vault. A login continues even if the S3 request that needed it
+/// has stopped waiting.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After a failed login, callers get its error for this long.
@@ -36,8 +37,8 @@ const FAILURE_KEPT: Duration = Duration::from_secs(1);
 const POLL_MILLIS: Range<u64> = 20..300;
 
 /// If the history cannot be stored for this long, the node uses its own copy, because a cluster
-/// without a write quorum must still decrypt objects. It is much longer than the errors that a
-/// start of all nodes or their concurrent writes cause.
+/// without a write quorum must still decrypt objects. This wait is much longer than the store's
+/// errors last when all nodes start or write at once.
 const STORE_WAIT: Duration = Duration::from_secs(30);
 
 /// This node's token, and the means to get another one.
@@ -88,7 +89,7 @@ impl AppRole {
         self.store.get_or_init(|| store);
     }
 
-    /// The current token. It logs in if there is none or it is the `rejected` one.
+    /// The current token. Logs in first if there is no token, or if the current one is `rejected`.
     pub(super) async fn token(
         self: &Arc<Self>,
         credentials: impl Future<Output = AppRoleCredentials>,
@@ -104,7 +105,8 @@ impl AppRole {
         }
         let credentials = credentials.await;
         let this = self.clone();
-        // A task of its own records the outcome even if the caller stops waiting.
+        // The login runs in its own task, so that its outcome is recorded even if the caller stops
+        // waiting.
         let login = tokio::spawn(async move {
             this.check_available().await?;
             let outcome = this.log_in(&mut state, &credentials).await;

@@ -12,15 +12,16 @@ use serde::{Deserialize, Serialize};
 /// One less than Vault's default `lockout_threshold`.
 const FAILURES_MAX: usize = 4;
 
-/// The limit for failures of each kind: with secret IDs that worked before, and with all others.
-/// Wrong secret IDs thus leave an attempt for healthy nodes, and expired ones leave an attempt for
-/// their replacement.
+/// The limit for each of two kinds of failed logins: those with secret IDs that worked before, and
+/// all others. Wrong secret IDs thus leave an attempt for healthy nodes, and expired ones leave an
+/// attempt for their replacement.
 const FAILURES_OF_KIND_MAX: usize = FAILURES_MAX - 1;
 
 /// Vault's default `lockout_counter_reset`, and a minute for slow requests and clock skew.
 const RESET_SECONDS: u64 = 16 * 60;
 
-/// Other logins wait at most this long for the outcome of one, because its node may have crashed.
+/// Other logins wait at most this long for a login that is in flight, because the node that sent it
+/// may have crashed.
 const IN_FLIGHT_SECONDS: u64 = 8;
 
 /// The most secret IDs whose last outcome is kept. Each node may have its own.

@@ -97,7 +97,8 @@ impl Vault {
         }
     }
 
-    /// The current token. With AppRole, it logs in if there is none or it is the `rejected` one.
+    /// The current token. With AppRole, this logs in first if there is no token, or if the current
+    /// one is `rejected`.
     async fn token(&self, rejected: Option<&str>) -> Result<String, RootKeyError> {
         match &self.client.settings.login {
             VaultLogin::TokenFile(file) => {

@@ -9,7 +9,8 @@ use holdfast_services::NodeSecret;
 pub struct VaultSettings {
     /// Its URL, without a slash at the end.
     pub url: String,
-    /// Whether it only unwraps, because the cluster is moving to another root key.
+    /// Whether this server is used only to unwrap keys, because the cluster is moving to another
+    /// root key.
     pub is_old: bool,
     /// The path at which the Transit engine is mounted.
     pub mount: String,

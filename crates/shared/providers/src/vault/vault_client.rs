@@ -195,7 +195,8 @@ pub(super) fn unavailable(message: impl Into<String>) -> RootKeyError {
     RootKeyError::Unavailable(message.into())
 }
 
-/// The token and keys follow a redirect, so it must not leave TLS.
+/// The URL that a redirect leads to. The token and any keys are sent there too, so a redirect from
+/// HTTPS to HTTP is refused.
 fn redirect_target(from: &Uri, headers: &HeaderMap) -> Result<Uri, &'static str> {
     let invalid = "without a valid Location";
     let location = headers.get(header::LOCATION).ok_or(invalid)?;
@@ -216,7 +217,7 @@ fn bad_redirect(how: &str) -> VaultFailure {
     NotExecuted(format!("Vault redirects {how}; check api_addr in the settings of its servers"))
 }
 
-/// Vault sends seconds. A gateway in front of it may send a date.
+/// Reads `Retry-After`. Vault sends seconds, but a proxy in front of it may send a date.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
     let pause = match text.parse() {

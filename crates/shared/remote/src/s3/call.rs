@@ -19,7 +19,7 @@ pub struct S3Call {
 }
 
 impl S3Call {
-    /// `path` is not escaped yet.
+    /// Creates a request for `path`, which the caller must not have escaped.
     pub fn new(method: Method, path: &str) -> Self {
         Self {
             method,
@@ -41,7 +41,7 @@ impl S3Call {
         if value.is_empty() { self } else { self.query(name, value) }
     }
 
-    /// `name` is in lower case.
+    /// Adds a header, whose name must be in lower case.
     pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
         self
@@ -54,7 +54,8 @@ impl S3Call {
     }
 
     /// Asks for the stored bytes of an object with `Content-Encoding: gzip`, which some clouds
-    /// decompress otherwise. The header is not signed, because their proxies rewrite it.
+    /// decompress otherwise. The `Accept-Encoding` header that asks for this is not signed, because
+    /// their proxies rewrite it.
     pub const fn accepting_gzip(mut self, accepts: bool) -> Self {
         self.accepts_gzip = accepts;
         self
@@ -65,7 +66,7 @@ impl S3Call {
         self.method == Method::GET || self.method == Method::HEAD
     }
 
-    /// Empty for a request about the server itself.
+    /// The bucket in the path; empty for a request about the server itself.
     pub(super) fn bucket(&self) -> &str {
         self.path.split('/').nth(1).unwrap_or_default()
     }

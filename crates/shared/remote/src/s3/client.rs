@@ -42,12 +42,12 @@ pub struct PooledClient {
     http: HttpClient,
     endpoints: EndpointRotation,
     role: ServerRole,
-    /// The regions of buckets that turned out not to be in that of the endpoints.
+    /// The regions of buckets that turned out to be outside the endpoints' region.
     bucket_regions: Mutex<BTreeMap<String, String>>,
 }
 
 impl PooledClient {
-    /// `role` names the server in errors.
+    /// A client of a server with one endpoint. `role` names the server in errors.
     #[must_use]
     pub fn new(http: HttpClient, endpoint: S3Endpoint, role: ServerRole) -> Self {
         Self::with_endpoints(http, vec![endpoint], role)

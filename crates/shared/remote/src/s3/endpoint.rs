@@ -12,7 +12,7 @@ use crate::origin::UrlOrigin;
 #[derive(Clone)]
 pub struct S3Endpoint {
     scheme: &'static str,
-    /// With the port, if the URL has one.
+    /// The host, with the port if the URL has one.
     host: String,
     /// The keys, and the region that requests are signed for.
     pub credentials: sign::Credentials,
@@ -47,7 +47,8 @@ impl S3Endpoint {
         format!("{}://{}", self.scheme, self.host)
     }
 
-    /// The head of a request. `path` is escaped, and the names of `headers` are in lower case.
+    /// The head of a request. `path` must already be escaped, and the names of `headers` must be in
+    /// lower case.
     pub fn signed(
         &self,
         method: &Method,
@@ -94,8 +95,9 @@ impl S3Endpoint {
         (format!("{bucket}.{}", self.host), if rest.is_empty() { "/" } else { rest })
     }
 
-    /// The endpoint for a region that a response names; `None` if that is invalid or nothing new.
-    /// Only AWS has a host for each region. No host is ever taken from a response.
+    /// The endpoint for a region that a response names; `None` if the region is invalid, or if the
+    /// endpoint would be the same as this one. Only AWS has a host for each region. No host is ever
+    /// taken from a response.
     pub(super) fn in_region(&self, region: &str) -> Option<Self> {
         let is_valid = (1..64).contains(&region.len())
             && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));

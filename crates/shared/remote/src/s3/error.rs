@@ -115,7 +115,8 @@ pub struct ErrorDocument {
 }
 
 impl ErrorDocument {
-    /// Reads S3's XML, or the JSON of MinIO's admin API. Anything else has at least a status.
+    /// Reads S3's XML, or the JSON of MinIO's admin API. For any other body, the HTTP status serves
+    /// as the code and the message.
     #[must_use]
     pub fn read(status: StatusCode, body: &[u8]) -> Self {
         if let Ok(document) = serde_json::from_slice(body) {
@@ -128,7 +129,7 @@ impl ErrorDocument {
         };
         Self {
             code: tag("Code").unwrap_or_else(|| status.as_u16().to_string()),
-            // S3's message says less than the server's detail.
+            // `Detail` is preferred, because it says more than S3's standard `Message`.
             message: tag("Detail").or_else(|| tag("Message")).unwrap_or_else(|| status.to_string()),
             region: tag("Region"),
             cause: tag("Cause"),

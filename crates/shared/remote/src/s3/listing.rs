@@ -75,7 +75,8 @@ pub struct ListingCursor<L: PagedLister> {
     /// Whether the last page claimed to be the end, so that `next` only confirms that.
     is_confirming_end: bool,
     highest_key: String,
-    /// The keys at which the listing claimed to end. It may lack their oldest versions.
+    /// The keys at which the listing claimed to end. The listing may lack the oldest versions of
+    /// these keys.
     pub last_keys: BTreeSet<String>,
     loops: LoopDetector,
 }

@@ -7,7 +7,7 @@ use quick_xml::escape::escape;
 pub struct UploadedPart {
     /// The part number, from 1.
     pub number: u32,
-    /// With or without its quotes.
+    /// The part's ETag, with or without its quotes.
     pub etag: String,
     /// The algorithm, such as `SHA256`, and the value in Base64.
     pub checksum: Option<(String, String)>,

@@ -68,7 +68,7 @@ impl XmlElement {
         self.children.iter().find(|child| child.name == name)
     }
 
-    /// As [`Self::child`], for a change.
+    /// As [`Self::child`], but returns a mutable reference.
     pub fn child_mut(&mut self, name: &str) -> Option<&mut Self> {
         self.children.iter_mut().find(|child| child.name == name)
     }
@@ -92,7 +92,8 @@ impl XmlElement {
         format!("<{0}>{content}</{0}>", self.name)
     }
 
-    /// The element sorted, and without what is empty, `false` or MinIO's own bookkeeping.
+    /// The element as text for comparisons. Children are sorted, and elements that are empty,
+    /// `false` or MinIO's own bookkeeping are left out.
     pub fn canonical(&self) -> String {
         let mut children: Vec<String> = self.children.iter().map(Self::canonical).collect();
         children.sort_unstable();

@@ -26,6 +26,6 @@ pub trait DriveControl: Send + Sync + 'static {
     /// Carries out a step of `adminctl drive accept` on this node's drives.
     async fn accept_drives(&self, order: AcceptNodeCommand) -> Result<Vec<InspectedDrive>, String>;
 
-    /// The problem to report if that command has not finished on this node's drives.
+    /// The problem to report if `adminctl drive accept` has not finished on this node's drives.
     fn unfinished_acceptance(&self) -> Option<String>;
 }

@@ -1,5 +1,6 @@
 //! The interfaces through which the admin API changes a node and its cluster. `holdfast-node`
-//! implements them. They are here so that neither of those two crates depends on the other.
+//! implements them. They are here so that neither `holdfast-admin` nor `holdfast-node` depends on
+//! the other.
 
 mod drives;
 mod level;

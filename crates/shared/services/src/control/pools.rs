@@ -15,12 +15,12 @@ use holdfast_types::{
 pub enum PoolCommand {
     /// Adds the pool that these volume arguments name, with this parity or that of its nodes.
     Add(Vec<String>, Option<u8>),
-    /// Replaces a pool by one on these volumes, which include its own, or with this parity. The
-    /// pool's index stands for its own volumes.
+    /// Replaces a pool by a new one that has these volumes, or this parity. The volumes include
+    /// those of the old pool. If the only argument is a pool's index, that pool keeps its volumes.
     Widen(Vec<String>, Option<u8>),
     /// Empties and retires a pool, which is named by its index or its volume argument.
     Decommission(String),
-    /// Sets the weights of these pools, or those of all pools by size if there are none.
+    /// Sets the weights of these pools. If the list is empty, all pools are weighted by size.
     Rebalance(Vec<(usize, u64)>),
     /// Undoes the addition or decommission of this pool, or else the last command.
     Cancel(Option<String>),

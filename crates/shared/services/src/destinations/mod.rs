@@ -80,14 +80,15 @@ pub struct RemoteDestination {
     /// this source's own if their originals are older than this time.
     pub taken_over_micros: u64,
     /// The paths (`BUCKET/PREFIX`) that an operator has unblocked, each with the time of the
-    /// command. Deletes do not wait for an older write under that path that fails (INV-FEED-5).
+    /// command. If a write under such a path is older than the command and fails, deletes do not
+    /// wait for it (INV-FEED-5).
     pub unblocked: BTreeMap<String, u64>,
     /// The paths that were unblocked at cluster level 6 or later. The recovery point may pass the
     /// writes under them. See [`Self::is_left_out`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub waived: BTreeMap<String, u64>,
-    /// The paths under which lifecycle rules may delete older versions that are unsent, in the same
-    /// form (INV-FEED-6).
+    /// The paths under which lifecycle rules may delete older versions that are unsent
+    /// (INV-FEED-6). The map has the same form as [`Self::unblocked`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub released: BTreeMap<String, u64>,
 }

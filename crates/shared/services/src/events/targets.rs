@@ -171,7 +171,7 @@ impl TargetRegistry {
 /// Decrypts a stored document, and returns the settings of each target.
 ///
 /// # Errors
-/// When the document is corrupt, or other keys encrypted a target.
+/// When the document is corrupt, or a target was encrypted with a key that is not in `keys`.
 pub fn decrypt_all(
     stored: Option<&[u8]>,
     keys: &SealingKeys,

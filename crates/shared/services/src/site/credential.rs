@@ -18,7 +18,8 @@ use crate::Caller;
 pub struct RevocationCredential {
     /// The user's name or the access key; empty for a session.
     access_key: String,
-    /// Reveals a new secret key. It is stored unencrypted, so it is too short to confirm a guess.
+    /// Two bytes of the secret key's hash, which show whether the key has changed. They are stored
+    /// unencrypted, so they are deliberately too few to confirm a guessed key.
     secret_check: [u8; 2],
     /// The owner of a session; empty for root.
     owner: String,
@@ -167,7 +168,8 @@ fn secret_check(secret: &str) -> [u8; 2] {
     [digest[0], digest[1]]
 }
 
-/// The name by which both sites know an owner. It is empty for root, whose name differs.
+/// The name by which both sites know an owner. It is empty for root, whose name differs between the
+/// sites.
 pub(super) fn owner_name(parent: &Parent) -> String {
     match parent {
         Parent::Root => String::new(),

@@ -50,12 +50,13 @@ const DOCUMENT: &str = "site";
 /// The maximum age of the cached state for health checks and for verifying the link key.
 const RECENT_MICROS: u64 = 1_000_000;
 
-/// The document with the IDs and deletion times of the last deleted buckets that a standby may
-/// have, oldest first.
+/// The document that lists the most recently deleted buckets, which a standby may still have. It
+/// has their IDs and deletion times, oldest first.
 const DELETIONS_DOCUMENT: &str = "site-deleted-buckets";
 const DELETIONS_MAX: usize = 4096;
 
-/// A request waits up to 12 s for a starting node, which waits 5 s for each of two replies.
+/// A request waits up to 12 s while a starting node checks its role with the other site. That check
+/// waits up to 5 s for each of two replies.
 const HOLD_POLLS: u32 = 600;
 const HOLD_POLL_EVERY: Duration = Duration::from_millis(20);
 

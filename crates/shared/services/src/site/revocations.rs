@@ -4,7 +4,10 @@
 //! | Made at | It stays in the log until |
 //! |---|---|
 //! | The primary | The standby has the primary's users, or a rejoin has listed it as lost. |
-//! | A read-only site | The primary's users arrive with it. Until then, it is applied on top. |
+//! | A read-only site | The users that arrive from the primary include the revocation. |
+//!
+//! While a revocation is in a read-only site's log, that site applies it on top of the users that
+//! it gets from the primary.
 //!
 //! A read-only site accepts only a [`RevocationAction`], which can be repeated at the primary and
 //! destroys nothing there.
@@ -28,7 +31,7 @@ use super::{
 
 const DOCUMENT: &str = "site-revocations";
 
-/// Further revocations at a primary share one entry.
+/// Once the log has this many entries, further revocations at a primary share one entry.
 const ENTRIES_MAX: usize = 400;
 const FURTHER_ENTRIES: &str = "further changes, which the nodes' logs have as `users changed`";
 
@@ -61,13 +64,14 @@ pub struct SiteRevocation {
     pub author: String,
     /// What the author signed with; `None` for root's own key.
     pub credential: Option<Box<RevocationCredential>>,
-    /// Whether it only ended sessions at the primary. A rejoin keeps those.
+    /// Whether it only ended sessions at the primary. Such a revocation survives a rejoin.
     pub ends_sessions: bool,
     /// How to repeat it at the primary. `None` if it was made there.
     pub action: Option<RevocationAction>,
     /// When it was logged.
     pub micros: u64,
-    /// Distinguishes a repetition, which the confirmation of the earlier entry does not cover.
+    /// A random number that tells a repeated revocation from the earlier entry, so that confirming
+    /// the earlier entry does not remove the repetition.
     pub nonce: u64,
 }
 
@@ -208,8 +212,8 @@ impl RevocationLog {
     }
 
     async fn insert(&self, new: &[SiteRevocation]) -> Result<(), StoreError> {
-        // The primary refuses an action whose credentials it has revoked, so that action must not
-        // replace the same one with other credentials.
+        // The primary refuses an action whose credentials it has revoked, so a new entry must not
+        // replace an entry for the same action that was made with other credentials.
         let replaces = |entry: &SiteRevocation, old: &SiteRevocation| {
             entry.what == old.what && (old.action.is_none() || entry.credential == old.credential)
         };

@@ -63,8 +63,9 @@ pub struct SiteState {
     pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
-    /// Whether the primary has every version of this standby. A rejoin can leave others in place,
-    /// and a restore brings deleted ones back. `None` if an older release has kept no record.
+    /// Whether the primary has every version of this standby. A rejoin can leave versions in place
+    /// that the primary lacks, and a restore brings deleted versions back. `None` if an older
+    /// release has kept no record.
     pub is_exact_copy: Option<bool>,
     /// Whether this cluster left its pair as a read-only site, so the other may still be primary.
     pub left_unpromoted: bool,
@@ -132,7 +133,8 @@ impl SiteState {
         self.awaits_users = role == ClusterRole::Standby && self.has_outdated_users();
         self.refuses_primary &= role == ClusterRole::Standby;
         self.needs_rejoin &= role == ClusterRole::Standby;
-        // A rejoin clears the flag when it has to leave a version in place.
+        // A rejoin starts with the flag set, and clears it later if it has to leave a version in
+        // place.
         self.is_exact_copy = match role {
             ClusterRole::Rejoining => Some(true),
             ClusterRole::Standby => self.is_exact_copy,

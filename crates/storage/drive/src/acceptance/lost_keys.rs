@@ -36,8 +36,8 @@ const NAMES_MAX: usize = 100_000;
 /// points to them, because the locations of their shards may have been in the corrupt block too.
 const NEWEST_SEGMENTS: usize = 64;
 
-/// The most operations that the filter is sized for, which takes 96 MiB. On a drive with more, some
-/// lost shards are overlooked.
+/// The filter of operations that readable registers refer to is sized for at most this many, and
+/// then takes 96 MiB. On a drive with more, some lost shards are overlooked.
 const OPERATIONS_MAX: u64 = 64 << 20;
 
 const CACHE_BYTES: usize = 1 << 20;
