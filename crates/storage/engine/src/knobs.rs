@@ -47,14 +47,15 @@ pub struct Knobs {
     /// A read's pins expire after this time unless they are renewed, for example if its node dies.
     pub pin_lease: Duration,
     /// A client that does not take a stripe within this time counts as paused, and gets no more
-    /// read-ahead. An upload that sends nothing for as long makes way for other uploads.
+    /// read-ahead. An upload that sends nothing for this long makes way for other uploads.
     pub client_pause: Duration,
     /// The memory for bodies. The pools of `body::admission` add up to 1.25 times this size.
     pub body_bytes_max: usize,
     /// The bytes that a shard stream may have in flight beyond two chunks of the usual size.
     pub extra_window_bytes: u64,
     /// Stripes from this size on go to the client block by block. A smaller first stripe is read
-    /// whole before the response begins, so that its failure is an error status.
+    /// whole before the response begins, so that a failure to read it is reported in the HTTP
+    /// status.
     pub large_stripe_bytes: u64,
     /// Bytes of verified stripes that are kept for further GETs; zero turns the cache off.
     pub read_cache_bytes: u64,
@@ -75,7 +76,7 @@ pub struct Knobs {
     pub stragglers_max: usize,
     /// The limit on the bytes of shards in flight to such drives.
     pub straggler_bytes_max: usize,
-    /// Registers that one window of a move between pools scans, over all source sets.
+    /// The number of registers that one window of a move between pools scans, over all source sets.
     pub window_registers: usize,
     /// The shortest time between two windows of a bucket.
     pub window_every: Duration,

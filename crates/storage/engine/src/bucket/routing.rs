@@ -51,7 +51,8 @@ impl Buckets {
         self.set_in(map_of(live, key), live.stamp.id, key)
     }
 
-    /// Whether a key may have been in another set than its present one since `earlier`.
+    /// Whether a set other than the key's present owner may have owned the key between the bucket
+    /// states `earlier` and `now`.
     pub(super) fn may_have_left(&self, earlier: &LiveBucket, now: &LiveBucket, key: &[u8]) -> bool {
         let owner = self.owner(now, key).index();
         let mut between = map_of(earlier, key) + 1..map_of(now, key);

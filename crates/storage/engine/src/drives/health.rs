@@ -64,7 +64,8 @@ pub(crate) struct SetHealth {
     /// A full drive is up: it serves reads and deletes, and is still offered its shards.
     full: AtomicU16,
     away_confirmed_at: Mutex<Option<Instant>>,
-    /// By slot and [`ReplyKind`]. Requests record these statistics themselves.
+    /// The recent latencies, by slot and [`ReplyKind`]. Requests record these statistics
+    /// themselves.
     latencies: Vec<[SharedLatencies; 3]>,
     knobs: Arc<Knobs>,
     /// Notified whenever a new view is published.
@@ -180,8 +181,8 @@ impl SetHealth {
         self.view().is_down(slot)
     }
 
-    /// A slow drive gets a message of its own, so that it holds up no sibling, and readers prefer
-    /// other drives.
+    /// Whether the drive is slow. A slow drive gets a message of its own, so that it does not delay
+    /// its node's other drives. Readers also query it after the drives that are not slow.
     pub(crate) fn is_slow(&self, slot: usize) -> bool {
         self.view().is_slow(slot)
     }

@@ -31,7 +31,8 @@ pub(super) struct SharedLatencies {
 }
 
 impl SharedLatencies {
-    /// Records a latency, unless another thread is recording one: quantiles need only a sample.
+    /// Records a latency, unless another thread is recording one. Skipping some latencies does no
+    /// harm, because a quantile can be estimated from the rest.
     pub(super) fn sample(&self, took: Duration) {
         let Some(mut samples) = self.samples.try_lock() else { return };
         let before = samples.late;

@@ -79,8 +79,8 @@ impl LocatedMembership {
         Self { epoch: set.epoch, set, slots }
     }
 
-    /// The membership that follows from `set`. `None` unless `set` is a newer membership of the
-    /// same set, has as many drives, and names only known nodes.
+    /// The membership `set`, with the drive locations that are already known. `None` unless `set`
+    /// is a newer membership of the same set, has as many drives, and names only known nodes.
     pub(super) fn succeeded_by(&self, set: &SetLayout, nodes: usize) -> Option<Self> {
         let fits = set.index == self.set.index
             && set.drives.len() == self.set.drives.len()

@@ -367,8 +367,8 @@ impl SetDrives {
     }
 }
 
-/// How many nodes can fail, whichever they are, if `spare` drives can. `nodes` has the node of each
-/// drive.
+/// How many nodes can fail, whichever they are, without taking more than `spare` drives with them.
+/// `nodes` has the node of each drive.
 pub(crate) fn nodes_within(nodes: impl Iterator<Item = impl Ord>, spare: u32) -> u32 {
     let mut by_node = BTreeMap::new();
     nodes.for_each(|node| *by_node.entry(node).or_insert(0) += 1);

@@ -35,7 +35,7 @@ pub(crate) struct Route {
 #[derive(Clone, Debug)]
 pub(crate) struct FrozenUpload {
     pub(crate) guard: Guard,
-    /// By slot.
+    /// The slots of the drives that know of the freeze.
     pub(crate) slots: HolderMask,
 }
 

@@ -47,7 +47,8 @@ pub(crate) enum SetReport {
     Epoch(SetEpoch),
     /// The current node and path of drives.
     DriveLocations(Arc<DriveLocations>),
-    /// Dropped when all earlier reports are in the published view.
+    /// The actor drops this sender once all earlier reports are in the published view, which wakes
+    /// the caller that waits on the receiver.
     Flush(oneshot::Sender<()>),
 }
 
@@ -80,7 +81,8 @@ impl SetDrives {
     pub(crate) async fn flush_reports(&self) {
         if self.reporter.applied.load(Acquire) != self.reporter.sent.load(Relaxed) {
             let (done, flushed) = oneshot::channel();
-            // Not counted as pending, or the flushes of busy writers would keep causing each other.
+            // The flush is not counted as a pending report. Otherwise each writer's flush would
+            // make other busy writers flush too, without end.
             self.reporter.actor.do_send(SetReport::Flush(done));
             let _ = flushed.await;
         }

@@ -29,7 +29,7 @@ const RECENT_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
 pub(crate) struct Restarts {
     clock: Arc<dyn Clock>,
     open_counts: Mutex<BTreeMap<DriveId, u64>>,
-    /// On the monotonic clock.
+    /// The time until which the last restart counts as recent, on the monotonic clock.
     recent_until_micros: AtomicU64,
 }
 

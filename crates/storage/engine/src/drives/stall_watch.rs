@@ -77,9 +77,9 @@ async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWa
     }
 }
 
-/// Requests the drive's facts. While the reply is late, this has the node's liveness probed and
-/// repeats the request. Repeating helps if the drive's lock hangs: the first request then waits for
-/// the lock, but the node fails a later request.
+/// Requests the drive's facts. While the reply is late, this asks for a liveness probe of the node
+/// and repeats the request. Repeating helps if the drive's lock hangs: the first request then waits
+/// for the lock, but the node answers a later request with an error.
 async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     let mut calls = FuturesUnordered::new();
     loop {

@@ -13,7 +13,7 @@ use crate::task;
 
 use super::{SetDrives, health::Wait, health_view::HealthEvent};
 
-/// Starts queries of the drives that are up, to see whether they serve, and are slow or full.
+/// Starts queries of the drives that are up, to see whether each serves, is slow or is full.
 pub(crate) fn survey(drives: &Arc<SetDrives>) {
     let mut nodes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for slot in (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot)) {

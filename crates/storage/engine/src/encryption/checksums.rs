@@ -84,7 +84,8 @@ pub(crate) fn reveal(key: &ObjectKey, meta: &mut ObjectMeta) -> Result<(), Store
     reveal_cached(key, meta, None)
 }
 
-/// As [`reveal`]. The parts of a record are decrypted only once if it comes with a `cache`.
+/// As [`reveal`]. If the record comes with a `cache`, the checksums of its parts are decrypted only
+/// once.
 pub(super) fn reveal_cached(
     key: &ObjectKey,
     meta: &mut ObjectMeta,

@@ -60,7 +60,8 @@ pub(crate) async fn unlock(
 }
 
 /// The plaintext `range` of an object. `open` reads a range of its stored body. The first segment
-/// is verified when this returns, so that its failure still becomes an error status.
+/// is verified when this returns, so that a failure in that segment can still be reported in the
+/// response's HTTP status.
 pub(crate) async fn read<F>(
     key: &ObjectKey,
     meta: &ObjectMeta,

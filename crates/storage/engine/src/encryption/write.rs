@@ -74,8 +74,8 @@ pub(crate) async fn receive(
     Ok((received, encryption))
 }
 
-/// The ciphertext of a body, one segment at a time. A segment takes some 30 us, which is short
-/// enough for a runtime worker.
+/// The ciphertext of a body, one segment at a time. Encrypting a segment takes about 30 us, which
+/// is short enough to do on a worker thread of the runtime.
 struct EncryptedBody {
     plain: BoxBody,
     /// What is left of the last chunk of `plain`.

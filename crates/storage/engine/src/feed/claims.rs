@@ -26,8 +26,8 @@ use super::{
 /// A delivery that ends within this time stores no claim.
 pub(super) const CLAIM_AFTER: Duration = Duration::from_secs(1);
 
-/// A claim is stored this soon after its delivery starts: 2 * `CLAIM_AFTER`, plus 2 s for the write
-/// and for ordinary clock skew.
+/// The time from the start of a delivery within which its claim is stored: 2 * `CLAIM_AFTER`, plus
+/// 2 s for the write and for ordinary clock skew.
 pub(super) const CLAIMED_MICROS: u64 = 4_000_000;
 
 pub(super) const RENEW_EVERY: Duration = Duration::from_secs(5);

@@ -48,7 +48,7 @@ pub(super) struct Courier {
     sets: Weak<Sets>,
     runner: Arc<WorkerRunner>,
     pub(super) sink: OnceLock<Arc<dyn EventSink>>,
-    /// By target, so that no target waits for another.
+    /// The records that wait for delivery, by target, so that no target waits for another.
     lanes: BatchLanes<String, FeedRecord>,
     /// Records that are delivered and wait to be deleted.
     delivered: BatchLanes<SetIndex, RecordName>,
@@ -138,7 +138,8 @@ pub(super) async fn deliver(
         if let Ok(has_delivered) = send(records).await {
             return has_delivered;
         }
-        // One at a time, so that only the record that causes the panic stays in the feed.
+        // The delivery has panicked. Send the records again one at a time, so that only the record
+        // that causes the panic stays in the feed.
         let mut has_delivered = false;
         for record in records.chunks(1) {
             has_delivered |= send(record).await.unwrap_or_default();

@@ -21,7 +21,7 @@ use super::changes::format::changes_of;
 /// target's records and is never due, not even for a release that does not know claims.
 pub(super) const CLAIM_TIME_BASE: u64 = 1 << 63;
 
-/// Names sort by target, and then by age.
+/// The name of a record. Names sort by target, and then by age.
 ///
 /// ```text
 /// target blob | stored_micros u64 | events u16 | nonce u64      numbers are big-endian
@@ -66,7 +66,8 @@ impl RecordName {
     }
 }
 
-/// The metadata of a record. Two of them concatenated are a record with the events of both.
+/// The metadata of a record. Concatenating two encoded values gives the metadata of a record with
+/// the events of both.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct StoredEvents {
     #[prost(message, repeated, tag = "1")]
@@ -86,7 +87,7 @@ struct StoredEvent {
     bucket: String,
     #[prost(bytes = "bytes", tag = "5")]
     key: Bytes,
-    /// Big-endian; empty if there is none.
+    /// The version ID in big-endian order; empty if there is none.
     #[prost(bytes = "vec", tag = "6")]
     version: Vec<u8>,
     #[prost(string, tag = "7")]

@@ -165,7 +165,8 @@ impl Feed {
         unsettled::are_settled(self.sets.all(), buckets).await
     }
 
-    /// Empty below the cluster level of events, because older drives lack the feed's keyspace.
+    /// The sets that can hold records. There are none below [`ClusterLevel::EVENTS`], because older
+    /// drives lack the feed's keyspace.
     fn sets_with_records(&self) -> &[Set] {
         if self.sets.level() >= ClusterLevel::EVENTS { self.sets.all() } else { &[] }
     }

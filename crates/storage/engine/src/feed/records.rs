@@ -25,10 +25,10 @@ use super::format::{CLAIM_TIME_BASE, RecordName};
 /// Records belong to no bucket, and outlive the bucket of their events.
 const SCOPE: BucketStamp = BucketStamp::UNFENCED;
 
-/// Records that are written or deleted at once. Their requests share messages.
+/// The number of records that are written or deleted at once. Their requests share messages.
 pub(super) const RECORDS_AT_ONCE: usize = 64;
 
-/// Sets that are tried, one after the other, for a new record.
+/// The most sets that are tried, one after the other, for a new record.
 const HOMES_TRIED: usize = 2;
 
 /// The most names that are tried while the outcome of each write is unknown. A duplicate record

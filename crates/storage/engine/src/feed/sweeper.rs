@@ -57,7 +57,8 @@ pub(super) struct Sweeper {
     sets: Weak<Sets>,
     set: SetIndex,
     sink: Arc<dyn EventSink>,
-    /// By target. Each is locked while that target's records are delivered.
+    /// The probe and task of each target. An entry is locked while that target's records are
+    /// delivered.
     probes: HashMap<String, Arc<Mutex<(BacklogProbe, WorkerTask)>>>,
     last_sweep: Result<(), StoreError>,
 }

@@ -2,8 +2,9 @@
 //!
 //! Moves and re-encoding pause meanwhile (INV-BACKUP-1), because both replace the shards of an
 //! object that no client has changed. If that happens between the copies of two nodes, the backup
-//! can have too few shards of either encoding. Clients' changes do the same harm, so they are held
-//! or recorded in each set (INV-BACKUP-2), and a recorded one keeps the backup from being accepted.
+//! can have too few shards of either encoding. Clients' changes do the same harm, so each set
+//! either makes them wait, which is a *hold*, or records that they happened (INV-BACKUP-2). After a
+//! recorded change, the backup is not accepted.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -117,7 +118,8 @@ impl Moves {
         Ok(format!("moves and re-encoding are paused until {until}; {next}"))
     }
 
-    /// Takes the steps of a start, and returns the stored time limit.
+    /// Announces the backup, waits for movers to pause, and records in every set that copying has
+    /// begun. Returns the stored time limit.
     async fn begin_copying(
         &self,
         request: &BackupRequest,
@@ -171,8 +173,8 @@ impl Moves {
     /// the operator.
     ///
     /// # Errors
-    /// When the copies may not be of one moment. When a set cannot be reached, the backup stays
-    /// unfinished, and only its hold is lifted.
+    /// When the copies of the drives may not all show the same moment. When a set cannot be
+    /// reached, the backup stays unfinished, and only its hold is lifted.
     #[dyn_async]
     pub async fn finish_backup(&self, obstacle: Option<String>) -> Result<String, StoreError> {
         let view = match self.backup().await {
@@ -233,7 +235,8 @@ impl Moves {
         Ok(Some(view))
     }
 
-    /// Changes when any drive is replaced. The copy of a replaced drive cannot be restored.
+    /// A number that changes when any drive is replaced. The copy of a replaced drive cannot be
+    /// restored.
     fn drives_fingerprint(&self) -> u64 {
         let of_set = |set: &Set| {
             let members = set.drives.members.now();

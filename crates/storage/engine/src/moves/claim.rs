@@ -16,7 +16,7 @@ use super::{Moves, subject::MoveSubject};
 /// How often a lease is renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 
-/// How long a lease lasts: several renewals beyond the largest clock difference.
+/// How long a lease lasts. It exceeds the largest clock difference by several renewal intervals.
 const LEASE_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
 
 /// The wait before a bucket is retried after a mover could not finish it.
@@ -308,7 +308,8 @@ impl<'a> MoveLease<'a> {
     }
 
     pub(super) fn set_position(&self, key: &[u8]) {
-        // A window that follows a key starts at that key with a zero byte appended.
+        // A window that begins just after a key starts at that key with a zero byte appended. The
+        // position shows the key without that byte.
         let key = key.strip_suffix(&[0]).unwrap_or(key);
         self.state.lock().position = String::from_utf8_lossy(key).into_owned();
     }

@@ -46,7 +46,7 @@ pub(super) enum PassKind {
 /// A body from this size on needs one of the node's few permits for large bodies.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 
-/// Parts of one object that are copied at once, as far as the node has permits.
+/// The most parts of one object that are copied at once, if the node has enough permits.
 const PARTS_AT_ONCE: usize = 32;
 
 /// Copies the registers of one key.
@@ -124,7 +124,8 @@ impl Copier<'_> {
         })
     }
 
-    /// Whether `error` says that the source lacks the shards of a version, although it is online.
+    /// Whether `error` says that the source set lacks the shards of a version, although enough of
+    /// the set's drives are up for a write.
     pub(super) fn is_unreadable(&self, error: &StoreError) -> bool {
         matches!(error, StoreError::BelowQuorum { set, .. } if *set == self.source.index())
             && self.source.drives.is_writable()
@@ -337,8 +338,9 @@ impl Copier<'_> {
         }
     }
 
-    /// Fails unless `A_v` drives have all parts of a copied object, with the `A_v` of its widest
-    /// part. Drives check a copy's parts when they accept its entry (INV-REF-2).
+    /// Fails unless `A_v` drives have all parts of a copied object. `A_v` is computed for the part
+    /// with the most data shards. Drives check a copy's parts when they accept its entry
+    /// (INV-REF-2).
     async fn check_holders(
         &self,
         (key, version): (&RegisterKey, VersionId),

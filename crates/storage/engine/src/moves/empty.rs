@@ -65,7 +65,8 @@ pub(super) async fn try_move(
     }
 }
 
-/// The record after the freeze: handed over only if the frozen sets are empty (INV-MOVE-3).
+/// The bucket's ownership with the frozen window closed. The window is handed over only if its sets
+/// have no register of the bucket (INV-MOVE-3), and is given up otherwise.
 async fn finish(
     moves: &Moves,
     subject: &MoveSubject,

@@ -134,7 +134,8 @@ impl<'a> WindowSpace<'a> {
         let needed = self.needed.entry(set.index()).or_default();
         *needed = needed.plus(DriveBytes::of_body(set, size));
         if key > self.start {
-            // On shared disks, clients write to the source from the same free space.
+            // If the target shares its disks with another pool, clients' writes to that pool use
+            // the same free space, so the window gets only half of it.
             let shares = if disk_partner(self.sets, set).is_some() { 2 } else { 1 };
             return Ok(needed.fits_in(current.spare.divided_by(shares * self.sources)));
         }
@@ -165,7 +166,8 @@ impl TargetSpace {
         let space = SetSpace::measure(set, set.quorum().write()).await?;
         let mut spare = space.spare(MOVE_FREE_PERCENT);
         if let Some(partner) = disk_partner(sets, set) {
-            // The clients' part is a percentage of the whole disk, with the other drive's data.
+            // The space that is kept for clients is a percentage of the whole disk, including the
+            // data of the other pool's drive on that disk.
             let partner = sets.at(partner)?;
             let drives =
                 SetSpace::of_slots(partner, (0..partner.drives.n().into()).collect()).await;

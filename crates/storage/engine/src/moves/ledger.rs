@@ -80,14 +80,15 @@ impl CopyLedger {
 /// What a pass that copies has found.
 #[derive(Default)]
 pub(super) struct PassOutcome {
-    /// Live registers of objects that are in sync.
+    /// The number of live object registers that are in sync.
     pub(super) compared: u64,
     /// The object keys that are in sync in some keyspace.
     pub(super) synced: BTreeSet<Bytes>,
     /// The object keys that are not in sync, each with its error. The error is `None` for a key
     /// that was only left for later, for example because clients keep changing it.
     pub(super) behind: BTreeMap<Bytes, Option<StoreError>>,
-    /// The number of keys that failed, except because of an unreadable source or a full target.
+    /// The number of keys that failed for a reason other than an unreadable source or a full
+    /// target.
     pub(super) failures: usize,
     /// Whether the hand-over ended early, because the record had no space for more ranges.
     pub(super) is_record_full: bool,

@@ -34,7 +34,7 @@ use super::{Moves, subject::bounds_in};
 /// The names of the list's documents begin with this.
 const LIST_PREFIX: &str = "move/lost/";
 
-/// Versions in one document, which stays below 1 MiB even with the longest keys.
+/// The most versions in one document, so that it stays below 1 MiB even with the longest keys.
 const RECORDS_PER_DOCUMENT: usize = 256;
 
 /// The paths of drives that did not reply, by their IDs.

@@ -30,11 +30,11 @@ use crate::{
 
 use super::subject::{BUCKET_SPACES, bounds_in};
 
-/// Buckets that are updated at once, and copies that are removed at once in each.
+/// The number of buckets that are updated at once, and of copies that are removed at once in each.
 const WRITES_AT_ONCE: usize = 16;
 
-/// Steps for one bucket before the work is left to the next call. Three are enough unless movers
-/// or clients change its record meanwhile.
+/// The most steps that are taken for one bucket before the work is left to the next call. Three are
+/// enough unless movers or clients change its record meanwhile.
 const STEPS_MAX: usize = 20;
 
 /// Declares sets lost, and gives their keys to other sets.

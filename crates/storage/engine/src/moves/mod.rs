@@ -339,7 +339,7 @@ impl Moves {
     }
 
     /// Lets the move to the present goal delete the versions that cannot be restored without the
-    /// drives that are offline now. Returns one line on what will happen.
+    /// drives that are offline now. Returns one line that tells the operator what will happen.
     ///
     /// # Errors
     /// When that would give up nothing, or the registry's set has no write quorum.

@@ -1,6 +1,6 @@
-//! [`Mover`]: takes a subject through its windows. Each step reads the subject's record, does the
-//! work that the window's state calls for, and writes the next state on condition that the record
-//! is unchanged.
+//! [`Mover`]: moves a *subject*, a bucket or the registry, one window at a time. Each step reads
+//! the subject's record, does the work that the window's state calls for, and writes the next state
+//! on condition that the record is unchanged.
 //!
 //! A crash at any point leaves a state that the next mover can take over. That mover copies the
 //! window again, but reuses the verified parts of objects whose copy was not finished.
@@ -38,7 +38,8 @@ const PASSES_MAX: u32 = 4;
 /// A pass that takes at most this long leaves little for the freeze to copy.
 const SHORT_PASS: Duration = Duration::from_millis(500);
 
-/// Steps of one window that may fail before the mover leaves the subject to a later mover.
+/// The number of steps of one window that may fail before the mover leaves the subject to a later
+/// mover.
 const FAILURES_MAX: u32 = 6;
 
 /// The wait after a step has failed.
@@ -68,7 +69,8 @@ pub(super) struct Mover<'a> {
     /// Below this key, there is no need to look for clients that append rising keys (see
     /// `plan::range_ahead`).
     bounded_until: Bytes,
-    /// No window is opened before this, because each step makes every gateway read the record.
+    /// The earliest time for the next window. Windows are spaced out, because each of their steps
+    /// makes every gateway read the record.
     next_window_at: Instant,
     /// Steps that have failed since the last window was cleared.
     failures: u32,
@@ -140,7 +142,7 @@ impl<'a> Mover<'a> {
         Ok(true)
     }
 
-    /// The record with the next window; `None` if there is none to open.
+    /// The subject's ownership with the next window opened; `None` if there is none to open.
     async fn open(&mut self, placed: &SubjectRecord) -> Result<Option<Ownership>, StoreError> {
         let Self { moves, subject, claim, goal, .. } = *self;
         if claim.must_stop() {

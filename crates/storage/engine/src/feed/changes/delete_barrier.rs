@@ -4,10 +4,10 @@
 //! A rename is a write of the new key and a delete of the old one, in any two sets. Without the
 //! barrier, the destination could have the object under neither key.
 //!
-//! The new key may itself have been renamed, and so deleted, before its write was sent. Its content
-//! may then be in any write up to the moment at which the sender noticed the deletion. The time
-//! from the write to that moment is a *gap*. The write counts as unsent until all writes before the
-//! gap's end have arrived.
+//! The new key may itself have been renamed, and so deleted, before its write was sent. The
+//! object's content may then be in any write up to the moment at which the sender noticed the
+//! deletion. The time from the write to that moment is a *gap*. The write counts as unsent until
+//! all writes before the gap's end have arrived.
 //!
 //! Some writes are not in the feed until a repair finds them, such as those made while a
 //! replication rule was disabled. All deletes wait until that repair has ended and its writes have
@@ -73,7 +73,7 @@ pub(super) struct DeleteBarrier {
 struct WriteScan {
     number: u64,
     began_micros: u64,
-    /// On the monotonic clock.
+    /// When the pause after this scan ends, on the monotonic clock.
     pause_ends_micros: u64,
     span: UnsentSpan,
 }
@@ -95,7 +95,8 @@ pub(super) struct UnsentSpan {
 pub(super) enum BarrierPassage {
     /// All earlier writes have arrived.
     InOrder,
-    /// Some earlier writes have not arrived, but obstacles stop all of them.
+    /// Some earlier writes have not arrived, but obstacles stop all of them, or one write has found
+    /// the destination full.
     Early,
 }
 
@@ -103,7 +104,7 @@ pub(super) enum BarrierPassage {
 #[derive(Default)]
 struct UnsentWrites {
     times: Vec<u64>,
-    /// Those with an obstacle, which `times` leaves out.
+    /// The times of the writes that have an obstacle. `times` leaves them out.
     obstructed: Vec<u64>,
     is_full: bool,
     gaps: Vec<RangeInclusive<u64>>,

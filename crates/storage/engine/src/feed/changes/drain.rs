@@ -59,7 +59,7 @@ pub(super) struct ChangeSweeper {
     set: SetIndex,
     sweeps: u64,
     /// Set when this node substitutes for one that is cut off. That node's new writes are then sent
-    /// only by sweeps, so every pass sweeps.
+    /// only by sweeps, so the next pass sweeps even if no regular sweep is due.
     is_urgent: Arc<AtomicBool>,
     last_sweep: Result<(), StoreError>,
     /// The outcomes of the passes over each target that has records.
@@ -178,7 +178,8 @@ impl BacklogPass {
         }
         let now = sets.now_micros();
         lane.end_waits(now);
-        // The clock of the repair's node may be a little ahead.
+        // After a repair, the range ends slightly in the future, because the clock of the repair's
+        // node may be a little ahead.
         let end =
             if reads_young { now + WRITTEN_MICROS } else { now.saturating_sub(WRITTEN_MICROS) };
         let all = RecordRange::of(&lane.target(), end);

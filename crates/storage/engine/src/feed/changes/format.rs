@@ -13,7 +13,8 @@ use prost::Message;
 pub(super) const QUEUES: [ChangeQueue; 3] =
     [ChangeQueue::Deletes, ChangeQueue::Small, ChangeQueue::Large];
 
-/// The metadata of a record. Two of them concatenated are a record with the changes of both.
+/// The metadata of a record. Concatenating two encoded values gives the metadata of a record with
+/// the changes of both.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct StoredChanges {
     #[prost(message, repeated, tag = "1")]

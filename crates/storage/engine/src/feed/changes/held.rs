@@ -48,7 +48,7 @@ impl HeldRecords {
         self.ids.lock().clone().unwrap_or_default()
     }
 
-    /// `None` if the record is held already.
+    /// Holds the record `id` until the guard is dropped. Returns `None` if it is held already.
     pub(super) fn hold(self: &Arc<Self>, sets: &Arc<Sets>, id: u64) -> Option<RecordHold> {
         let mut ids = self.ids.lock();
         if ids.is_none() {

@@ -64,7 +64,7 @@ pub(in crate::feed) struct ChangeLanes {
     pub(super) sets: Weak<Sets>,
     pub(super) sink: Arc<dyn ChangeSink>,
     guard: Arc<ExpiryGuard>,
-    /// By target, each with the time of its last use.
+    /// The lanes by target, each with the time of its last use.
     lanes: Mutex<BTreeMap<String, (Arc<ChangeLane>, u64)>>,
 }
 
@@ -225,7 +225,7 @@ impl ChangeLane {
     pub(super) fn end_waits(&self, now_micros: u64) {
         let unblocked = self.sink.unblocked_micros(&self.destination);
         let is_unchanged = self.unblocked_micros.swap(unblocked, Relaxed) == unblocked;
-        // A time beyond this range is from a clock that was ahead.
+        // A retry time after this range was set while the clock was ahead, so that wait ends too.
         let pending = now_micros..=now_micros + RETRY_MICROS_MAX;
         self.retries.lock().retain(|_, at| is_unchanged && pending.contains(at));
     }

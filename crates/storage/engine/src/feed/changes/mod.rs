@@ -98,8 +98,8 @@ impl ChangeFeed {
         }
     }
 
-    /// Lets lifecycle rules delete the versions that have reached their destinations, and makes
-    /// deletes wait for repairs.
+    /// Sets the source of replication progress. With it, lifecycle rules can delete the versions
+    /// that have reached their destinations, and deletes wait for repairs.
     pub fn set_progress(&self, progress: Weak<dyn ReplicaProgress>) {
         self.expiry.progress.get_or_init(|| progress);
     }
@@ -138,7 +138,8 @@ impl ChangeFeed {
         let sets = &self.sets;
         sets.require_level(ClusterLevel::RECOVERY, "replication").await?;
         let level = sets.level();
-        // Deletes are stored last, so that they find the writes that they must wait for.
+        // Deletes are stored last, so that the delete barrier finds the writes that they must wait
+        // for.
         for queue in QUEUES.into_iter().rev() {
             let own: Vec<VersionChange> =
                 changes.extract_if(.., |it| it.queue(level) == queue).collect();
@@ -282,7 +283,8 @@ impl ChangeFeed {
         .await
     }
 
-    /// Visits each change that waits for a destination throughout the call, at least once.
+    /// Visits the changes that wait for a destination. A change that is waiting during the whole
+    /// call is visited at least once.
     ///
     /// # Errors
     /// When a set has no read quorum.
