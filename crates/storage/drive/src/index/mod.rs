@@ -40,7 +40,8 @@ pub use self::{
 /// sled stores values above about 128 KiB in files that it does not sync.
 pub(crate) const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
 
-/// The most records in one page of a scan, which also limits the work between two progress reports.
+/// The most records in one page of a scan. The verification of a [`SledIndex`] reports progress
+/// after each page, so this also limits the work between two reports.
 pub(crate) const SCAN_PAGE_MAX: usize = 1024;
 
 /// The index's record for a key.

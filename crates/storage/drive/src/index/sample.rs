@@ -1,6 +1,7 @@
 //! Compares samples of the index with the runs after checkpoints and merges
 //! (docs/internals/drive.md). [`Sampler`] chooses a *stretch* of consecutive keys, and
-//! [`disagreement`] compares the two pages for it. This module does no I/O.
+//! [`disagreement`] compares the index's page for that stretch with the page from the runs. This
+//! module does no I/O.
 //!
 //! The index's digest is verified only when it is opened. If sled later loses a record or returns a
 //! stale leaf, all checksums are still valid, so only a comparison with the runs detects it.

@@ -22,7 +22,7 @@ pub(crate) const SPANS: [KeySpan; 2] = [
     KeySpan { start: &[REPAIR_SPACE], end: &[REPAIR_SPACE + 1] },
 ];
 
-/// Whether the index covers `key`, and therefore all keys with that prefix.
+/// Whether the index covers `key`, and therefore all keys that begin with `key`.
 #[must_use]
 pub fn holds(key: &[u8]) -> bool {
     SPANS.iter().any(|span| span.start <= key && key < span.end)

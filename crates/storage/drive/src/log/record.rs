@@ -136,7 +136,7 @@ pub enum Record {
         /// The membership of that epoch. Empty if the drive has learned only the epoch.
         membership: Bytes,
     },
-    /// The drive's standing in its set has changed.
+    /// The drive's [`Standing`], which is its stage in joining its set, has changed.
     Stand {
         /// The new standing.
         standing: Standing,

@@ -103,7 +103,7 @@ pub(crate) struct LogWriter {
     highest: u32,
     next: LogPosition,
     pending: VecDeque<PendingBatch>,
-    /// Bytes in `pending`, for admission.
+    /// The bytes of the records in `pending`, which admission control uses.
     pending_bytes: usize,
     in_flight: bool,
     chain: u128,
@@ -352,7 +352,8 @@ impl LogWriter {
         std::mem::take(&mut self.begun)
     }
 
-    /// Whether the next batch should be written now. The previous one must be done.
+    /// Whether the next batch should be written now. This is `false` while the previous batch is
+    /// still being written.
     #[must_use]
     pub fn is_due(&self, now: u64) -> bool {
         let due = |front: &PendingBatch| {
@@ -435,8 +436,8 @@ pub struct BatchOutcome {
     pub number: u64,
     /// Its chain value, or why it failed.
     pub chain: Result<u128, DiskError>,
-    /// The batch's inline shards. An owner that keeps them until it has unlocked the drive frees
-    /// them without the lock.
+    /// The batch's inline shards. They are returned so that the drive's owner can free their memory
+    /// after it has unlocked the drive.
     pub(crate) shards: Vec<(usize, Bytes)>,
 }
 

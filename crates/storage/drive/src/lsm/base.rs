@@ -16,8 +16,8 @@ use crate::{
     value::Value,
 };
 
-/// Old versions of a key that a scan reads past before it seeks the next key. A seek costs about as
-/// much as reading this many.
+/// The number of a key's old versions that a scan reads past before it seeks to the next key. A
+/// seek costs about as much as reading this many.
 const PASSED_MAX: usize = 16;
 
 /// A page ends after this many removed keys, even if it is empty. Reading them takes about a
@@ -81,7 +81,8 @@ pub enum Missing {
         limit: usize,
         /// Which versions.
         depth: Depth,
-        /// A page of [`Depth::All`] may pass `budgets` times [`REMOVED_MAX`] removed keys.
+        /// A factor for the limit on removed keys: a page of [`Depth::All`] may read past this many
+        /// times [`REMOVED_MAX`] of them.
         budgets: usize,
     },
     /// A page of [`Depth::Fronts`] for a scan that returns only a digest.

@@ -68,7 +68,7 @@ pub struct DurableFacts {
     pub open_count: u64,
     /// The set epoch it has adopted.
     pub set_epoch: SetEpoch,
-    /// Its standing in its set.
+    /// The drive's stage in joining its set.
     pub standing: Standing,
     /// The floor of a rebuilt or refilled drive. Every key counts as promised at this or higher.
     pub floor: Ballot,

@@ -69,7 +69,7 @@ fn guarded<T>(what: &str, call: impl FnOnce() -> ::sled::Result<T>) -> Result<T,
 
 /// An index in sled.
 pub struct SledIndex {
-    /// `None` only while it is dropped.
+    /// The database. It is `None` only while the index is being dropped.
     db: Option<::sled::Db>,
     dir: IndexDir,
     state: Mutex<SledIndexState>,

@@ -1,9 +1,10 @@
 //! [`CorruptRanges`]: the key ranges that a drive has lost to corrupt blocks of its sorted runs.
 //!
-//! A drive that finds a corrupt block logs the range between that block's separator and the next.
-//! From then on it does not need the block: requests for keys of the range fail, whatever other
-//! layers contain (INV-RUN-1), merges leave the block out, and replay continues past it. The range
-//! then goes through three states:
+//! A drive that finds a corrupt block logs the range of keys that the block covers, from its
+//! separator (the lower bound of its keys) to that of the next block. From then on the drive does
+//! not need the block: requests for keys of the range fail, whatever other layers contain
+//! (INV-RUN-1), merges leave the block out, and replay continues past it. The range then goes
+//! through three states:
 //!
 //! | State | Entered by | Behaviour of a range of registers |
 //! |---|---|---|
@@ -21,9 +22,9 @@
 //! hidden, and during its recount.
 //!
 //! Normally a drive first copies the older items that are provably current, and then opens the
-//! range *with its intact keys*, which voids only what is not newer than the corrupt block
-//! (INV-FILL-3). Below cluster level 5, a drive that is not alone in its set voids the whole range
-//! with `Fill` or `Recount` instead, as the previous release does.
+//! range *with its intact keys*. Items that are newer than the corrupt block then stay valid, and
+//! only the others become void (INV-FILL-3). Below cluster level 5, a drive that is not alone in
+//! its set voids the whole range with `Fill` or `Recount` instead, as the previous release does.
 
 mod contested;
 
@@ -230,8 +231,8 @@ impl CorruptRanges {
         self.ranges = Self::new(ranges).ranges;
     }
 
-    /// Whether adding `range` would change nothing. Each of its keys is then either hidden with a
-    /// ballot and log position at least as high, or void up to the range's position.
+    /// Whether adding `range` would change nothing. That is the case if each of its keys is either
+    /// hidden with a ballot and log position at least as high, or void up to the range's position.
     #[must_use]
     pub fn knows(&self, range: &CorruptRange) -> bool {
         let end = range.end_key();

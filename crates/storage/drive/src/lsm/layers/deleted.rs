@@ -13,7 +13,7 @@
 //! Ranges are short, so the next walk has to reread only a few records.
 //!
 //! Removed keys that no merge has dropped yet count as tombstones. Walks that also skip the keys
-//! behind delete markers have a cache of their own.
+//! whose latest version is a delete marker have a cache of their own.
 
 use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 
@@ -67,7 +67,7 @@ pub(crate) struct DeletedRanges {
 }
 
 struct DeletedRange {
-    /// Exclusive.
+    /// The end of the range, exclusive.
     end: Bytes,
     tombstones: usize,
 }
@@ -79,7 +79,7 @@ pub(crate) struct UnreadTombstones {
     /// The highest.
     pub last: Bytes,
     pub count: usize,
-    /// Whether more were added since the last tick.
+    /// Whether more were added since the last call of [`DeletedRanges::take_unread`].
     is_growing: bool,
 }
 
@@ -97,7 +97,7 @@ pub(crate) enum WalkItem {
 /// drive has corrupt ranges.
 pub(crate) struct LiveWalk {
     depth: Depth,
-    /// `None` at the end.
+    /// Where the next step begins; `None` once the walk has reached its end.
     position: Option<Bytes>,
     end: Option<Bytes>,
     deleted_read: usize,
@@ -127,8 +127,8 @@ fn settled_head(value: &Value) -> Option<&Held> {
     record.state.head().filter(|held| held.settled)
 }
 
-/// Whether a key's whole front is a skipped tombstone, or a settled delete marker with at most an
-/// older, settled `null`.
+/// Whether a key's whole front is a tombstone for which [`is_deleted`] holds, or a settled delete
+/// marker with at most an older, settled `null`.
 ///
 /// A marker below a tombstone is not skipped, because that tombstone may be the only sign that a
 /// marker on another drive was deleted (INV-LIST-5). A marker whose version is `null` is not
@@ -159,8 +159,8 @@ impl DeletedRanges {
         }
     }
 
-    /// Drops the range that contains a changed register, unless the register has become a skipped
-    /// tombstone. Returns whether the register was in a range.
+    /// Drops the range that contains a changed register, unless the register has become a tombstone
+    /// for which [`is_deleted`] holds. Returns whether the register was in a range.
     #[inline]
     pub(super) fn invalidate(
         &mut self,
@@ -208,8 +208,9 @@ impl DeletedRanges {
         }
     }
 
-    /// Takes the new tombstones of a bucket that has enough of them for a range. Waits for a tick
-    /// without deletes, because the keys between the tombstones are often deleted next.
+    /// Takes the new tombstones of a bucket that has enough of them for a range. A bucket that got
+    /// more of them since the last call is passed over until it has [`DEFERRED_TOMBSTONES_MAX`],
+    /// because the keys between the tombstones are often deleted next.
     pub(crate) fn take_unread(&mut self) -> Option<UnreadTombstones> {
         let at = self.unread.iter().position(|unread| {
             unread.count
@@ -401,7 +402,7 @@ impl LiveWalk {
         Ok((passed, page.basis))
     }
 
-    /// Sorts the registers of a page that begins at `from` into live and deleted ones.
+    /// Divides the registers of a page that begins at `from` into live and deleted ones.
     fn pass(
         &mut self,
         page: &mut Page,

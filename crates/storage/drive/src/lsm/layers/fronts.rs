@@ -28,7 +28,7 @@ const SPAN_GROWTH: usize = 8;
 /// Consecutive registers of one key.
 #[derive(Default, Debug)]
 pub(crate) struct KeyVersions {
-    /// In order. Those that a memtable has removed are among them, with no value.
+    /// The registers in key order. Those that a memtable has removed are among them, with no value.
     pub registers: Vec<(Bytes, Found)>,
     /// The first version that was not read; `None` if all were.
     pub next: Option<VersionId>,

@@ -121,7 +121,8 @@ impl Layers {
     }
 
     /// A lookup during replay, which treats a key in a corrupt range as absent in order to
-    /// continue. No reply depends on the result, and `Table::refer` frees no shard because of it.
+    /// continue. No reply depends on the result, and `Table::refer` does not free a shard on the
+    /// grounds that such a key seems absent.
     pub(crate) fn replayed_get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError> {
         // Ranges that are being recounted stay readable, because only the recount looks them up.
         if self.corruption.hides(key) {

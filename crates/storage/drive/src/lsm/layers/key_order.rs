@@ -13,7 +13,7 @@ const LEAF_ITEMS_MAX: usize = 128;
 /// Sorted slot numbers, in two levels.
 #[derive(Debug)]
 pub(super) struct KeyOrder {
-    /// In order. The first one has an empty separator, and is never removed.
+    /// The leaves in key order. The first one has an empty separator, and is never removed.
     leaves: Vec<OrderLeaf>,
     /// The length of a prefix that all separators but the first share.
     prefix_len: usize,
@@ -25,7 +25,8 @@ struct OrderLeaf {
     separator: Box<[u8]>,
     /// The separator's head, after the prefix of [`KeyOrder::prefix_len`].
     head: u128,
-    /// The length of the prefix that both separators, and so all keys between them, share.
+    /// The length of the prefix that this leaf's separator shares with the next leaf's. All keys of
+    /// this leaf have that prefix too.
     prefix_len: usize,
     items: Vec<LeafItem>,
 }

@@ -1,6 +1,6 @@
 //! [`LookupCache`]: the results of the current decision's lookups. Keys are of two kinds:
-//! registers, and all others. Once the decision has written a key, a cached result of that kind is
-//! used only if no memtable has its key.
+//! registers, and all others. Once the decision has written any key of one kind, lookups of that
+//! kind search the memtables first, and use the cached result only if no memtable has the key.
 //!
 //! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
 //! record is in the log, it must be applied without waiting for the device.
@@ -55,7 +55,8 @@ pub(crate) struct LookupCache {
     single_keys: Vec<u8>,
     /// Keys beyond [`SINGLES_MAX`], such as the shard locations of an object's parts.
     more: HashMap<Bytes, Found>,
-    /// For each [`kind_of`] key, whether one was written since the cache was cleared.
+    /// For each kind of key (see [`kind_of`]), whether a key of that kind was written since the
+    /// cache was cleared.
     written: [bool; 2],
 }
 
@@ -103,7 +104,8 @@ impl LookupCache {
         }
     }
 
-    /// As [`Self::note`], for a result that stays available without the cache.
+    /// As [`Self::note`], but does nothing once [`SINGLES_MAX`] keys are cached. Use it for a
+    /// result that stays available without the cache.
     pub(crate) fn note_if_cheap(&mut self, key: &[u8], found: &Found) {
         if self.singles.len() < SINGLES_MAX {
             self.note(key, found);

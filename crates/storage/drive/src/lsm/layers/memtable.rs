@@ -72,11 +72,11 @@ pub struct Memtable {
     slots: Slots,
     /// The indexes, sorted by first byte. The index of unsettled items always exists.
     spaces: Vec<SpaceIndex>,
-    /// The newest unsettled items, which have no slots and are not in that index.
+    /// The newest unsettled items, which have no slots and are not in any index of `spaces`.
     unsettled: UnsettledQueue,
     /// The keyspaces and buckets in which a version other than `null` was written.
     versioned: BTreeSet<[u8; SCOPE_BYTES]>,
-    /// Random, because clients choose the keys.
+    /// The seeds of the hash function. They are random, because clients choose the keys.
     seeds: [u64; 2],
     weight: u64,
     replay_micros: u64,
@@ -153,7 +153,8 @@ impl Memtable {
         self.hash_parts(front, last)
     }
 
-    /// One seeded multiplication turns the last 16 bytes into the seed for the others.
+    /// Hashes a key that is split into `front` and its `last` 16 bytes. One seeded multiplication
+    /// turns `last` into the seed with which `front` is hashed.
     #[inline(always)]
     fn hash_parts(&self, front: &[u8], last: &[u8; 16]) -> u32 {
         let last = u128::from_le_bytes(*last);
@@ -214,8 +215,9 @@ impl Memtable {
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
     }
 
-    /// Adds a register's unsettled item, for which no layer has a value, if its time is the latest.
-    /// Otherwise, this returns `false`, and [`Self::put`] has to add it.
+    /// Adds a register's unsettled item if `time` is later than that of every earlier item. No
+    /// layer may have a value for the item yet. If `time` is not the latest, this returns `false`,
+    /// and [`Self::put`] has to add the item.
     pub(super) fn add_unsettled(&mut self, time: u64, register: &Bytes) -> bool {
         if !self.unsettled.note(time) {
             return false;

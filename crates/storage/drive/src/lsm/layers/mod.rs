@@ -61,7 +61,8 @@ const BUDGET_DOUBLINGS_MAX: usize = 6;
 /// before there are that many.
 const KEPT_LOCATIONS_MAX: usize = 16_384;
 
-/// From this many keys on, looking them up under the lock costs more than parking the request.
+/// From this many keys on, looking them up under the drive's lock costs more than making the
+/// request wait while an I/O thread loads them.
 const BULK_KEYS_MIN: usize = 16;
 
 /// The result of a lookup.
@@ -80,7 +81,7 @@ pub struct Page {
     pub items: Vec<(Bytes, Arc<Value>)>,
     /// The highest basis in the covered part of the range, including that of removed keys.
     pub basis: u64,
-    /// Where the range continues; `None` if the page reaches its end.
+    /// Where the range continues; `None` if the page reaches the end of the range.
     pub next: Option<Bytes>,
     /// Set on an empty page that stands for a corrupt range.
     pub gap: Option<Gap>,
@@ -88,7 +89,8 @@ pub struct Page {
     pub cuts: Vec<Bytes>,
     /// About how many removed keys were read.
     pub removed: usize,
-    /// A sample of the removed keys in ascending order, each with the number that it stands for.
+    /// A sample of the removed keys in ascending order, each with the number of removed keys that
+    /// it stands for.
     pub removed_marks: Vec<(Bytes, usize)>,
 }
 
@@ -152,7 +154,8 @@ pub(crate) struct Layers {
     met: Mutex<Vec<CorruptBlockRange>>,
     /// What was loaded for the current decision.
     prefetched: Prefetched,
-    /// Shard locations of this generation of the base, which earlier requests loaded for Settles.
+    /// Shard locations that earlier Accepts loaded from this generation of the base, and that their
+    /// Settles will need.
     kept_locations: IdMap<OperationId, Arc<Value>>,
     /// What the current decision has looked up.
     looked_up: RefCell<LookupCache>,
@@ -218,8 +221,9 @@ impl Layers {
         std::mem::swap(&mut self.prefetched, prefetched);
     }
 
-    /// Keeps the location of an operation's shard for later decisions, if it was loaded for this
-    /// one. It is the base's value, so it is dropped when the generation ends (INV-SEARCH-1).
+    /// Keeps the location of an operation's shard for later decisions, if it was loaded for the
+    /// current decision. The location comes from the base, so it is dropped when the base's
+    /// generation ends (INV-SEARCH-1).
     pub(crate) fn keep_location(&mut self, operation: OperationId) {
         if let Some(Some(value)) = self.prefetched.key(&LocationRecord::key(operation))
             && self.prefetched.generation() == self.generation
@@ -239,7 +243,8 @@ impl Layers {
         self.prefetched.page_count()
     }
 
-    /// The deleted keys that walks have cached for the current request, in all its attempts.
+    /// The number of deleted keys that walks have cached for the current request, in all its
+    /// attempts.
     pub(crate) const fn deleted_cached(&self) -> usize {
         self.prefetched.deleted_cached
     }

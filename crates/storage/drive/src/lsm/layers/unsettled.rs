@@ -38,7 +38,8 @@ pub(super) struct UnsettledQueue {
 #[derive(Debug)]
 struct QueuedItem {
     register: Bytes,
-    /// Built on demand, because most items are removed before any scan sees them.
+    /// The item's key. It is built on demand, because most items are removed before any scan sees
+    /// them.
     key: OnceLock<Bytes>,
 }
 
@@ -78,7 +79,7 @@ impl UnsettledQueue {
         is_latest
     }
 
-    /// Adds an item. Returns the key of the first one, if that has to make room.
+    /// Adds an item. If the queue is full, this evicts the oldest item and returns its key.
     pub(super) fn push(&mut self, time: u64, register: Bytes) -> Option<Bytes> {
         debug_assert!(self.items.back().is_none_or(|(last, _)| *last < time), "times rise");
         let evicted = if self.items.len() < ITEMS_MAX { None } else { self.pop_through(time) };

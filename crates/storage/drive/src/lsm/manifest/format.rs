@@ -83,7 +83,8 @@ const PAGES_MAX: usize = 16 << 10;
 /// The longest patch: thousands of times what a checkpoint of the largest memtable produces.
 const PATCH_BYTES_MAX: u32 = 1 << 30;
 
-/// Encodes a checkpoint whose pages have already been written to `maps` and `segments`.
+/// Encodes a checkpoint whose pages have already been written. `maps` and `segments` are the
+/// references to those pages.
 pub fn encode(
     checkpoint: &Checkpoint,
     maps: &MapRefs,
@@ -191,7 +192,8 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
     Ok((checkpoint, maps, segment_pages))
 }
 
-/// A count and as many items. Every item has at least one byte, which bounds the allocation.
+/// Decodes a count, and then that many items. Every item has at least one byte, which bounds the
+/// allocation.
 fn decode_list<T>(
     input: &mut Reader<'_>,
     mut item: impl FnMut(&mut Reader<'_>) -> Result<T, CodecError>,

@@ -28,7 +28,7 @@
 //!
 //! INV-MANIFEST-2: both manifests share pages and patches, so corruption there affects both. Their
 //! content is then recomputed from the shard locations in the runs, and later manifests do not
-//! reuse the corrupt slots. The scrub reads them all.
+//! reuse the corrupt slots. The scrub reads all pages and patches.
 
 mod format;
 #[cfg(test)]
@@ -296,7 +296,7 @@ impl ManifestStore {
     /// - [`ManifestError::Garbled`]: the old manifest is in effect.
     ///
     /// # Panics
-    /// When its number is not [`Self::next_sequence`].
+    /// When the checkpoint's number is not [`Self::next_sequence`].
     pub fn store(&mut self, checkpoint: &Checkpoint) -> Result<(), ManifestError> {
         assert_eq!(checkpoint.sequence, self.next_sequence(), "manifests are numbered in order");
         let (drive, unread) = (checkpoint.drive, &self.unread);

@@ -1,6 +1,6 @@
 //! The scrub of the retained manifests and of the pages and patches that they refer to. Both
-//! manifests share those, and nothing else reads them while the drive runs. The next manifest
-//! rewrites corrupt ones from the state in memory.
+//! manifests share the pages and patches, and nothing else reads them while the drive runs. The
+//! next manifest rewrites corrupt ones from the state in memory.
 
 use std::collections::BTreeMap;
 

@@ -9,7 +9,8 @@ use parking_lot::RwLock;
 
 use crate::value::Value;
 
-/// A register of this length has some 50 parts. Shorter ones decode in about a microsecond.
+/// The shortest value that is cached. A register of this length has some 50 parts. Shorter ones
+/// decode in about a microsecond.
 const VALUE_BYTES_MIN: usize = 4 << 10;
 
 /// Decoded values, by the address and length of their stored bytes. The cache keeps those immutable

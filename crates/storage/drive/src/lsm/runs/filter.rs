@@ -12,7 +12,8 @@ use crate::device::{DiskFile, bad_sectors::LOST};
 /// Bits per key. About 1 % of absent keys pass.
 const BITS_PER_KEY: u64 = 12;
 
-/// A precise filter is this many times larger: a few in a million absent keys pass.
+/// A *precise* filter (see [`FilterBuilder::precise_for_keys`]) is this many times larger than a
+/// normal one, so that only a few in a million absent keys pass.
 const PRECISE_FACTOR: u64 = 5;
 
 /// The number of keys that a filter of 1 MiB is sized for. A precise filter is not enlarged beyond
@@ -91,7 +92,8 @@ impl FilterBuilder {
     }
 
     /// A larger filter for the only drive of a set. If a block is corrupt, the drive has to give up
-    /// each older key in its range that passes the filter, even as a false positive (INV-FILL-3).
+    /// each older key in that block's range that passes the filter, even as a false positive
+    /// (INV-FILL-3).
     pub(crate) fn precise_for_keys(keys: u64) -> Self {
         Self::for_keys(keys.max((keys * PRECISE_FACTOR).min(PRECISE_KEYS_MAX)))
     }

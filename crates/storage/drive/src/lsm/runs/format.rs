@@ -12,6 +12,9 @@
 //!          | highest ballot 28 | zeros | checksum 16
 //! ```
 //!
+//! Only a drive that is alone in its set writes the *copies*. They repeat the separators, and the
+//! blocks that may hold buckets or cluster documents.
+//!
 //! The first `shared` bytes of a key are those of the previous item in the block. Every checksum is
 //! XXH3-128, salted with the drive, run and part ([`RunSalt`]), so misplaced bytes never verify.
 
