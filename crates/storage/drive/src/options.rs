@@ -66,10 +66,12 @@ pub struct DriveOptions {
     pub volumes: VolumeSizes,
     /// Whether an operator has accepted that the drive is outdated or that its log has a gap.
     pub accepts_loss: bool,
-    /// Whether its set has no other drive, so that nothing can heal a shard that it gives up.
+    /// Whether this is the only drive of its set, so that nothing can heal a shard that the drive
+    /// gives up.
     pub is_only_drive: bool,
     /// Whether objects are moving between this drive and another one on its file system. The drive
-    /// then keeps few free blocks to itself. This may change while the drive is open.
+    /// then keeps only a few free blocks in its own files, and leaves the rest to the file system.
+    /// This may change while the drive is open.
     pub shares_disk: Arc<AtomicBool>,
 }
 

@@ -10,8 +10,8 @@ pub struct DriveProgress {
 }
 
 impl DriveProgress {
-    /// The batch number in the mark of an open count that the drive has skipped. A drive skips a
-    /// count to invalidate all earlier records of its progress.
+    /// The value of `batch` in a mark whose open count the drive has skipped. A drive skips a count
+    /// to invalidate all earlier records of its progress.
     pub const SKIPPED: u64 = u64::MAX;
 
     /// The mark at which the incarnation before `open_count` ended, for a drive whose log was

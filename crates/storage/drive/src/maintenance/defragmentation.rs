@@ -3,7 +3,7 @@
 //! 1. It closes the sparsest volume whose shards fit into the others. This *victim* takes no new
 //!    shards.
 //! 2. A job reads the header of the victim's next allocated extent, which names the shard. Dead
-//!    extents have headers too, so the shard's location in the table must confirm it.
+//!    extents have headers too, so the shard's location in the table must confirm the header.
 //! 3. Jobs copy the shard and read the copy back (`shard_copy`). If the copy is wrong, the shard
 //!    stays where it is. If the original is corrupt, it is passed to `verification`.
 //! 4. A `Move` record switches to the copy, if the shard is still at its old location. The old
@@ -204,7 +204,7 @@ impl Defragmentation {
     /// Does the work that [`Self::done`] returned, which needs lookups in the table.
     ///
     /// # Errors
-    /// If it fails or has to wait. In the second case, it is called again.
+    /// If the work fails or has to wait. After a wait, this method is called again.
     pub fn go_on(
         &mut self,
         core: &mut Core,

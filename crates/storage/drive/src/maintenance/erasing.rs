@@ -67,7 +67,8 @@ impl Erasing {
     /// Erases some registers.
     ///
     /// # Errors
-    /// If it has to wait. A retry does not find the erased registers again.
+    /// If the work has to wait. A retry is safe, because it no longer finds the registers that were
+    /// already erased.
     pub fn erase(&mut self, core: &mut Core) -> Result<(), Rejection> {
         match self.erase_page(core) {
             Err(Rejection::Failed(_, cause)) => {

@@ -267,14 +267,15 @@ impl LogCompaction {
 }
 
 /// Whether a full drive would gain space from the segments `ids` once replay no longer needs them.
-/// No client writes to a full drive, so the next checkpoint would not come by itself.
+/// If so, the caller starts a checkpoint, because a full drive gets no client writes that would
+/// trigger one.
 pub(crate) fn would_free_space(core: &Core, ids: Range<u32>) -> bool {
     core.is_full() && core.table.usage.segments.has_sparse_in(ids, share_max(core))
 }
 
 /// The most live bytes that compaction may move out of one segment. The spare segments can take the
-/// live bytes of any segment of the current size. Moving those of an older, longer segment could
-/// fill the log before that segment becomes free.
+/// live bytes of any segment of the current size. An older segment may be longer, and moving its
+/// live bytes could fill the log before that segment becomes free.
 fn movable_bytes(core: &Core) -> u64 {
     let free = core.room.device.free_bytes + core.table.usage.segments.free_bytes();
     free.saturating_sub(core.saved.run_bytes()).max(core.options.segment_bytes)

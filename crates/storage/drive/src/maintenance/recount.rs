@@ -11,7 +11,7 @@
 //! 2. The *census* corrects the reference count of every shard location (`Record::References`), and
 //!    removes the locations without references. See `state::table::census`.
 //! 3. The *tally* recomputes the drive's counters and used space (`Record::Tally`), and frees the
-//!    blocks that no location has. See `state::table::tally`.
+//!    blocks that no shard location refers to. See `state::table::tally`.
 //!
 //! The recount must be separate, because healing depends on it, whereas the census and the tally
 //! must wait for healing. Those two start only when all registers are refilled, and every shard
@@ -19,7 +19,8 @@
 //! for three reasons:
 //!
 //! - The tally must count a location only after the census has corrected it. The census removes a
-//!   location without freeing its blocks or notifying a tally, which must find them unreferenced.
+//!   location without freeing its blocks or notifying a tally. The tally must run afterwards to
+//!   find that those blocks are unreferenced.
 //! - The census scans the registers once for each stretch of operation IDs, to limit its memory.
 //!   The tally needs one position that only moves forward. A combined walk would need both.
 //! - If only pending items were corrupt, the tally runs without a census.
@@ -153,7 +154,8 @@ impl Recount {
         let filled = |range: &&CorruptRange| matches!(range.standing, RepairStage::Filled(_));
         let filled: Vec<CorruptRange> = corruption.all().iter().filter(filled).cloned().collect();
         let mut of_registers = filled.iter().filter(|range| range.is_of_registers());
-        // A void register that was not refilled leaves its pending items behind.
+        // A void register that was not refilled leaves outdated pending items behind, so each newly
+        // filled range of registers requires a recount of the pending items.
         let known = &self.pending_of;
         let pending = of_registers.any(|range| !known.contains(range)) && corruption.has_room();
         if pending || corruption.to_recount().next().is_some() {

@@ -48,7 +48,8 @@ impl ShardCopy {
         }
     }
 
-    /// Writes up to `bytes_max`. Once all is written, it also reads that much back. Blocks.
+    /// Writes up to `bytes_max` bytes of the copy, with blocking I/O. Once the whole copy is
+    /// written, each step reads about `bytes_max` bytes of it back.
     ///
     /// # Errors
     /// `Damaged` if the original is corrupt. The copy's blocks are free after any error.
@@ -102,8 +103,8 @@ fn write(
     Ok(())
 }
 
-/// Verifies about `bytes_max` from block `first` on, and the extent headers after the last block.
-/// Returns the next block.
+/// Verifies about `bytes_max` bytes from block `first` on. Once the last block is verified, it also
+/// verifies the extent headers. Returns the number of the next block.
 fn read_back(copy: &ShardReader, first: u64, bytes_max: u64) -> Result<u64, String> {
     let block_bytes = u64::from(copy.geometry.block_bytes.max(1));
     let end = copy.block_count().min(first + bytes_max.div_ceil(block_bytes));

@@ -32,7 +32,8 @@ pub(crate) struct SpaceUpkeep {
 pub(crate) enum SpaceOutcome {
     Space(Result<device::Space, DiskError>),
     Volume(Result<(), DiskError>),
-    /// Holes were punched: the file system's free bytes, and the size of all volumes.
+    /// The result of punching holes. On success, it has the file system's free bytes and the size
+    /// of all volumes.
     Released(Result<(u64, u64), DiskError>),
 }
 

@@ -1,4 +1,4 @@
-//! [`TombstoneSurvey`]: walks over new tombstones in the background, so that even the first list
+//! [`TombstoneSurvey`]: walks over new tombstones in the background, so that even the first listing
 //! after a mass delete finds them in [`crate::lsm::layers::deleted::DeletedRanges`].
 
 use bytes::Bytes;
@@ -21,8 +21,9 @@ const STEP_RECORDS: usize = 1024;
 /// The steps in one tick. They read 80,000 records a second, which is more than a drive deletes.
 const STEPS_AT_ONCE: usize = 16;
 
-/// The records that a survey may read in pages with live keys, for each new tombstone. Scattered
-/// deletes form no ranges, and this limits the work spent on finding that out.
+/// For each new tombstone, a survey may read this many records in pages that have live keys.
+/// Scattered deletes form no ranges of deleted keys, and this limits the work spent on finding that
+/// out.
 const RECORDS_PER_TOMBSTONE: usize = 4;
 
 /// Runs one survey at a time.

@@ -2,8 +2,8 @@
 //! them to the healer.
 //!
 //! The bytes of such an *unlocated* shard are still on the drive, where a salvage can find them.
-//! The census and the tally would free them, so both wait until each of those entries is healed or
-//! deleted (INV-FILL-2).
+//! The census and the tally (see `recount`) would free those bytes, so both wait until each of
+//! those entries is healed or deleted (INV-FILL-2).
 
 use bytes::Bytes;
 use holdfast_drive_api::CorruptRange;
@@ -32,13 +32,13 @@ pub(crate) struct UnlocatedShards {
     /// The last register that was found to lack a shard. The next pass waits until this register
     /// changes.
     lacking: Option<Bytes>,
-    /// The durable batch when that register was last checked.
+    /// The number of the last durable batch at the time when that register was last checked.
     checked_at: u64,
 }
 
 /// Whether an entry needs an unlocated shard.
 pub(crate) enum ShardNeed {
-    /// Not known yet, after checking this many more registers.
+    /// The answer is not known yet. The number says how many registers this step has checked.
     Unknown(usize),
     Needed,
     Unneeded,

@@ -1,5 +1,6 @@
-//! [`UsageCount`]: counts the usage and the footprints of all buckets in the background when they
-//! are unknown. That is the case after corruption, and when the manifest has no counts.
+//! [`UsageCount`]: counts the usage and the footprints (see `Table::footprints`) of all buckets in
+//! the background when those counts are unknown. That is the case after corruption, and when the
+//! manifest has no counts.
 
 use holdfast_types::BucketPhase;
 

@@ -59,7 +59,7 @@ pub(crate) struct Suspect {
     batch: u64,
 }
 
-/// The first result of a `Verify` request.
+/// The result of deciding a `Verify` request without reading the shard.
 pub(crate) enum ComplaintStatus {
     /// The drive can reply without reading the shard.
     Answer(DriveReply),
@@ -274,9 +274,9 @@ impl Verification {
         None
     }
 
-    /// Logs that a shard is corrupt, and replies to the waiting requests. The record has no effect
-    /// if the shard was moved or dropped meanwhile, because the check may then have read reused
-    /// blocks.
+    /// Logs that a shard is corrupt, and replies to the waiting requests. The log record has no
+    /// effect if the shard was moved or dropped meanwhile, because the check may then have read
+    /// reused blocks.
     ///
     /// # Errors
     /// If it has to wait. It is then called again.

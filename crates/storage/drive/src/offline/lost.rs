@@ -4,7 +4,8 @@ use holdfast_drive_api::CorruptRange;
 
 use crate::lsm::corruption::CorruptRanges;
 
-/// Beyond this many ranges, the closest two are joined, so the keys between them count as hidden.
+/// Beyond this many ranges, the closest two are joined. The keys between those two then count as
+/// hidden too.
 const LOST_RANGES_MAX: usize = 1_024;
 
 /// Adds a corrupt range, unless it is known or the drive has refilled it.

@@ -1,7 +1,8 @@
 //! Reads a stopped drive for `holdfastd salvage`, whatever is damaged, and never writes to it.
 //!
 //! Everything that it returns has passed a checksum, except shards, which the caller verifies. It
-//! also returns values that may be outdated; [`OfflineDrive::knows`] tells them apart.
+//! also returns values that may be outdated; [`OfflineDrive::knows`] tells whether a value is
+//! certain to be current.
 //!
 //! | Module | Content |
 //! |---|---|

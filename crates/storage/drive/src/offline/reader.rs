@@ -153,7 +153,8 @@ impl OfflineDrive {
         &self.tail.buckets
     }
 
-    /// Whether every change to the keys from `start` to `end` after `position` could be read.
+    /// Whether every change that was made to the keys from `start` to `end`, at log position
+    /// `position` or later, could be read.
     #[must_use]
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
         let hides =

@@ -42,7 +42,8 @@ pub struct OfflineRegisters<'a> {
 }
 
 impl<'a> OfflineRegisters<'a> {
-    /// `logs` has the older records first. Corruption that appears only now is added to `lost`.
+    /// Starts an iteration from `start` to `end`. `logs` must have the older records first.
+    /// Corruption that the iteration discovers is added to `lost`.
     pub(super) fn new(
         (start, end): (&[u8], &[u8]),
         runs: &[Arc<Run>],

@@ -13,7 +13,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// An open file that has no name.
 pub type UnnamedFile = Box<dyn FileExt + Send + Sync>;
 
-/// The source of temporary files, which also remembers their first failure.
+/// Creates temporary files, and remembers the first error in creating, writing or reading one.
 ///
 /// After a failure, an [`OfflineDrive`](super::OfflineDrive) omits records. The caller must
 /// therefore call [`Self::check`] before it acts on a result.

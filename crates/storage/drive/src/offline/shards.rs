@@ -25,7 +25,7 @@ use crate::{
 pub struct OfflineShard {
     /// The drive that it is on.
     pub drive: DriveId,
-    /// The likely index of the shard. The checksums of its blocks decide.
+    /// The likely index of the shard. Only the checksums of the shard's blocks can confirm it.
     pub index: ShardIndex,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) location: ShardLocation,

@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// Lookups of shard locations are random, so a larger cache would gain little.
+/// The size of the block cache. Lookups of shard locations are random, so a larger cache would gain
+/// little.
 const CACHE_BYTES: usize = 256 << 10;
 
 /// The size of a read while a run's separators are rebuilt from its blocks.
@@ -56,7 +57,7 @@ impl CheckedRuns {
                 match next {
                     Ok(item) => {
                         checked.newest = checked.newest.max(item.lsn);
-                        // A search can miss any key of a run that is out of order.
+                        // If a run's keys are out of order, a search can miss any of them.
                         if item.key < previous {
                             push_bounded(&mut checked.corrupt, (&run.whole_range()).into());
                         }

@@ -56,7 +56,8 @@ impl SortedTable {
         self.index.len() as usize / INDEX_ROW_BYTES
     }
 
-    /// `None` after the last row, and after a failure of the scratch space.
+    /// The row with this number. Returns `None` if the number is past the last row, or if the
+    /// scratch space has failed.
     pub fn row(&self, number: usize) -> Option<TableRow> {
         if number >= self.len() {
             return None;
@@ -102,7 +103,7 @@ impl SortedTable {
         self.len().div_ceil(SAMPLES_MAX).max(1)
     }
 
-    /// `tables` has the older rows first.
+    /// Merges `tables` into one. The tables with the older rows must come first.
     fn merge(space: &Arc<ScratchSpace>, tables: &[(u32, Self)]) -> Self {
         let mut merged = Self::new(space);
         let mut sources: Vec<_> = tables.iter().map(|it| it.1.rows_from(&[]).peekable()).collect();

@@ -85,7 +85,8 @@ impl DecideKey for Accept {
             holders: HolderMask::default(),
         };
         let status = incoming.store(core, derived, register, (held, note), basis)?;
-        // The Settle will drop the older entries, and need the locations of their shards.
+        // The Settle that follows this Accept will drop the older entries and will need the
+        // locations of their shards, so keep those in memory.
         for older in register.iter().flat_map(|register| &register.entries) {
             core.table.layers.keep_location(older.entry.operation);
         }
@@ -187,7 +188,7 @@ impl DecideKey for Settle {
 }
 
 /// Settles the items whose data is in memory, and then waits once for the lookups of all others.
-/// The settled items change nothing when the batch is decided again (INV-WAIT-1).
+/// When the batch is decided again, the items that are already settled change nothing (INV-WAIT-1).
 impl Decide for SettleBatch {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         let quorum = admit_settle(core, &self.scope, self.set_size)?;
@@ -284,7 +285,7 @@ fn check_guard(core: &Core, guard: &Guard, basis: &mut BasisBatch) -> Result<(),
 }
 
 /// The shard status to report for an entry that was accepted before. If a newer entry has replaced
-/// it meanwhile, it is reported as if its shard were still present.
+/// that entry meanwhile, the replaced entry is reported as if its shard were still present.
 fn held_status(state: &KeyState, version: VersionId, entry: &Entry) -> ShardStatus {
     let register = state.registers.get(&version);
     let held = register.and_then(|register| register.of_operation(entry.operation));

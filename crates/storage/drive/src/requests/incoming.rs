@@ -79,7 +79,8 @@ impl IncomingShard {
     ///
     /// This is checked for an entry that is already stored as `Missing`, and for a new revision,
     /// because no other record says that a revision's bytes are missing (INV-REF-2). Revisions are
-    /// not checked below [`ClusterLevel::VERSIONS`], where coordinators do not expect it.
+    /// not checked below [`ClusterLevel::VERSIONS`], because coordinators at those levels do not
+    /// expect the check.
     pub fn with_parts(
         self,
         core: &Core,

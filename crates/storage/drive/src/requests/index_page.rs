@@ -21,7 +21,7 @@ use crate::{
 
 use super::{Decide, incoming::IncomingShard};
 
-/// The number of an entry's parts whose shards are checked.
+/// The shards of at most this many parts are checked for each entry.
 const PARTS_LOOKED_AT: usize = 32;
 
 /// A page ends after this many parts were checked.
@@ -137,7 +137,7 @@ impl Decide for RepairPart {
 
 /// Counts the missing shards among an entry's first [`PARTS_LOOKED_AT`] parts. The number is
 /// limited because a page's lookups must fit into the block cache. Repairs restore the last part
-/// first, so an unfinished repair still shows here.
+/// first, so the first parts are still missing while a repair is unfinished.
 fn parts_missing(table: &Table, entry: &Entry) -> Result<u32, Rejection> {
     let mut missing = 0;
     for part in entry.parts.iter().take(PARTS_LOOKED_AT).filter(|p| p.geometry.has_data()) {

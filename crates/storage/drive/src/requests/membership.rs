@@ -136,8 +136,8 @@ impl DriveMembership {
             return Ok(DriveReply::Done);
         }
         if core.table.layers.is_flushing() {
-            // That memtable's items have no log position, so the drive could not treat them as
-            // void.
+            // The items of the memtable that is being flushed have no log position, so the drive
+            // could not treat them as void.
             let message = "fill: a memtable is being written; retry";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }

@@ -36,7 +36,7 @@ pub(crate) trait Decide<T = DriveReply> {
 
 /// As [`Decide`], for a request about one key.
 pub(crate) trait DecideKey<T = DriveReply> {
-    /// As [`Decide::decide`]. `derived` must be that of this request.
+    /// As [`Decide::decide`]. `derived` must have been computed from this request.
     ///
     /// # Errors
     /// As [`Decide::decide`].

@@ -13,8 +13,8 @@
 //! A request fails with `Overloaded` if the drive's limit on parked requests or their bytes is
 //! reached, or after [`ROUNDS_MAX`] rounds. It fails with `TimedOut` at its deadline.
 //!
-//! Background work is *abandoned* after as many rounds, or if its lookup fails or is refused. It is
-//! not called again then, and its [`Cleanup`] runs instead.
+//! Background work is *abandoned* after [`ROUNDS_MAX`] rounds, or if its lookup fails or is
+//! refused. Abandoned work is not called again, and its [`Cleanup`] runs instead.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -120,7 +120,7 @@ pub struct LoadOutcome {
 }
 
 impl LoadJob {
-    /// The number of the waiting task. If no thread takes the job, pass it to
+    /// The number of the waiting task. If no thread takes the job, pass this number to
     /// `Drive::load_refused`.
     #[must_use]
     pub const fn number(&self) -> u64 {
@@ -260,8 +260,9 @@ impl<D: Decider> Parked<D> {
         }
     }
 
-    /// Decides a task that is about no key, now or as soon as it can be decided. A task that is
-    /// still parked at `deadline` on the monotonic clock is not carried out.
+    /// Decides a task that does not have to wait in a key's line, now or as soon as it can be
+    /// decided. A task that is still parked at `deadline` on the monotonic clock is not carried
+    /// out.
     pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
         debug_assert!(task.line().is_none(), "it overtakes no request");
         self.attempt(decider, None, ParkedTask::new(task, deadline, Prefetched::default()));

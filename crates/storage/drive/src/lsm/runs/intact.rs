@@ -1,7 +1,8 @@
 //! The items of a corrupt range that are provably current (INV-FILL-3).
 //!
-//! An item is current if a lookup reaches it without needing a corrupt block: it is in a newer run,
-//! or the filter of each damaged run above it excludes its key.
+//! An item is current if a lookup reaches it without needing a corrupt block: either the item is in
+//! a run that is newer than the damaged ones, or the filter of each newer, damaged run excludes its
+//! key.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ impl RunSet {
             .filter_map(move |item| item.and_then(|item| self.confirm(item)).transpose())
     }
 
-    /// The newest readable value of each key. A corrupt block may have replaced or removed it.
+    /// The newest readable value of each key. A value may be outdated, because a corrupt block may
+    /// have held a newer value or a removal.
     pub(crate) fn readable_items(
         &self,
         start: &[u8],
@@ -61,8 +63,9 @@ impl RunSet {
 
     /// The log position up to which no item of a hidden range is provably current.
     ///
-    /// The only drive of a set has no other source for these items. It therefore checks whether the
-    /// merges of an earlier release have left the corrupt block in place, and returns 0 if so.
+    /// The only drive of a set has no other source for these items. For such a drive, this function
+    /// therefore checks whether the merges of an earlier release have left the corrupt block in
+    /// place, and returns 0 if so.
     pub(crate) fn unproven_upto(
         &self,
         range: &CorruptRange,
@@ -102,9 +105,9 @@ fn has_corrupt_block(run: &Arc<Run>, range: &CorruptRange) -> Result<bool, RunEr
 }
 
 impl RunStore {
-    /// Copies the current items that opening these hidden ranges would void to a new run. The
-    /// copies get a log position high enough not to become void. Returns `None` if there are no
-    /// such items.
+    /// Writes a new run with copies of the current items that would become void when these hidden
+    /// ranges are opened. The copies get a log position high enough not to become void. Returns
+    /// `None` if there are no such items.
     pub(crate) fn copy_intact(
         &self,
         ranges: &[CorruptRange],

@@ -79,9 +79,9 @@ impl Run {
         }
     }
 
-    /// Verifies the frame and the second copies on the medium. Returns their length if all are
-    /// intact, and otherwise `None`. An open run keeps working either way, from its frame in
-    /// memory.
+    /// Verifies the frame, and the second copies of separators and blocks, on the medium. Returns
+    /// their length if all are intact, and otherwise `None`. An open run keeps working either way,
+    /// from its frame in memory.
     ///
     /// # Errors
     /// When the device fails.
@@ -123,8 +123,8 @@ impl Run {
         self.verify_end()
     }
 
-    /// As [`Self::verify`], for some blocks from `block` on. Returns the next block and the bytes
-    /// read.
+    /// As [`Self::verify`], for some blocks from `block` on. Returns the number of the next block,
+    /// and how many bytes were read.
     ///
     /// # Errors
     /// As [`Self::verify`].

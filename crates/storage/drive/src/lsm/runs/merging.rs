@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A merge of hundreds of gigabytes takes hours. Other jobs use the I/O threads between its steps,
-//! and the drive never waits for it. After a restart it starts over. The new run is used only after
-//! it has been read back from the medium (INV-RUN-2).
+//! and the drive never waits for the merge. After a restart, the merge starts over. The new run is
+//! used only after it has been read back from the medium (INV-RUN-2).
 
 use std::sync::Arc;
 

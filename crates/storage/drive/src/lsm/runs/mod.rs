@@ -80,9 +80,9 @@ pub struct RunSizes {
     pub block_bytes: usize,
     /// Bytes written or read at once, which balances system calls against memory.
     pub io_bytes: usize,
-    /// Bytes of one step of a merge, and the interval at which a run's writer syncs. The log's
-    /// syncs queue behind the writer's, and this size limits their wait to some tenths of a second
-    /// on the slowest devices.
+    /// The number of bytes that one step of a merge handles. A run's writer also syncs each time it
+    /// has written this many. The log's syncs queue behind the writer's, and this size limits their
+    /// wait to some tenths of a second on the slowest devices.
     pub step_bytes: u64,
     /// The number of runs of one size tier that are merged into one. Each item is rewritten about
     /// log(items) / log(`fan_in`) times.
@@ -136,7 +136,8 @@ impl RunId {
 pub enum RunContent {
     /// The key has a value.
     Value {
-        /// The highest ballot in the value. A corrupt range reports the maximum over its run.
+        /// The highest ballot in the value. If a block is corrupt, its range reports the highest
+        /// such ballot of the whole run.
         highest: Ballot,
         /// The value.
         bytes: Bytes,
@@ -200,19 +201,20 @@ pub struct CorruptBlockRange {
     pub start: Bytes,
     /// The first key after the range; `None` if the range has no end.
     pub end: Option<Bytes>,
-    /// No ballot that the block held is higher.
+    /// An upper bound on the ballots that the block held.
     pub highest: Ballot,
-    /// No item of the block had a higher log position.
+    /// An upper bound on the log positions of the block's items.
     pub upto: Lsn,
 }
 
 /// Whether a lookup may wait for the device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadMode {
-    /// It may. For I/O threads, and for use before a drive serves.
+    /// The lookup may wait. This mode is for I/O threads, and for the time before a drive serves
+    /// requests.
     Waits,
-    /// It uses only what is in memory, and otherwise returns [`RunError::NotInMemory`]. For threads
-    /// that several drives share (INV-ACTOR-1).
+    /// The lookup uses only what is in memory, and otherwise returns [`RunError::NotInMemory`].
+    /// This mode is for threads that several drives share (INV-ACTOR-1).
     InMemory,
 }
 

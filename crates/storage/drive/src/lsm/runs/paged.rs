@@ -17,11 +17,11 @@ use super::{
     separators::{BlockAt, SEPARATOR_BYTES_MAX, SeparatorIndex, read_separator},
 };
 
-/// The separators are read in groups, called *pages*. This is the most pages of a run, so a longer
-/// run gets longer pages. Each page takes about 100 bytes of memory.
+/// The separators are read in groups, called *pages*. A run has at most this many pages, so a
+/// longer run gets longer pages. Each page takes about 100 bytes of memory.
 const PAGES_MAX: usize = 8_192;
 
-/// About one sector of separators.
+/// The fewest separators in a full page. They take about one sector.
 const PAGE_SEPARATORS_MIN: usize = 64;
 
 /// The first separator of each page, and the offsets of the others in the file.

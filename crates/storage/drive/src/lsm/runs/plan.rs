@@ -51,8 +51,8 @@ fn tier_window(sizes: &[u64], start: usize) -> Range<usize> {
 }
 
 /// Whether a merge of `bytes` may start while the merges `under_way` run. Its size must differ from
-/// each of theirs by at least a factor of two. A large merge, which takes hours, then delays no
-/// small ones, and few merges run at once.
+/// each of theirs by at least a factor of two. With this rule, a large merge, which takes hours,
+/// delays no small ones, and few merges run at once.
 #[must_use]
 pub(crate) fn may_merge_concurrently(under_way: &[u64], bytes: u64) -> bool {
     under_way.iter().all(|other| bytes <= other / 2 || bytes / 2 >= *other)
@@ -60,8 +60,8 @@ pub(crate) fn may_merge_concurrently(under_way: &[u64], bytes: u64) -> bool {
 
 /// The drive's own value for a checkpoint limit: between half of `bound` and all of it, derived
 /// from the drive's ID. All drives of a set write the same records, so with equal limits they would
-/// all merge at once. With different run sizes, their merges drift further apart the larger they
-/// are.
+/// all merge at once. Different limits give their runs different sizes, and the larger a merge is,
+/// the further apart in time the drives start it.
 #[must_use]
 pub(crate) fn staggered_limit(drive: DriveId, bound: u64) -> u64 {
     let draw = u128::from(xxh3_64(&drive.to_bytes()));

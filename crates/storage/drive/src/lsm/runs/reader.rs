@@ -390,8 +390,8 @@ pub struct RunCursor {
 }
 
 impl RunCursor {
-    /// Items from `start` (inclusive) to `end` (exclusive). `keep` adds the blocks to the cache,
-    /// which scans want and merges do not.
+    /// Items from `start` (inclusive) to `end` (exclusive). If `keep` is set, the blocks that are
+    /// read are added to the cache. Scans set it, and merges do not.
     #[must_use]
     pub fn new(
         run: Arc<Run>,

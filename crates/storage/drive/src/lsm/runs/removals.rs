@@ -44,7 +44,7 @@ pub(crate) struct RemovalLoad {
 /// Chooses a window of adjoining runs whose removals pay for its merge, at [`BYTES_PER_REMOVAL`]
 /// each. It prefers the window that starts at the newest run, and then the longest.
 ///
-/// The removals of a window's oldest run count only as far as scans found that they hide nothing,
+/// In a window's oldest run, only the removals that scans have found to hide nothing are counted,
 /// because the merge would keep the others. A removal therefore pays at most once for each run that
 /// is older than its own, which bounds write amplification.
 pub(crate) fn plan_removal_merge(
@@ -80,8 +80,9 @@ impl RemovalSieve {
 
     /// Whether none of the `older` runs can hold `key`.
     ///
-    /// A filter passes some absent keys, and all versions of a key that the run has. A lookup
-    /// decides those cases while `lookup_credit` lasts. Without credit, the removal is kept.
+    /// A run's filter wrongly matches some absent keys. It also matches every version of a key if
+    /// the run has any version of that key. A lookup decides those cases while `lookup_credit`
+    /// lasts. Without credit, the removal is kept.
     ///
     /// # Errors
     /// When a lookup fails or finds a corrupt block.

@@ -37,8 +37,8 @@ const NAME_END: [u8; 2] = [0, 1];
 const VERSION_BYTES: usize = 16;
 
 /// A separator above `last`, the last key of a block, and at most `first`, the first key of the
-/// next. Between registers it is the encoded key of the shortest suitable name, so that it still
-/// parses as a key if it becomes the bound of a corrupt range.
+/// next. If `first` is a register's key, the separator is the encoded key of the shortest suitable
+/// name, so that it still parses as a key if it becomes the bound of a corrupt range.
 #[must_use]
 pub(crate) fn separator_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     let is_register = first.first().is_some_and(|kind| Keyspace::try_from(*kind).is_ok());

@@ -86,9 +86,9 @@ impl RunSet {
     }
 
     /// The runs to merge next, if any, and whether they include the oldest run, in which case all
-    /// removals can be dropped. A merge never includes or spans a run that `is_barred`, or that has
-    /// a corrupt range not in `known`. `may_begin` is given the bytes of a merge, and can refuse
-    /// it.
+    /// removals can be dropped. A merge never includes or spans a run for which `is_barred` returns
+    /// true, or that has a corrupt range not in `known`. `may_begin` is given the bytes of a merge,
+    /// and can refuse it.
     #[must_use]
     pub(crate) fn next_merge(
         &self,
@@ -148,8 +148,8 @@ impl RunSet {
         Ok(None)
     }
 
-    /// Passes the registers of the key that encodes as `prefix` to `take`, from version `from` on,
-    /// until it returns false. Runs whose filters exclude the key are not read.
+    /// Calls `take` with each register of one key, from version `from` on, until `take` returns
+    /// false. `prefix` is the encoded key. Runs whose filters exclude the key are not read.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -195,7 +195,7 @@ pub enum Merge {
     Read,
     /// A merge that includes the oldest run, or a rebuild of the index. Removals are left out.
     DropRemovals,
-    /// A merge above older runs: removals are passed on.
+    /// A merge that does not include the oldest run. Removals are kept.
     KeepRemovals,
 }
 

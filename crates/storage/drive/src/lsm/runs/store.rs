@@ -25,7 +25,7 @@ use super::{
 /// The runs of a drive.
 pub struct RunStore {
     env: Arc<RunEnv>,
-    /// Gets an eighth of the cache's memory.
+    /// The cache of long values in decoded form. It gets an eighth of the memory for caches.
     pub(crate) decoded: DecodedValues,
     set: RwLock<Arc<RunSet>>,
     /// The number of times that the set has changed.
@@ -171,8 +171,8 @@ impl RunStore {
     }
 
     /// Plans the merge of adjoining runs into one; see [`RunSet::next_merge`]. Corrupt blocks
-    /// within the `known` ranges are left out, so those must be recorded durably. The first step
-    /// does the first I/O.
+    /// within the `known` ranges are left out, so those ranges must be recorded durably. No I/O is
+    /// done before the merge's first step.
     #[must_use]
     pub(crate) fn begin_merge(
         &self,
@@ -223,8 +223,8 @@ impl RunStore {
     }
 
     /// Removes the files of merged runs, unless a reader holds them or `is_named` says that a
-    /// retained manifest refers to them. Call it after storing a manifest. Returns the number that
-    /// remain.
+    /// retained manifest refers to them. Call it after storing a manifest. Returns the number of
+    /// files that are still waiting to be removed.
     ///
     /// # Errors
     /// When the device fails; the files are swept at the next open.

@@ -189,7 +189,8 @@ impl RunWriter {
         })?;
         if self.env.sizes.has_spares {
             // Start the filter in a new sector. The filter limits the keys that are lost with a
-            // corrupt block, so one bad sector must not destroy both of them (INV-FILL-3).
+            // corrupt block, so one bad sector must not destroy both a block and the filter
+            // (INV-FILL-3).
             let start = (separators.0 + separators.1).next_multiple_of(BLOCK_U64);
             self.buffer.resize((start - self.written) as usize, 0);
         }

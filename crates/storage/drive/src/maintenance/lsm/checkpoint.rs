@@ -112,9 +112,9 @@ impl Checkpoints {
             run: None,
         };
         self.memtable_since = core.micros();
-        // The manifest needs the batch's checksum, which only the log writer has. Check the writer
-        // and not `commits`, which reports the batch as durable before the writer gets that
-        // checksum.
+        // The manifest needs the batch's checksum, which only the log writer has. Ask the writer
+        // whether it is idle. `commits` is not suitable, because it reports the batch as durable
+        // before the writer gets that checksum.
         if core.log.is_idle() {
             self.ready = Some(flush);
         } else {
@@ -203,7 +203,8 @@ impl Flush {
         self.checkpoint.log.batch - 1
     }
 
-    /// Steps 2 to 5.
+    /// Writes the run, adds it to the index, stores the manifest, and lets the run serve lookups
+    /// (steps 2 to 5 in the module's documentation).
     fn write(&mut self, store: &StateFiles) -> Result<(Checkpoint, u32), SaveFailure> {
         let lsn = Lsn(self.last());
         if self.run.is_none() {

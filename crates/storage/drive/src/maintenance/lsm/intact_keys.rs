@@ -4,7 +4,8 @@
 //! 1. A manifest records the hidden range. Its keys cannot change now, and the runs that tell which
 //!    of them are current are not merged.
 //! 2. The current items are copied to a new run. A crash leaves a file that no manifest names.
-//! 3. Both manifests name the run. After a crash, step 2 is repeated and finds nothing to copy.
+//! 3. Both of the drive's manifests are replaced by ones that name the run. After a crash, step 2
+//!    is repeated and finds nothing to copy.
 //! 4. A log record opens the range, and voids only what is not newer than the corrupt block. For
 //!    registers, this waits until a refill begins or an operator accepts the loss.
 
@@ -44,7 +45,7 @@ enum IntactStage {
 }
 
 impl IntactKeys {
-    /// Step 2, if a range needs it.
+    /// The job that copies the current items to a new run (step 2), if a range needs that.
     pub(crate) fn copy_job(&mut self, core: &mut Core) -> Option<Job<LsmOutcome>> {
         if matches!(self.stage, IntactStage::Named(first) if first < core.saved.last.sequence) {
             core.saved.copied = std::mem::take(self).ranges;
@@ -81,7 +82,7 @@ impl IntactKeys {
         }
     }
 
-    /// The first manifest of step 3.
+    /// The job that stores the first of the two manifests that name the new run (step 3).
     pub(crate) fn naming_job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
         let IntactStage::Written(run) = &mut self.stage else { return None };
         let run = run.take();

@@ -9,7 +9,7 @@
 //! | `retirement` | Removes the last void records of refilled ranges |
 //!
 //! A new run takes effect when a manifest lists, or *names*, it. Only one job at a time stores a
-//! manifest. Long jobs, such as merge steps and index rebuilds, run concurrently with it.
+//! manifest. Long jobs, such as merge steps and index rebuilds, run concurrently with that job.
 
 mod checkpoint;
 mod index;
@@ -61,8 +61,8 @@ pub(crate) enum LsmOutcome {
     Stored(Stored),
     /// A step of a merge has ended.
     Merged(Merged),
-    /// A manifest has replaced the inputs of a merge with its output. The number is the inputs'
-    /// size.
+    /// A manifest has replaced the inputs of a merge with its output. The `u64` is the total size
+    /// of the inputs in bytes.
     MergeNamed(RunId, u64, Stored),
     /// The manifest for a finished merge could not be stored.
     MergeUnnamed(Box<Merging>, SaveFailure),

@@ -5,7 +5,8 @@
 //!
 //! 1. A manifest has the filled range and the result of the tally (see `recount`).
 //! 2. The older runs that overlap the range are rewritten without void records, one at a time.
-//! 3. The index is rebuilt, and one more manifest is stored, so that neither lists an old run.
+//! 3. The index is rebuilt. One more manifest is stored, so that neither of the drive's two
+//!    manifests lists an old run.
 //! 4. The drive logs `Record::Healed`, and the next checkpoint omits the range.
 //!
 //! Progress is not stored. After a restart, retirement starts again.
@@ -51,8 +52,8 @@ impl Retirement {
     ) -> Option<Job<LsmOutcome>> {
         assert!(merges.is_idle(), "a merge under way writes by what was on record when it began");
         if self.0.is_none() {
-            // The listed ranges are what triggers the tally after a restart, so they must stay
-            // until its result is in a manifest.
+            // After a restart, the tally runs only if the drive still lists corrupt ranges. The
+            // ranges must therefore stay listed until the tally's result is in a manifest.
             let is_tallied = core.table.tallied.is_some_and(|at| at < core.saved.last.log.batch);
             self.0 = if is_tallied { Retiring::begin(&core.saved) } else { None };
         }
@@ -95,7 +96,7 @@ impl Retiring {
         let (last, store) = (&core.saved.last, &core.saved.store);
         let set = store.runs.set();
         // Rewrite the oldest run first, so that a corrupt block is dropped only after the outdated
-        // items below it (INV-FILL-3).
+        // items that it hides in older runs (INV-FILL-3).
         if let Some(at) = set.runs().iter().rposition(|run| self.concerns(run)) {
             let run: &Arc<Run> = &set.runs()[at];
             // Wait if the run has corruption that the manifest lacks, if its last rewrite failed,

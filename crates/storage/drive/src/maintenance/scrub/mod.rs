@@ -9,10 +9,11 @@
 //!
 //! The *book* (`value::scrub_state`) stores the pass's progress. Its *ledger* counts the shards
 //! that are still to be read, and a pass is complete only if none remain (INV-SCRUB-1). The book is
-//! logged every ten seconds and stored in every checkpoint. After a restart, the steps since then
-//! are repeated.
+//! logged every ten seconds and stored in every checkpoint. After a restart, the steps since the
+//! book was last saved are repeated.
 //!
-//! One step runs at a time. As with a client's read, the space that it reads cannot be reused.
+//! One step runs at a time. As with a client's read, the space that a step reads cannot be reused
+//! until the step has ended.
 
 pub(crate) mod owners;
 mod pace;
@@ -83,7 +84,8 @@ pub(crate) struct Scrub {
     named_from: ManifestScrubPosition,
     /// Whether this pass has read the manifests and their pages.
     named_read: bool,
-    /// How often in a row reading them has failed without showing corruption.
+    /// How many times in a row reading the manifests and their pages has failed without showing
+    /// corruption.
     named_tries: u32,
     pace: Pace,
     /// The time on the monotonic clock before which a failed read is not retried.
@@ -261,7 +263,8 @@ impl Scrub {
             }
             taken.add(ShardCount::one(len));
             if record.corrupt {
-                // The corruption is known, but a register that refers to the shard may not show it.
+                // The shard is already flagged as corrupt, but a register that refers to it may
+                // still show it as present.
                 read.add(ShardCount::one(len));
                 self.owners.want(operation);
                 continue;

@@ -1,9 +1,9 @@
 //! [`Owners`]: finds the registers that refer to corrupt shards.
 //!
-//! A shard's location has only its operation ID, so this takes a scan of all registers. Corruption
-//! is rare, and one scan searches for all shards that were reported before it began. Each register
-//! that is found goes to `verification`, which checks the shard again with the entry's geometry and
-//! records its loss. A shard without a register is only logged.
+//! A shard's location names only the operation ID and no register, so finding the registers takes a
+//! scan of all of them. Corruption is rare, and one scan searches for all shards that were reported
+//! before it began. Each register that is found goes to `verification`, which checks the shard
+//! again with the entry's geometry and records its loss. A shard without a register is only logged.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -38,7 +38,7 @@ pub(crate) struct Owners {
     /// The shards that the current scan searches for.
     sought: BTreeSet<OperationId>,
     named: VecDeque<OwningRegister>,
-    /// Taken while `verification` is checking shards from here.
+    /// This turn is taken while `verification` is checking shards that `Owners` passed to it.
     looks: Turn,
 }
 
@@ -67,8 +67,8 @@ impl Owners {
         self.named.len().min(ACCUSED_MAX)
     }
 
-    /// Takes the next register whose shard is to be checked, with the token for that check. `None`
-    /// if it has to wait.
+    /// Takes the next register whose shard is to be checked, with the token for that check. Returns
+    /// `None` if there is no such register, or if its check has to wait.
     pub(crate) fn next_named(
         &mut self,
         verification: &Verification,
@@ -123,7 +123,7 @@ impl Owners {
 }
 
 /// All registers in the runs that refer to one of the operations. The keys of corrupt blocks are
-/// skipped, because a range can stay lost until an operator accepts it.
+/// skipped, because a range can stay lost until an operator accepts the loss.
 fn find_owning_registers(
     base: &dyn Base,
     sought: &BTreeSet<OperationId>,
