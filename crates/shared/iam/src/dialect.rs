@@ -68,7 +68,7 @@ pub(crate) fn minio_values(ask: &PermissionQuery<'_>, key: &str) -> Option<Vec<S
     }
 }
 
-/// Whether MinIO takes the tags that the client sends for those of the existing object.
+/// Whether MinIO treats the tags in this request as if they were the existing object's tags.
 pub(crate) fn sets_tags(ask: &PermissionQuery<'_>) -> bool {
     writes_object(ask.facts.operation()) && !ask.action.starts_with("s3:Get")
 }

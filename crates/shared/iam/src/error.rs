@@ -60,7 +60,8 @@ impl PolicyError {
 
 /// Returns `; did you mean "..."?` if a known name is similar to `name`, and otherwise nothing.
 pub(crate) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
-    // No known name is longer, and computing edit distances for a huge text would take seconds.
+    // No known name is longer than this limit, and computing edit distances for a huge text would
+    // take seconds.
     const NAME_BYTES_MAX: usize = 100;
     if name.len() > NAME_BYTES_MAX {
         return String::new();

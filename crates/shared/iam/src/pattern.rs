@@ -25,7 +25,7 @@ const ARN_BYTES_MAX: usize = 1_200;
 pub(crate) struct PatternSyntax {
     /// Whether `*` and `?` are wildcards.
     pub wild: bool,
-    /// Whether `${...}` is a variable. It is in version 2012-10-17 of the language.
+    /// Whether `${...}` is a variable. Version 2012-10-17 of the policy language has variables.
     pub variables: bool,
 }
 
@@ -81,7 +81,8 @@ impl Pattern {
         if !self.has_variables {
             return self.matches(text, meter);
         }
-        // Most patterns differ before their first variable, whose value costs more than this check.
+        // Most patterns already fail to match before their first variable. Checking that part first
+        // is cheaper than looking up the variable's value.
         if let Some(start @ PatternPart::Text(_)) = self.runs[0].first()
             && after(slice::from_ref(start), text, meter).is_none()
         {

@@ -67,7 +67,7 @@ impl EventOrigin {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ObjectEvent {
-    /// S3's name if it has one, such as `s3:ObjectCreated:Put`.
+    /// The name of the event, such as `s3:ObjectCreated:Put`. It is S3's name if S3 has this event.
     pub name: String,
     /// The ID of the rule that selected it.
     pub rule: String,

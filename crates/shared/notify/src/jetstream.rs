@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 
 use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
 
-/// Events that are published before their confirmation is awaited.
+/// How many events are published before the client waits for their confirmations.
 const WINDOW: usize = 256;
 
 pub(crate) struct JetStreamClient {

@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
 
-/// Events that are published before their confirmation is awaited.
+/// How many events are published before the client waits for their confirmation.
 const WINDOW: usize = 256;
 
 /// The longest line from a server. Its `INFO` lists the addresses of its cluster.

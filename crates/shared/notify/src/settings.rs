@@ -34,9 +34,9 @@ pub(crate) enum KeyRole {
     Secret,
     /// A path, which only the environment may give.
     File,
-    /// MinIO's, without effect.
+    /// A setting of MinIO that is accepted but has no effect.
     Ignored,
-    /// MinIO's, and an error unless it is off or empty.
+    /// A setting of MinIO that is refused unless it is off or empty.
     Unsupported,
 }
 

@@ -76,8 +76,8 @@ pub struct EventTarget {
 }
 
 impl EventTarget {
-    /// A target with invalid or unreadable settings exists too. It reports the reason, and its
-    /// events wait.
+    /// Creates a target, even if its settings are invalid or unreadable. Such a target reports the
+    /// reason, and its events wait.
     #[must_use]
     pub fn new(
         name: TargetName,
@@ -199,7 +199,8 @@ fn client_of(
     let connector = connector.with_tls(tls_of(&settings));
     let tls = match (settings.requires_tls(), kind) {
         (true, _) => Some(connector.tls_config().map_err(|error| error.to_string())?),
-        // A NATS server says in its greeting whether it requires TLS. Others need no CAs.
+        // A NATS server says in its greeting whether it requires TLS. An error in loading the CAs
+        // is ignored here, because a server without TLS needs none.
         (false, TargetKind::Nats) => connector.tls_config().ok(),
         (false, _) => None,
     };

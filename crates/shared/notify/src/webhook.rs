@@ -80,7 +80,9 @@ impl WebhookClient {
         results
     }
 
-    /// A server with few workers queues requests, and would still process one that timed out.
+    /// Posts an event, and waits beyond `RESPONSE_TIMEOUT` if the server responds to other requests
+    /// meanwhile. A server with few workers queues requests, and would still process one that timed
+    /// out.
     async fn post_with_timeout(&self, json: &Bytes) -> Result<DeliveryResult, String> {
         let mut posting = pin!(self.post(json));
         for _ in 0..WAITS_MAX {
@@ -107,7 +109,8 @@ impl WebhookClient {
     }
 }
 
-/// A status that a handler may return for one bad event must not hold up the others.
+/// Classifies a response. A status that a handler may return for one bad event counts as a
+/// rejection of that event only, so that it does not hold up the other events.
 fn outcome_of(status: StatusCode) -> DeliveryResult {
     let why = || format!("the server returned {status}");
     match status.as_u16() {

@@ -37,7 +37,8 @@ pub struct DirectoryCaller<'a> {
     pub claims: Option<ProviderClaims<'a>>,
 }
 
-/// Claims that describe one token and not its user. A session keeps its own.
+/// Claims that describe one token and not its user. A session takes these from its own token, and
+/// not from the user's record.
 const TOKEN_CLAIMS: [&str; 4] = ["jwt:aud", "jwt:client_id", "jwt:jti", "jwt:scope"];
 
 fn user_claims(claims: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
@@ -139,7 +140,8 @@ pub struct IdentityPolicies<'a> {
     named: &'a [String],
     /// The name and the record of an external user.
     external: Option<(&'a str, &'a ExternalUser)>,
-    /// The settings' policies and the user's subject. They replace those of a token or record.
+    /// The policies that the node's settings assign to subjects, and this user's subject. If set,
+    /// the subject's policies replace those that a token or a record names.
     assigned: Option<(&'a SubjectPolicies, &'a str)>,
 }
 
@@ -148,8 +150,8 @@ impl<'a> IdentityPolicies<'a> {
         ProviderClaims { record: self.external.map(|(_, user)| user), session }
     }
 
-    /// Applies the node's settings to the OpenID user with these claims. `None` if they no longer
-    /// have the user's provider or subject.
+    /// Applies the node's settings to the OpenID user with these claims. Returns `None` if the
+    /// settings no longer have the user's provider or subject.
     fn under_settings(self, claims: &'a BTreeMap<String, String>) -> Option<Self> {
         // Imported keys got their policies from MinIO, and not through the settings.
         let providers = self.directory.providers.as_ref();

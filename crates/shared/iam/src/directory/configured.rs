@@ -12,8 +12,8 @@ pub trait ConfiguredProviders: Send + Sync + 'static {
     fn has_ldap(&self) -> bool;
 
     /// The policies that the settings assign to subjects of the provider that made these claims.
-    /// They are empty if tokens name their own policies, and `None` if the settings no longer have
-    /// the source of this user's policies.
+    /// The list is empty if tokens name their own policies. Returns `None` if the provider or
+    /// setting that gave this user their policies is no longer configured.
     fn subject_policies(&self, claims: &BTreeMap<String, String>) -> Option<&SubjectPolicies>;
 }
 

@@ -2,7 +2,8 @@
 
 use std::fmt::{self, Write as _};
 
-/// Far more than directories use, and small enough for a session token.
+/// The length limit of a DN. It is far more than LDAP servers use, and small enough for a session
+/// token.
 const BYTES_MAX: usize = 2048;
 
 /// The DN of a user or a group, with attribute names in lower case, no optional spaces, and one

@@ -230,7 +230,8 @@ impl ExternalRecord {
 pub struct ExternalUsers {
     /// By the name in [`super::Parent::Federated`].
     pub(super) records: BTreeMap<Arc<str>, ExternalRecord>,
-    /// The groups of all records, by name. Unused ones are not stored.
+    /// The groups of all records, by name. Groups that no record refers to any more are left out
+    /// when the directory is written.
     pub(super) groups: HashMap<String, Arc<ExternalGroup>>,
     pub(super) is_extended: bool,
     /// The policies of LDAP users, by the keys of their DNs.
@@ -240,7 +241,8 @@ pub struct ExternalUsers {
 }
 
 impl ExternalUsers {
-    /// Whether the directory fits the format that nodes below cluster level 4 read.
+    /// Whether there are no external users and no LDAP policies, as the format that nodes below
+    /// cluster level 4 read requires.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.user_policies.is_empty() && self.group_policies.is_empty()

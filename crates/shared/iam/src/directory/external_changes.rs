@@ -32,7 +32,8 @@ fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) 
         return;
     };
     let is_namesake = user.is_namesake_of(&known);
-    // A rebuilt LDAP server has new IDs too, so an administrator decides what is deleted.
+    // A new ID may also mean that the LDAP server was rebuilt, so an administrator decides whether
+    // the user's keys and policies are deleted.
     let needs_decision = is_namesake && directory.has_keys_or_settings(name);
     if is_namesake {
         end_sessions(directory, name, now);
@@ -53,8 +54,8 @@ fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) 
     }
 }
 
-/// See [`Directory::follow_move`]. Whatever the new name has already is kept, because the entry may
-/// have signed in there at a node that does not follow moves.
+/// See [`Directory::follow_move`]. Keys and policies that already exist under the new name are
+/// kept, because the user may have signed in with the new DN at a node that does not follow moves.
 pub(super) fn follow_move(directory: &mut Directory, former: &str, user: &LdapUser, now: u64) {
     let name = user.dn.key();
     let is_entry = |it: &ExternalUser| !user.id.is_empty() && it.id == user.id;
@@ -67,7 +68,8 @@ pub(super) fn follow_move(directory: &mut Directory, former: &str, user: &LdapUs
     let is_disabled = external.is_disabled(former);
     match external.records.get_mut(name.as_str()).filter(|record| is_entry(&record.user)) {
         Some(record) => record.is_disabled |= is_disabled,
-        // The DN was another entry's. The move is repeated once an administrator has decided.
+        // The record under the new DN belongs to another entry. The move is repeated once an
+        // administrator has decided what happens to that record.
         None => return,
     }
     external.records.remove(former);
@@ -94,8 +96,8 @@ pub(super) fn prune(directory: &mut Directory, now: u64) {
     Arc::make_mut(&mut directory.external).records.retain(|name, _| in_use.contains(&**name));
 }
 
-/// An LDAP user can be disabled before their first sign-in. Enabling accepts a namesake as the
-/// same person.
+/// Enables or disables an external user. An LDAP user can be disabled before their first sign-in.
+/// Enabling a user who has a namesake accepts that namesake as the same person.
 pub(super) fn enable(
     directory: &mut Directory,
     name: &str,
@@ -117,7 +119,8 @@ pub(super) fn enable(
 }
 
 /// Removes a user's keys, sessions and attached policies. A disabled user stays disabled, because
-/// their provider may still accept them, unless a namesake has taken their DN.
+/// their provider may still accept them. The exception is a user whose DN a namesake has taken:
+/// their record is removed.
 pub(super) fn remove(directory: &mut Directory, name: &str, now: u64) -> Result<(), ChangeError> {
     if directory.external.user(name).is_none() && !directory.has_keys_or_settings(name) {
         return Err(ChangeError::NoSuchUser { user: name.to_owned() });
@@ -145,7 +148,8 @@ pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
     *since = (latest + CLOCK_SKEW_MICROS).max(*since + 1);
 }
 
-/// See [`Directory::keep_local_sign_ins`]. Without a record, a session has its token's policies.
+/// See [`Directory::keep_local_sign_ins`]. The records from the standby's sign-ins are kept,
+/// because a session without a record would fall back to the policies in its own token.
 pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) {
     for (name, record) in local.external.records.iter().filter(|_| local.external.is_extended) {
         let parent = Parent::Federated(name.clone());

@@ -45,7 +45,7 @@ pub const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 900..=31_536_000;
 /// not report when a user is removed.
 pub const OPENID_KEY_MICROS_MAX: u64 = 90 * 86_400 * 1_000_000;
 
-/// How far the clock of a client can be ahead when its signatures are still accepted.
+/// How far a client's clock can be ahead before its signatures are refused.
 pub(super) const CLOCK_SKEW_MICROS: u64 = 900_000_000;
 
 /// The prefix of sessions' access keys, which stored keys must not have. Secret scanners recognise

@@ -271,9 +271,10 @@ impl Directory {
         Arc::make_mut(&mut self.external).put(name, newest, 0);
     }
 
-    /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user who
-    /// signed in at the standby with a later token that grants something else has no policies until
-    /// the next sign-in. The standby keeps its sign-in log, which may get entries meanwhile.
+    /// Prepares the primary site's directory to replace `local` at a standby. If an OpenID user
+    /// signed in at the standby with a token that is newer than the primary's and grants something
+    /// else, that user has no policies until their next sign-in. The standby keeps its sign-in log,
+    /// which may get entries meanwhile.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
         self.log = local.log;
@@ -286,7 +287,8 @@ impl Directory {
         }
     }
 
-    /// Whether an OpenID user's sessions were ended after the provider issued a token.
+    /// Whether an OpenID user's sessions were ended after `token_micros`, the time at which the
+    /// provider issued their token.
     #[must_use]
     pub fn is_token_revoked(&self, name: &str, token_micros: u64) -> bool {
         // The stored time is later than the actual revocation by the allowance for clock skew.

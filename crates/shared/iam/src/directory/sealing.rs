@@ -99,7 +99,8 @@ impl SealingKeys {
         seal(&self.current.stored, context, plain, random)
     }
 
-    /// Decrypts such a value, and returns whether the current key encrypted it.
+    /// Decrypts the result of [`Self::seal_value`]. Returns the value and whether the current key
+    /// encrypted it, or `None` if no key can decrypt it.
     #[must_use]
     pub fn open_value(&self, context: &str, sealed: &[u8]) -> Option<(Vec<u8>, bool)> {
         let mut keys = std::iter::once(&self.current).chain(&self.earlier).enumerate();

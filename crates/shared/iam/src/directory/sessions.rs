@@ -37,8 +37,8 @@ use crate::{Policy, PolicyError, PolicyKind};
 const PLAIN: u8 = 1;
 const DEFLATED: u8 = 2;
 
-/// The most content that is not compressed: a token of 4,096 characters. Nodes of earlier releases
-/// accept no longer tokens, and no compressed ones.
+/// The size of the largest content that is left uncompressed, which gives a token of 4,096
+/// characters. Nodes of earlier releases accept neither longer tokens nor compressed ones.
 const PLAIN_BYTES_MAX: usize = 4096 / 4 * 3 - (1 + 8 + 12 + 16);
 
 /// The number of random characters in a session's access key, which gives 70 bits.

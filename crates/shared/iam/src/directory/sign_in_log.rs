@@ -28,7 +28,7 @@ pub(super) struct SignInLogPosition {
     /// Distinguishes the pages of this log from those that an earlier one has left in the ring.
     id: u128,
     page: u64,
-    /// The included entries of `page`.
+    /// How many entries of `page` the directory includes.
     entries: u64,
     /// `page` and `entries` as the stored directory has them.
     stored: (u64, u64),
@@ -126,15 +126,16 @@ pub fn slot(directory: &Directory) -> Option<u64> {
     directory.log.map(|at| at.page % LOG_SLOTS)
 }
 
-/// A number that changes with each entry that is applied to the stored directory; 0 for none.
+/// A number that changes with each log entry that is applied in memory on top of the stored
+/// directory. It is 0 if no entry has been applied.
 #[must_use]
 pub fn progress(directory: &Directory) -> u128 {
     let moved = directory.log.filter(|at| (at.page, at.entries) != at.stored);
     moved.map_or(0, |at| (u128::from(at.page) << 64) | u128::from(at.entries))
 }
 
-/// Applies the new entries in `content`, which is that of the current [`slot`], or empty if
-/// that does not exist. The directory is copied only if there are any.
+/// Applies the new entries in `content`, which is the document in the current [`slot`], or empty if
+/// there is no such document. The directory is copied only if its position in the log changes.
 ///
 /// # Errors
 /// [`DirectoryError`] if the page is corrupt, or has been replaced by a later one.
@@ -160,8 +161,8 @@ pub fn apply(directory: &mut Arc<Directory>, content: &[u8]) -> Result<(), Direc
     Ok(())
 }
 
-/// The content of [`slot`] with one more entry. `None` if the directory must be
-/// rewritten instead, because it has no log, the ring is full, or it is at its size limit.
+/// The content of [`slot`] with one more entry. `None` if the directory must be rewritten instead,
+/// because it has no log, is at its size limit, or has a full ring.
 #[must_use]
 pub fn extend(directory: &Directory, content: &[u8], sign_in: &LoggedSignIn) -> Option<Vec<u8>> {
     let at = directory.log.filter(|at| at.page - at.stored.0 < LOG_SLOTS)?;

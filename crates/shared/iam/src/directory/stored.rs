@@ -21,9 +21,9 @@ use crate::Policy;
 const MAGIC: &[u8; 7] = b"HFUSERS";
 /// The version with the position in a sign-in log.
 const VERSION: u8 = 4;
-/// The version with external users that cluster level 5 allows.
+/// The version that cluster level 5 allows, with extended records of external users.
 const THIRD_VERSION: u8 = 3;
-/// The version with external users that cluster level 4 allows.
+/// The version that cluster level 4 allows, which is the first with external users.
 const SECOND_VERSION: u8 = 2;
 /// The version without external users. It is written whenever it suffices.
 const FIRST_VERSION: u8 = 1;

@@ -26,8 +26,8 @@ impl Directory {
         }
     }
 
-    /// Whether a user or an access key has this secret key. It is not for authentication, because
-    /// its time depends on the secret.
+    /// Whether a user or an access key has this secret key. Do not use this for authentication,
+    /// because the comparison does not take constant time.
     #[must_use]
     pub fn has_secret(&self, access_key: &str, secret: &str) -> bool {
         self.secret_matches(access_key, |stored| stored == secret)

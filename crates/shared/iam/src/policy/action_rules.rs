@@ -60,8 +60,8 @@ pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> 
         "s3:PutObjectTagging" if writes_object(operation) => ("s3:PutObject", true),
         "s3:GetObjectTagging" if operation == "CopyObject" => ("s3:GetObject", true),
         "s3:GetObject" if is_upload => ("s3:PutObject", true),
-        // MinIO has no actions for these. The setters can make a bucket public, so a user who may
-        // not set the bucket's policy must not get them through a wildcard.
+        // MinIO has no actions for these. The `Put` actions can make a bucket public, so a user who
+        // may not set the bucket's policy must not get them through a wildcard.
         "s3:PutBucketAcl"
         | "s3:PutObjectAcl"
         | "s3:PutObjectVersionAcl"

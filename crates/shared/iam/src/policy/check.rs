@@ -15,8 +15,9 @@ use crate::{
     pattern::{Pattern, PatternSyntax},
 };
 
-/// Actions such as `s3:*Object` in one policy. Each is compared with hundreds of names whenever a
-/// node reads the policy, and any user can store policies on their access keys.
+/// The most actions with a wildcard other than a final `*`, such as `s3:*Object`, in one policy.
+/// Each is compared with hundreds of names whenever a node reads the policy, and any user can store
+/// policies on their access keys.
 const SEARCHING_ACTIONS_MAX: usize = 100;
 
 /// Refuses a policy that would take long to read.
@@ -152,8 +153,8 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
 
 /// Rejects actions that fit none of the statement's resources.
 ///
-/// A bucket policy must not apply a bucket action to objects only. It may apply an object action to
-/// the bucket only, which allows nothing, because the tests of S3 clients rely on that. In an
+/// A bucket policy must not apply a bucket action to objects only. Applying an object action to the
+/// bucket only allows nothing, but is accepted because the tests of S3 clients rely on it. In an
 /// identity policy, one action that fits is enough, as in IAM.
 fn check_fit(
     kind: PolicyKind<'_>,

@@ -90,7 +90,7 @@ impl Policy {
         Self::read_new(dialect, text, Some(kind))
     }
 
-    /// Reads an edit of this policy, which keeps its dialect.
+    /// Reads an edited text of this policy. The result has the same dialect as this policy.
     ///
     /// # Errors
     /// As for [`Self::parse`].

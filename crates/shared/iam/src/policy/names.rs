@@ -6,7 +6,8 @@ use crate::{
     ask::PermissionQuery, budget::Budget, condition::ConditionValues, context::PolicyContext,
 };
 
-/// The most patterns from one policy. Resources times prefixes could be millions.
+/// The most patterns that are returned for one policy. Combining each resource with each prefix
+/// could give millions.
 const PATTERNS_MAX: usize = 1_000;
 
 impl Policy {

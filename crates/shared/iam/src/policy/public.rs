@@ -61,7 +61,8 @@ fn is_fixed(condition: &Condition) -> bool {
     }
 }
 
-/// Whether a network is small enough to count as a restriction. The private IPv4 ranges all are.
+/// Whether a network is small enough to count as a restriction. All private IPv4 ranges are small
+/// enough.
 const fn is_narrow(network: &IpNetwork) -> bool {
     network.prefix_bits >= if network.start.is_ipv4() { 8 } else { 32 }
 }

@@ -90,7 +90,8 @@ impl<'a> ResolvedQuery<'a> {
     }
 }
 
-/// The `Action` and `Resource` elements of a statement. `None` covers everything.
+/// The `Action` and `Resource` elements of a statement. An element that is `None` covers
+/// everything.
 #[derive(Debug, Clone)]
 pub(super) struct Targets {
     actions: Option<Actions>,
@@ -171,8 +172,8 @@ impl Targets {
 struct Actions {
     /// Actions that apply to the resources of the statement.
     here: ActionSet,
-    /// Actions that apply whatever its resources are: `admin:ServerInfo` has none. A `*` on one
-    /// bucket does not include them.
+    /// Actions that apply regardless of the statement's resources, because they have no resource,
+    /// such as `admin:ServerInfo`. The action `*` on one bucket does not include them.
     anywhere: ActionSet,
     /// Actions that `Action` lists by their full names.
     spelled: ActionSet,
@@ -232,7 +233,8 @@ impl Resources {
             return false;
         }
         // MinIO also accepts an exact match without the trailing slash. Where a match takes access
-        // away, a wildcard gets that second try too, so that a Deny on `*-secret` has an effect.
+        // away, a pattern with a `*` is also tried without the slash, so that a Deny on `*-secret`
+        // has an effect.
         let trimmed = resource.strip_suffix('/').filter(|_| context.dialect == Dialect::Minio);
         let restricts = denies != self.is_negated;
         let matches = |pattern: &Pattern| {

@@ -1,7 +1,8 @@
 //! One connection to a Kafka broker.
 //!
-//! A broker stores a batch that exceeds a quota, and asks for a pause before the next one.
-//! rskafka's client sends that batch again after each pause, so only its protocol layer is used.
+//! If a batch exceeds a quota, the broker still stores it, and asks for a pause before the next
+//! one. rskafka's client would send the stored batch again after each pause, so this module uses
+//! only rskafka's protocol layer.
 
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 

@@ -150,7 +150,7 @@ impl KafkaSession {
         join_all(sending).await.concat()
     }
 
-    /// Sends events to the leader of their partitions, until it is unavailable.
+    /// Sends events to the broker that leads their partitions. Stops when a whole request fails.
     async fn send_to(
         &self,
         leader: i32,

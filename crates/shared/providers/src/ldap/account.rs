@@ -12,13 +12,15 @@ const ID_ATTRIBUTES: [&str; 3] = ["objectGUID", "nsUniqueId", "entryUUID"];
 /// Whether an attribute's value blocks the account at a Unix time.
 type BlockTest = fn(&str, i64) -> bool;
 
-/// When OpenLDAP locked the account. It keeps this until the next sign-in, even after the lockout.
+/// The attribute with the time at which OpenLDAP locked the account. OpenLDAP keeps it until the
+/// next sign-in, even after the lockout has ended.
 const LOCKED_TIME: &str = "pwdAccountLockedTime";
 
 /// The DN of the account's password policy, unless the server's default applies.
 pub(super) const PASSWORD_POLICY: &str = "pwdPolicySubentry";
 
-/// Active Directory's flags, of which it clears [`LOCKED_OUT`] when a lockout ends.
+/// The attribute with the account flags that Active Directory computes. The server clears
+/// [`LOCKED_OUT`] in it when a lockout ends.
 const COMPUTED_FLAGS: &str = "msDS-User-Account-Control-Computed";
 const DISABLED: i64 = 0x2;
 const LOCKED_OUT: i64 = 0x10;
@@ -111,7 +113,7 @@ fn is_past_file_time(value: &str, now: i64) -> bool {
     value.parse::<i64>().is_ok_and(|steps| steps > 0 && steps / 10_000_000 <= now + SECONDS_TO_1970)
 }
 
-/// Days since 1970. Tools write 0 or -1 for never.
+/// Whether the day in `value`, counted from 1970, has begun. Tools write 0 or -1 for never.
 fn is_past_day(value: &str, now: i64) -> bool {
     value.parse::<i64>().is_ok_and(|day| day > 0 && day <= now / 86_400)
 }

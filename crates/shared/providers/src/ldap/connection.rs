@@ -21,7 +21,8 @@ const SUCCESS: u32 = 0;
 const ADMIN_LIMIT_EXCEEDED: u32 = 11;
 const NO_SUCH_OBJECT: u32 = 32;
 
-/// Within the default limits of OpenLDAP and Active Directory.
+/// The number of entries in one page of a search. It is within the default limits of OpenLDAP and
+/// Active Directory.
 const PAGE_ENTRIES: i32 = 500;
 
 /// Ends a search at a server that never sends the last page.
@@ -192,7 +193,7 @@ impl LdapConnection {
     }
 }
 
-/// Empty after the last page.
+/// The cookie with which to request the next page of a search. It is empty after the last page.
 fn next_cookie(result: &LdapResult) -> Vec<u8> {
     let paging = result.ctrls.iter().find(|it| matches!(it.0, Some(ControlType::PagedResults)));
     paging.map(|control| control.1.parse::<PagedResults>().cookie).unwrap_or_default()

@@ -41,9 +41,9 @@ pub(super) async fn find_end(
     })
 }
 
-/// The policies that may be the default. Only the server's own configuration names it, so this
-/// returns the policies in the user's tree that no account names. If accounts name all of them, it
-/// returns all.
+/// The policies that may be the default. Only the server's own configuration says which one is the
+/// default, so this returns the policies in the user's tree that no account refers to. If every
+/// policy is referred to, it returns all of them.
 async fn possible_defaults(connection: &mut LdapConnection, user: &str) -> Vec<SearchEntry> {
     // The shortest suffixes of the DN are outside the server's tree, and their searches fail.
     for (at, _) in user.rmatch_indices(',') {

@@ -23,7 +23,8 @@ pub(super) struct LdapQueries<'a> {
     pub(super) connection: LdapConnection,
     pub(super) settings: &'a LdapSettings,
     pub(super) now_seconds: i64,
-    /// Collects the missing group base DNs during a refresh. Otherwise they are errors.
+    /// Collects the missing group base DNs during a refresh. Outside a refresh this is `None`, and
+    /// a missing base DN is an error.
     pub(super) missing_group_bases: Option<Vec<String>>,
     /// Set when an account is found to be locked after wrong passwords.
     pub(super) lockout: Option<LockoutEnd>,
@@ -179,8 +180,9 @@ impl<'a> LdapQueries<'a> {
         self.with_groups(&entry, name).await.map(Some)
     }
 
-    /// The entry that `typed` finds, unless another one has the same login name. A filter that also
-    /// accepts a mail address would otherwise give two people one `ldap:username`.
+    /// The entry that the user filter finds for the name `typed`, unless another entry has the same
+    /// login name. A filter that also accepts a mail address would otherwise give two people one
+    /// `ldap:username`.
     async fn only_entry(&mut self, typed: &str) -> Result<Option<SearchEntry>, String> {
         let mut entries = self.entries_named(typed).await?;
         if entries.is_empty() {
@@ -223,7 +225,8 @@ impl<'a> LdapQueries<'a> {
     }
 
     async fn with_groups(&mut self, entry: &SearchEntry, typed: &str) -> Result<LdapUser, String> {
-        // Servers ignore case and spaces, so the typed name could evade a policy's condition.
+        // The login name comes from the entry if possible. Servers ignore case and spaces, so a
+        // user could type a spelling that evades a policy's condition.
         let names = self.login_names(entry);
         let username = names.first().cloned().unwrap_or_else(|| typed.trim().to_lowercase());
         let search = &self.settings.groups;

@@ -18,7 +18,7 @@ const FAILURE: &str = "cannot refresh LDAP users completely, so some may keep th
 const UNKNOWN_LOCKOUT: &str = "the keys of this locked account are refused until its next sign-in; \
      let the lookup account read the pwdLockoutDuration of its password policy";
 
-/// Limits the rounds for lockouts that end close together.
+/// The shortest pause between two rounds, so that lockouts that end close together share a round.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Changes are stored after this time, so that they do not wait for the end of a long refresh.
@@ -45,7 +45,8 @@ pub fn keep_refreshing(client: LdapClient, services: &Services, clock: Arc<dyn C
 /// Users who are locked out, each with the Unix time at which that may have ended.
 type Lockouts = Vec<(DistinguishedName, i64)>;
 
-/// Between two refreshes of all users, it refreshes those whose lockout ends.
+/// The worker that refreshes all LDAP users at an interval. In between, it refreshes each user
+/// whose lockout ends.
 struct LdapRefresher {
     client: LdapClient,
     users: Arc<Users>,
@@ -101,7 +102,8 @@ pub async fn refresh_once(client: &LdapClient, users: &Users) {
     }
 }
 
-/// Refreshes `only` these users, or else all, and adds those who are locked out to `lockouts`.
+/// Refreshes the users in `only`, or all users if it is `None`. Adds those who are locked out to
+/// `lockouts`.
 async fn refresh(
     client: &LdapClient,
     users: &Users,

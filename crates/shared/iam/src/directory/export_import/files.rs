@@ -30,20 +30,20 @@ pub struct ExportFiles {
     pub federated_policies: BTreeMap<String, Mapping>,
     /// The dialects of the documents. Only Holdfast writes this file, and MinIO ignores it.
     pub dialects: Option<Dialects>,
-    /// What is known about the source's use of LDAP. No file has it.
+    /// What is known about how the exporting cluster used LDAP. This is not stored in the archive.
     pub ldap: SourceLdap,
 }
 
-/// How MinIO used LDAP, which decides the entries that it honoured.
+/// How MinIO used LDAP. This decides which of the exported entries were in effect there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceLdap {
-    /// Whether LDAP may have been on.
+    /// Whether LDAP may have been on, in which case MinIO ignored its local users.
     pub doubts_local_users: bool,
-    /// Whether LDAP may have been off.
+    /// Whether LDAP may have been off, in which case the keys of LDAP users are imported disabled.
     pub doubts_ldap_keys: bool,
-    /// Whether its release normalises a DN before it looks up policies; `None` if unknown.
+    /// Whether that MinIO release normalises a DN before it looks up policies; `None` if unknown.
     pub normalises: Option<bool>,
-    /// DNs as the LDAP server capitalises them, by their keys.
+    /// DNs as the LDAP server capitalises them, indexed by `DistinguishedName::key`.
     pub spellings: BTreeMap<String, String>,
 }
 

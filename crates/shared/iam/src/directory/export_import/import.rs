@@ -299,7 +299,8 @@ impl<'a> Importing<'a, '_> {
         Ok(())
     }
 
-    /// Records the external owner of a key. A record that a sign-in has written is newer.
+    /// Records the external owner of a key. A record that a sign-in has written is kept, because it
+    /// is newer than the archive.
     fn external_owner(
         &mut self,
         key: &ExportedKey,

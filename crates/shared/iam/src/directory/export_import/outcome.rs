@@ -45,7 +45,7 @@ pub enum EntryOutcome {
     Skipped(String),
     /// The entry was not imported because it would have no effect, for this reason.
     LeftOut(&'static str),
-    /// It has less access than the files give it, for this reason. This is not a failure.
+    /// The entry has less access than the files give it, for this reason. This is not a failure.
     Withheld(String),
     /// Its policy was imported as it is, but allows less here, as this text explains.
     Narrowed(String),

@@ -14,7 +14,8 @@ use crate::directory::{Directory, DistinguishedName};
 const VARYING_ACTIONS: [&str; 3] =
     [r#""Action":"kms:"#, r#""Action":"sts:"#, r#""Action":"admin:CreateUser""#];
 
-/// `here` has the names that the policies of `files` have in `directory`.
+/// Returns a failure for each such policy. `here` maps the name of each policy in `files` to its
+/// name in `directory`, or to `None` if it was not imported.
 pub(super) fn check(
     files: &ExportFiles,
     here: &BTreeMap<String, Option<String>>,

@@ -1,8 +1,8 @@
 //! Repeated imports, which update the entries from earlier passes to match the other cluster.
 //!
 //! The import *owns* the entries that were created since its first pass began. Only these are
-//! changed or removed. A group has no time of creation, so its last change counts, and it must not
-//! have older users as members.
+//! changed or removed. A group has no time of creation, so the import owns a group if the group was
+//! last changed since then and the import owns all of its members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,8 @@ impl<'a> Importing<'a, '_> {
         self.tell(kind, name, Err(outcome));
     }
 
-    /// As [`Self::update`], but only reports an entry that the import does not own.
+    /// As [`Self::update`] if the import owns the entry. Otherwise the entry stays unchanged, and
+    /// is reported as a failure.
     fn update_if(&mut self, is_owned: bool, kind: ImportedKind, name: &str, change: Change) {
         match is_owned {
             true => self.update(kind, name, change),
@@ -187,7 +188,8 @@ impl<'a> Importing<'a, '_> {
         self.detach(detached);
     }
 
-    /// The policies by the key of each DN. MinIO can have several spellings of one.
+    /// Collects the policies under the key of each DN, because MinIO can have mappings for several
+    /// spellings of the same DN.
     fn policies_by_dn(
         &self,
         mappings: impl Iterator<Item = (&'a String, &'a Mapping)>,
@@ -212,8 +214,8 @@ impl<'a> Importing<'a, '_> {
         }
     }
 
-    /// Removes or reports what the import owns and the files lack. Each entry comes before those
-    /// that it refers to.
+    /// Removes or reports what the import owns and the files lack. Keys are handled first, then
+    /// groups, users and policies, so that an entry is removed before those that it refers to.
     pub(super) fn handle_leftovers(&mut self) {
         let Some(update) = self.update else { return };
         let files = self.files;

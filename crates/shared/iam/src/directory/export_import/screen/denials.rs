@@ -1,4 +1,5 @@
-//! A user whose Deny was not imported must not keep the Allow that it limited.
+//! Withholds access from users whose Deny was not imported. They must not keep an Allow that this
+//! Deny limited.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,8 +57,9 @@ impl ScreenedFiles {
         by_user
     }
 
-    /// Gives `BLOCKING_POLICY` to each LDAP user or group that would lose a Deny. One missing
-    /// policy is enough for that, because a mapping is attached either completely or not at all.
+    /// Gives `BLOCKING_POLICY` to each LDAP user or group that would lose a Deny. The Deny is lost
+    /// if any policy of the same mapping was not imported, because a mapping is attached either
+    /// completely or not at all.
     fn block_ldap_holders(&mut self, denying: &BTreeSet<String>, names: &LocalNames) {
         let count = self.withheld.len();
         for (kind, mappings) in [

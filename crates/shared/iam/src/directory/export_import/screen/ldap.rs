@@ -6,7 +6,8 @@ use std::{collections::BTreeMap, fmt::Write as _, mem};
 use super::{ImportedKind, ScreenedFiles, denials::BLOCKING_POLICY, has_effect, withheld};
 use crate::directory::{DistinguishedName, export_import::files::Mapping};
 
-/// By the key of each DN that has policies, the spelling that MinIO uses, if that is certain.
+/// Maps the key of each DN that has policies to the spelling under which MinIO looks them up, or to
+/// `None` if that spelling is not certain.
 type UsedSpellings = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {
@@ -52,7 +53,8 @@ impl ScreenedFiles {
         candidates.into_iter().map(|(key, all)| (key, only(all))).collect()
     }
 
-    /// The mappings stay in the files, so that a repeated import detaches their policies.
+    /// Removes the access that a mapping grants if MinIO may not have used that mapping. The
+    /// mapping itself stays in the files, so that a repeated import detaches its former policies.
     fn withhold_unused(&mut self, kind: ImportedKind, used: &UsedSpellings) {
         let mut mappings = mem::take(self.mappings_mut(kind));
         for (name, mapping) in &mut mappings {

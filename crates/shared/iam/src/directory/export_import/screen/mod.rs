@@ -43,7 +43,8 @@ impl ScreenedFiles {
         screened
     }
 
-    /// MinIO ignores the name of a deleted policy. Here it could name another policy.
+    /// Removes the names of deleted policies from the mappings. MinIO ignores such a name, but in
+    /// this cluster it could refer to another policy.
     fn drop_deleted_policies(&mut self) {
         let files = &mut self.files;
         let exists =
@@ -74,7 +75,8 @@ impl ScreenedFiles {
         }
     }
 
-    /// In Holdfast, a disabled group only stops contributing its own policies.
+    /// Disables the members of disabled groups, because MinIO refuses them. In Holdfast, a disabled
+    /// group only stops contributing its own policies.
     fn disable_members_of_disabled_groups(&mut self, original: &ExportFiles) {
         for (name, group) in original.groups.iter().filter(|(_, it)| is_off(&it.status)) {
             let why = format!("MinIO refuses all members of the disabled group `{name}`");

@@ -139,7 +139,8 @@ fn record_of(key: &ExportedKey, mapping: &Mapping) -> ExternalUser {
     let mut policies: Vec<String> = names.map(str::to_owned).collect();
     policies.sort_unstable();
     let mut user = ExternalUser::of_openid(&policies, &claims);
-    // A token from before the last sign-in to MinIO must not replace its policies.
+    // A token that is older than the user's last sign-in to MinIO must not replace the policies
+    // from that sign-in.
     if key.claims.contains_key("iat") {
         user.token_micros = mapping.updated_at.0 / 1_000_000 * 1_000_000;
     }
