@@ -44,7 +44,8 @@ pub fn backup_register() -> RegisterKey {
     RegisterKey::document(DOCUMENT)
 }
 
-/// The time limit of the backup that an entry of [`backup_register`] shows in progress.
+/// The time limit of the backup in progress, read from an entry of [`backup_register`]. `None` if
+/// the entry shows no backup.
 #[must_use]
 pub fn backup_limit_micros(entry: &Entry) -> Option<u64> {
     let document = MoveDocument::decode(&entry.metadata[..]).ok()?;

@@ -51,8 +51,9 @@ const REGISTERS_AT_ONCE: usize = 512;
 /// Unreadable keys and a full target do not count.
 const FAILED_KEYS_MAX: usize = 31;
 
-/// After this many thaws, large keys are copied during the freeze instead of being left behind,
-/// because the bucket's record may have no space for their ranges.
+/// After a window's freeze has timed out (was thawed) this many times, large keys are copied during
+/// the freeze instead of being left behind in the source, because the bucket's record may have no
+/// space for their ranges.
 const THAWS_WITH_KEYS_LEFT: u8 = 3;
 
 /// What a scan shows of a register.
@@ -156,7 +157,8 @@ impl<'a> Pass<'a> {
     }
 
     /// For each register that either set shows, writes a tombstone in the set that does not own its
-    /// key. That also covers writes that only a few drives of that set have accepted (INV-MOVE-5).
+    /// key. The tombstone also covers writes that only a few drives of that set have accepted
+    /// (INV-MOVE-5).
     pub(super) async fn clear(self) -> Result<(), StoreError> {
         let _busy = self.claim.busy.read().await;
         let permits = &Semaphore::new(REGISTERS_AT_ONCE);
@@ -305,8 +307,8 @@ impl<'a> Pass<'a> {
             && self.window.range != KeyRange::single(key)
     }
 
-    /// Whether a register has to be copied. The parts of an upload that is not in
-    /// [`UploadPhase::Open`] do not, because a completed object is copied with its bytes.
+    /// Whether a register has to be copied. The parts of an upload are copied only while it is in
+    /// [`UploadPhase::Open`], because a completed object is copied with its bytes.
     fn is_wanted(&self, key: &RegisterKey) -> bool {
         let upload = &key.name[..key.name.len().saturating_sub(size_of::<u16>())];
         key.space != Keyspace::Part || self.ledger.lock().open_uploads.contains(upload)

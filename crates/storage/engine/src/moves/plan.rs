@@ -27,7 +27,8 @@ const WINDOW_BYTES_MIN: u64 = 512 << 20;
 /// The smallest budget of registers for one set in a window, however many sets share the total.
 const REGISTERS_MIN: usize = 500;
 
-/// Unless a rate limit or a full set keeps windows small, this many bodies fit for each node.
+/// Unless a rate limit or a full set keeps windows small, a window has room for at least this many
+/// bodies for each node.
 const BODIES_PER_NODE: u64 = 4;
 
 /// This many new keys in a row are taken as a sign of a client that appends rising keys.
@@ -42,7 +43,8 @@ struct WindowBudget {
     bytes: u64,
     /// The number of source sets, which share the free space of the targets.
     sources: u64,
-    /// The most bytes that one body is counted as, because only one node can work on it.
+    /// A larger body counts as only this many bytes. Only one node can work on a body, so a window
+    /// needs several bodies to keep all nodes busy.
     body_bytes_max: u64,
 }
 

@@ -49,9 +49,9 @@ impl RestoreDocument {
 pub struct RestoreState<'a>(pub(crate) &'a Moves);
 
 impl RestoreState<'_> {
-    /// Ends the backup that the copies were taken in, and pauses replication if there was one. The
-    /// caller then adds a separation to the layout. The stored document already allows for that
-    /// one, so it does not pause replication.
+    /// Records that the cluster was restored. If its drives were copied during a backup, this ends
+    /// that backup and pauses replication. The caller then adds a separation to the layout. The
+    /// stored document already counts that separation, so adding it does not pause replication.
     ///
     /// # Errors
     /// When a set has no write quorum.
@@ -99,8 +99,8 @@ impl RestoreState<'_> {
         if read_progress(&self.0.buckets).await?.backup_until_micros > 0 {
             let record = BackupRecord::read(self.0.sets.at(self.0.sets.registry_index())?).await?;
             // Copies that were taken node by node have no quorum until they are accepted. The copy
-            // of a single node, or copies taken under a hold, start normally and look like a
-            // restart.
+            // of a single node, or copies taken while the backup held back all writes, start
+            // normally and look like a restart.
             let just_starts = self.0.sets.layout().nodes.len() == 1 || record.hold_until_micros > 0;
             may_be_copy =
                 is_accepting || (just_starts && record.started_micros < self.0.started_micros);

@@ -37,8 +37,8 @@ const ONE_NODE_BYTES_PER_SECOND: u64 = 32 << 20;
 /// before another node noticed it.
 const TASKS_MIN: u64 = 8;
 
-/// The tasks of a window for each node, so that fast nodes can take more than slow ones.
-/// `TASKS_MAX` limits their total.
+/// A window is split into about this many tasks for each node, so that fast nodes can take more
+/// than slow ones. `TASKS_MAX` limits their total.
 const TASKS_PER_NODE: u64 = 16;
 const TASKS_MAX: u64 = 256;
 
@@ -103,7 +103,7 @@ pub(super) async fn split(pass: Pass<'_>) -> Result<Vec<CopyTask>, StoreError> {
     Ok(tasks.map(|(task, index)| CopyTask { index, ..task }).collect())
 }
 
-/// The work of one task; `None` if the window is not worth sharing.
+/// The amount of work for one task, in bytes; `None` if the window is not worth sharing.
 fn task_bytes(pass: Pass<'_>, keys: &[KeyWork]) -> Option<u64> {
     let sizes = || keys.iter().flat_map(|key| &key.versions).map(|(_, bytes)| *bytes);
     let bytes: u64 = sizes().sum();
@@ -258,7 +258,8 @@ impl TaskWorker<'_> {
         tasks
     }
 
-    /// Takes a task unless another node has, copies what it can, and reports that.
+    /// Takes a task unless another node has, copies what it can, and stores the receipts in the
+    /// task.
     async fn work_on(&self, offered: CopyTask) -> Result<(), StoreError> {
         let taken = CopyTask { worker: Some(self.claim.mover), ..offered.clone() };
         if !self.advance(&offered, &taken).await? {

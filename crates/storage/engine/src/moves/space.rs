@@ -36,7 +36,8 @@ pub(crate) async fn measure(moves: &Moves) {
     moves.is_urgent.store(is_urgent, Relaxed);
 }
 
-/// Whether the goal gives the set's pool a smaller share than some map from `since` on.
+/// Whether the goal gives the set's pool a smaller share than any one of the earlier maps does,
+/// starting with the map `since`.
 fn loses_keys(layout: &Layout, set: &Set, since: u32) -> bool {
     let Some(pool) = layout.pool_of(set.index()) else { return false };
     let share = |map| layout.map(MapId(map)).map_or(0.0, |map| map.share(pool));
@@ -44,7 +45,8 @@ fn loses_keys(layout: &Layout, set: &Set, since: u32) -> bool {
     (since..goal).any(|map| share(map) > share(goal))
 }
 
-/// The fullest drive that a write needs; `None` if too few have replied.
+/// The fullest of the drives that a write needs to be acknowledged, if it uses the emptiest ones;
+/// `None` if too few have replied.
 fn limiting_drive<'a>(set: &Set, answers: &'a DriveResults) -> Option<&'a DriveFacts> {
     let members = set.drives.members.now();
     let replies = members.slots.iter().filter_map(|slot| match answers.get(&slot.drive) {

@@ -116,7 +116,7 @@ impl<'a> WindowStamp<'a> {
         }
     }
 
-    /// Returns whether the work continues under a newer stamp than `used`.
+    /// Looks for a newer stamp than `used`, and returns whether the work can continue under one.
     async fn refresh(&self, used: BucketStamp) -> Result<bool, StoreError> {
         if self.window.state == WindowState::Frozen || !self.subject.is_bucket() {
             return Ok(false);

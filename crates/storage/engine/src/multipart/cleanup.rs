@@ -60,8 +60,9 @@ const SWEEP_NAMES: usize = 1_000;
 impl UploadParts<'_> {
     /// Frees a finished upload's parts in the background, as soon as the drives allow.
     ///
-    /// If the upload certainly `has_ended`, this continues under newer bucket stamps. That is safe
-    /// even if the key has moved, because no mover needs the parts of such an upload.
+    /// `has_ended` says that the upload is known to be completed or aborted. The cleanup then
+    /// continues under newer bucket stamps. That is safe even if the key has moved, because no
+    /// mover needs the parts of such an upload.
     pub(super) fn clean_up_soon(self, has_ended: bool) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
@@ -390,8 +391,9 @@ impl Uploads {
         let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
             if !uploads.is_empty() {
-                // Refresh the cached bucket record. If it is outdated and places these keys in
-                // another set, they are skipped without a request, so no drive would report that.
+                // Refresh the cached bucket record. If an outdated record placed these keys in
+                // another set, they would be skipped without a request, so no drive would report
+                // that the record is outdated.
                 self.buckets.newest(name).await?;
             }
             for at in uploads {
@@ -432,7 +434,7 @@ fn is_later(current: BucketStamp, used: BucketStamp) -> bool {
     current.phase == BucketPhase::Live && current.epoch > used.epoch
 }
 
-/// Whether two sweeps both left nothing, or the first error.
+/// Returns whether both sweeps left no parts behind. If either failed, returns the first error.
 fn both(
     first: Result<bool, StoreError>,
     second: Result<bool, StoreError>,

@@ -72,7 +72,7 @@ pub(super) enum UploadWrites<'a> {
     Part(u16, &'a Draft),
     /// The object of this request, under these operation IDs.
     Object(&'a CompleteUpload, CompletionIds),
-    /// Nothing, because a client is aborting the upload. The value is the bucket's name.
+    /// A client is aborting the upload, which writes nothing else. The value is the bucket's name.
     End(&'a str),
 }
 
@@ -134,9 +134,9 @@ impl Uploads {
         match self.change(&at, change, UploadWrites::Object(complete, ids)).await? {
             UploadOutcome::Completed(mut info) => {
                 encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
-                // The upload's record has the ID of the register, which the sweep of its parts
-                // needs. If the version has a foreign ID, which another store gave it, clients get
-                // that instead.
+                // The upload's record has the ID of the register, which the sweep of the upload's
+                // parts needs. If another store gave the version its ID (a foreign ID), clients get
+                // that ID instead.
                 Ok(ObjectInfo { version: info.meta.version_id(info.version), ..info })
             }
             outcome => Err(unexpected(&outcome)),
@@ -234,7 +234,7 @@ impl Uploads {
         let object = at.object();
         let current = self.sets.at(at.set)?.seal(at.stamp, &object, version).await?;
         // Only this completion writes an object to a register other than `null`, so any object
-        // there is its own, even if a revision has changed the operation.
+        // there is the completion's own, even if a revision has changed the operation.
         let written = if version.is_null() { written_by(current, operation) } else { current };
         Ok(live_meta(written.as_ref())?.map(|meta| without_parts(version, meta)))
     }

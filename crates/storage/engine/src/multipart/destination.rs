@@ -1,5 +1,6 @@
 //! Records a completion's *destination*, the register that it writes its object to. This is needed
-//! in a bucket with versions, or after the bucket has changed.
+//! in a bucket with versions, and when a completion is retried because the bucket's stamp has
+//! changed.
 //!
 //! A version's ID follows from the ballot of its write, so it changes when the write is retried.
 //! The upload's record names each register before anything is sent there. By then, the write to the

@@ -72,7 +72,8 @@ async fn check_without_key(keys: &KeyRing, complete: &CompleteUpload) -> Result<
     keys.store()?.require_level(ClusterLevel::RECOVERY, feature).await
 }
 
-/// The object before its checksums are encrypted.
+/// Assembles the object with plaintext checksums. If the upload is encrypted, the caller encrypts
+/// them afterwards.
 fn assemble_plain(
     upload: &UploadRecord,
     parts: &BTreeMap<u16, FrozenPart>,

@@ -183,7 +183,8 @@ impl UploadState {
         self
     }
 
-    /// The register and operation that `completion` has recorded last, while it is in progress.
+    /// The register and operation that `completion` has recorded last. `None` if it has recorded
+    /// none, or is no longer in progress.
     pub(crate) fn destination(&self, completion: OperationId) -> Option<(VersionId, OperationId)> {
         let operation = self.record.object_operation.as_ref().try_into().ok()?;
         let is_running = self.status.phase() == UploadPhase::Completing(completion);

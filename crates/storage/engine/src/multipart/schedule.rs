@@ -21,7 +21,7 @@ const PAUSE_MAX: u64 = 64;
 pub(super) enum DueSweep {
     /// The uploads that still have parts.
     Parts,
-    /// The same, and the stored responses of completed uploads.
+    /// The uploads that still have parts, and the stored responses of completed uploads.
     All,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct SweepSchedule {
     turn: u64,
     nodes: u64,
     was_degraded: bool,
-    /// The tick of the next sweep to catch up, and the pause after it.
+    /// While the node catches up: the tick of its next sweep, and the pause after that sweep.
     catch_up: Option<(u64, u64)>,
 }
 

@@ -5,8 +5,8 @@
 //! and contains the time of staging. Their metadata is the ID of the object's version.
 //!
 //! INV-ENCODE-2: a sweep seals that version before it frees them. The revision is conditional on
-//! the version's ballot, so it is either chosen before the seal or never. Clocks only decide how
-//! soon a sweep interrupts the work.
+//! the version's ballot, so the revision is either chosen before the seal or never. Clocks only
+//! decide how soon a sweep interrupts a node that is still encoding the parts.
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, error::damaged};

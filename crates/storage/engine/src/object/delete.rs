@@ -245,7 +245,8 @@ impl Objects {
             set.write(live.stamp, key, to, draft).await?
         } else {
             let decide = |latest: Option<&Candidate>| {
-                // On a delete marker, S3 fails `If-Match`, whereas a PUT gets NoSuchKey.
+                // If the latest version is a delete marker, S3 answers a DELETE with `If-Match`
+                // with `PreconditionFailed`, whereas such a PUT gets `NoSuchKey`.
                 let is_marker = latest.is_some_and(|it| it.entry.kind == EntryKind::DeleteMarker);
                 if is_marker && delete.conditions.if_match.is_some() {
                     return Err(StoreError::PreconditionFailed { condition: "If-Match" });
@@ -291,7 +292,8 @@ impl Objects {
         Ok(deleted)
     }
 
-    /// What a delete without a version ID writes, and the change that its note must have.
+    /// What a delete without a version ID writes, and the kind of change that the caller must
+    /// record in the entry's note.
     fn deletion(&self, live: &LiveBucket, client: Arc<dyn WriteClient>) -> (Draft, ObjectChange) {
         let operation = self.sets.draw_operation();
         if !live.destination().is_ranked() {

@@ -77,8 +77,9 @@ pub(super) struct DocumentUpgrades {
 }
 
 impl DocumentUpgrades {
-    /// Some documents are read only at startup, before the level is known. A later read of any
-    /// document starts their rewrites.
+    /// Defers the rewrite of `name` while the cluster level is too low, and otherwise starts the
+    /// deferred rewrites. Some documents are read only at startup, before the level is known, so a
+    /// later read of any document has to start their rewrites.
     fn follow_level(&self, objects: &Arc<Objects>, name: &str) {
         let sets = &objects.sets;
         if sets.level() >= ClusterLevel::INTEGRITY {

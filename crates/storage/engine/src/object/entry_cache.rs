@@ -27,10 +27,11 @@ const PART_BYTES: usize = 256;
 /// The cache gets this fraction of the memory for bodies: 300,000 parts on a node with 16 GiB.
 const BODY_MEMORY_DIVISOR: usize = 32;
 
-/// A partition holds several objects of 10,000 parts.
+/// The cache is split only into partitions of at least this size, which is enough for several
+/// objects of 10,000 parts.
 const PARTITION_BYTES_MIN: usize = 32 << 20;
 
-/// One for each core of a large node.
+/// The most partitions of the cache, which gives a large node one for each core.
 const PARTITIONS_MAX: usize = 128;
 
 /// An entry, and what was derived from it.
@@ -65,8 +66,8 @@ impl EntryCache {
         self.partition(query).0.read().get(&key).cloned()
     }
 
-    /// The record of the live object that a query has found. `cached` is replaced unless it is that
-    /// object.
+    /// The record of the live object that a query has found. If `cached` is not that object's
+    /// entry, it is cleared, and then set to the found entry if that has enough parts to be cached.
     pub(super) fn record_of(
         &self,
         query: &ReadQuery,

@@ -9,7 +9,9 @@
 //! - INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
 //!   earliest page end is ever emitted.
 //! - INV-LIST-2: a page is truncated only when one more key or prefix was seen, or after
-//!   [`MARKERS_MAX`] deleted keys of a versioned bucket. It is full unless it may end early.
+//!   [`MARKERS_MAX`] deleted keys of a versioned bucket. A truncated page is always full. Only a
+//!   query with `may_end_early` can end before its page is full, and the page then has `resume_at`
+//!   instead.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -317,8 +319,9 @@ impl<T> Merger<T> {
         self.page.items.len() + self.page.prefixes.len()
     }
 
-    /// The fetches for the scans that may have a name before `smallest`. A scan that has passed it
-    /// waits, so that a page does not pay for the deleted or moved keys after its end.
+    /// The fetches for the scans that may have a name before `smallest`. A scan that has already
+    /// passed `smallest` is not continued yet, so that no time is spent on deleted or moved keys
+    /// beyond the end of the page.
     fn fetches(&self, smallest: Option<&Bytes>) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
         // The number of a page's names in one set deviates from the average by about its square

@@ -105,8 +105,9 @@ impl ReplicaRemoval<'_> {
     }
 
     /// Queues a version for replication after its lock has refused a replica delete. By deleting
-    /// the version, the other site has discarded its own changes to it. It may also have received
-    /// the version again before those changes arrived here, so it needs the current state.
+    /// the version, the other site has discarded its own changes to it. That site may also have
+    /// received the version again before those changes arrived here, so it needs the version's
+    /// current state.
     async fn send_back(&self, live: LiveBucket) -> Result<(), StoreError> {
         if live.settings.get(REPLICATION).is_none() {
             return Ok(());
@@ -160,8 +161,8 @@ impl ReplicaRemoval<'_> {
         if version != replica.version || (is_null && found.entry.order.time > replica.order) {
             return Ok(DraftDecision::Keep(RemovalStep::Done { was_marker: false }));
         }
-        // A delete and a later write of `null` can have the same time. Only a later read by the
-        // sender shows which came last.
+        // A delete and a later write of `null` can have the same time. The delete is known to have
+        // come last only if the sender has read the key after this entry was stored.
         if is_null
             && found.entry.order.time == replica.order
             && matches!(replica.sender, ReplicaSender::Holdfast { .. })
@@ -172,9 +173,9 @@ impl ReplicaRemoval<'_> {
         if let Some(newer) = self.newer_lock(&meta) {
             return Ok(DraftDecision::Keep(RemovalStep::MergeLock(newer)));
         }
-        // Bypass governance retention only if the sender had the same retention, because its own
-        // delete has then bypassed it too. MinIO sends no lock, so its deletes bypass any
-        // governance retention.
+        // Bypass governance retention only if the sender had the same retention, because the
+        // sender's own delete must then have bypassed that retention too. MinIO sends no lock, so
+        // its deletes bypass any governance retention.
         let sent = replica.state.as_ref().map(|state| state.lock);
         let bypass_governance = sent.is_none_or(|sent| sent.retention == meta.lock.retention);
         let tombstone = Draft { bypass_governance, ..tombstone };

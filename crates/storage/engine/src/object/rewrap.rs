@@ -1,4 +1,5 @@
-//! Gives an object a new envelope after its ring key was rotated. Its body is not touched.
+//! Gives an object a new envelope after the key in the key ring that wraps the object's key was
+//! rotated. The object's body is not touched.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

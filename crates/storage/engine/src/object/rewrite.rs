@@ -1,8 +1,8 @@
 //! Replaces the metadata of a version, on condition that no other write has changed it meanwhile.
 //!
 //! The new entry refers to the stored bytes as its parts, and drives keep bytes as long as any
-//! entry refers to them (INV-REF-1). A drive that lacks them holds the entry as missing, and is
-//! healed (INV-REF-2). The bytes are stored again in three cases:
+//! entry refers to them (INV-REF-1). A drive that lacks the bytes stores the entry with its shard
+//! marked as missing, and is healed (INV-REF-2). The bytes are stored again in three cases:
 //!
 //! - The body is small enough to be stored inside its entry, where a read finds it in one round.
 //!   If it is unreadable, the entry refers to it instead, so that a legal hold can be lifted.
@@ -119,7 +119,7 @@ pub(super) async fn revise(
             let set = objects.buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
             // If the stored body is lost, report the version as missing, so that the sender sends
-            // it.
+            // the whole version again.
             if find_lost(replica, set, live.stamp, &key).await?.is_some() {
                 return Err(StoreError::NoSuchVersion);
             }
@@ -272,7 +272,8 @@ impl MetadataRewrite<'_> {
 /// Writes `draft` if the register still holds the operation `read`, and returns whether it did.
 ///
 /// If the body was uploaded again, the write continues under newer stamps while its key stays in
-/// `set`. During a move, the epoch rises faster than a large body could be uploaded once more.
+/// `set`. Starting over would not work during a move, because the bucket's epoch would rise again
+/// before a large body was uploaded.
 async fn replace(
     set: &Set,
     mut stamp: BucketStamp,
@@ -302,7 +303,7 @@ async fn replace(
     }
 }
 
-/// The bytes of an entry, as the parts of another one.
+/// The list of parts through which a new entry can refer to the bytes of `entry`.
 fn parts_of(entry: &Entry) -> Vec<PartRef> {
     if !entry.parts.is_empty() {
         return entry.parts.to_vec();

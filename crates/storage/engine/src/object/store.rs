@@ -93,7 +93,8 @@ impl ObjectStore for Store {
     }
 
     async fn wait_until_writes_resume(&self) {
-        // Every process reads the registry regularly, and so learns of a hold there first.
+        // Every process reads the registry regularly, so the registry's set is where it first
+        // learns that a backup holds back writes.
         let sets = &self.objects.sets;
         if let Ok(set) = sets.at(sets.registry_index()) {
             BackupGate(set).wait_until_writes_resume().await;

@@ -127,8 +127,9 @@ fn drive_views(set: &Set, facts: &FactsByDrive) -> Vec<DriveView> {
     members.slots.iter().zip(&members.set.drives).map(view).collect()
 }
 
-/// Sets the cause for each drive that is out of service while another drive serves in its last
-/// directory. The node cannot report that, because it knows nothing of the missing drive.
+/// Sets the cause for each drive that is out of service and whose last known directory now holds
+/// another serving drive. The node cannot report that cause, because it knows nothing of the
+/// displaced drive.
 fn explain_displaced(drives: &mut [DriveView]) {
     let place = |view: &DriveView| (view.node.clone(), view.path.clone());
     let serving = drives.iter().filter(|view| view.state.serves());

@@ -24,7 +24,8 @@ pub(super) async fn of_pools(sets: &Sets) -> BTreeMap<usize, Footprint> {
     pools
 }
 
-/// Uses the drive with the largest count, because the others may have missed writes.
+/// The footprint of a set, taken from the drive that has counted the most record bytes, because the
+/// others may have missed writes.
 async fn of_set(set: &Set) -> Footprint {
     let drives = SetSpace::of_slots(set, (0..set.drives.n().into()).collect()).await.0;
     let each =

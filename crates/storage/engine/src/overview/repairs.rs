@@ -21,7 +21,8 @@ use crate::{
     task,
 };
 
-/// Long enough for the healer to restore the shard of a body of the largest size.
+/// A backlog is stalled after this long without a new minimum. That is long enough for the healer
+/// to restore the shard of a body of the largest size.
 const STALL_TIME: Duration = Duration::from_secs(60);
 
 /// A backlog that was not seen for this long is forgotten, so the next one starts a new trend.
@@ -31,7 +32,8 @@ const FORGET_TIME: Duration = Duration::from_secs(300);
 /// a moment reappears within this time, and so keeps its trend.
 const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
 
-/// Anonymous health checks trigger a count, so its result is cached for this long.
+/// The counts of the backlogs are cached for this long, because anonymous health checks can trigger
+/// the counting.
 const CACHE_TIME: Duration = Duration::from_secs(1);
 
 /// The records that are read from each drive. A longer backlog is estimated from them.
@@ -54,7 +56,8 @@ pub struct PendingRepairs {
 /// The backlogs as this process has seen them.
 #[derive(Default)]
 pub(super) struct RepairWatch {
-    /// By drive and open count, because a restart causes a new backlog.
+    /// The trend of each backlog. The key is the drive and its open count, because a restart causes
+    /// a new backlog.
     trends: BTreeMap<(DriveId, u64), Trend>,
     /// The last count of each set, with the slot of each drive.
     cached: BTreeMap<SetIndex, Vec<(usize, PendingRepairs)>>,

@@ -98,8 +98,9 @@ impl DriveShares {
     }
 }
 
-/// Divides a volume's share between its two drives, so that both are about as full as the disk. In
-/// the input, each drive has the whole share.
+/// Divides the share of one disk between the two drives that use it while their pool is being
+/// widened, so that both are about as full as the disk. In the input, each drive has the whole
+/// share.
 fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
     let part = |bytes: u64, own: u64, all: u64| {
         (u128::from(bytes) * u128::from(own) / u128::from(all.max(1))) as u64
@@ -122,8 +123,9 @@ fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
     ]
 }
 
-/// The share of each drive by its ID. The volumes on one file system divide it equally. `seconds`
-/// has the second drive of each volume that two drives share.
+/// The share of each drive by its ID. The drives on one file system divide it equally, but a pair
+/// that shares a disk while its pool is being widened counts as one. `seconds` has the second drive
+/// of each such pair.
 fn divide_file_systems<'a>(
     reports: &'a BTreeMap<String, SpaceReport>,
     seconds: &BTreeSet<String>,

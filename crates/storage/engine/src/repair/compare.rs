@@ -122,7 +122,8 @@ impl IndexMerge {
         Self { set: set.clone(), sources, over }
     }
 
-    /// Does not query the drive of `slot`.
+    /// Leaves the drive in `slot` out of the merge. It is not queried, and its index counts as
+    /// failed for the reason `why`.
     pub(crate) fn leave_out(&mut self, slot: usize, why: &str) {
         self.sources[slot].fail(why.to_owned());
     }

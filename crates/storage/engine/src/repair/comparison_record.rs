@@ -29,8 +29,9 @@ pub(super) struct ComparisonRecord {
     /// another pass is already needed.
     pub(super) reported: Shortfalls,
     /// After a restore, the hybrid time of the set's highest purge floor at that moment. Later
-    /// purges raise the floors, but they cannot be the reason why a drive that was restored from an
-    /// older copy lacks an entry. A complete pass clears this field.
+    /// purges raise the floors, but those purges do not explain why a drive that was restored from
+    /// an older copy lacks an entry. An entry above this time therefore counts as live. A complete
+    /// pass clears this field.
     pub(super) restored_floor: Option<u64>,
     /// By slot, the hybrid time of the newest entry that a rebuild has left out without proof of
     /// its deletion. The slot does not count as a former holder of entries up to that time

@@ -49,7 +49,8 @@ pub(super) struct EntryCopies {
     pub(super) named: HolderMask,
     /// The drives that hold an older entry instead.
     pub(super) outdated: HolderMask,
-    /// The witnesses with known floors, if [`Self::evaluate`] had to find them.
+    /// The witnesses whose purge floors are known. Empty unless [`Self::evaluate`] had to query the
+    /// floors to decide the entry's fate.
     pub(super) witnesses: HolderMask,
 }
 

@@ -198,8 +198,8 @@ impl EntryRepair<'_> {
     }
 
     /// Performs the read of a recheck. Returns an error if the drives that `refused` the entry may
-    /// have deleted it and purged the tombstone, which a stale repair record does not show
-    /// (INV-PURGE-3).
+    /// have deleted it and purged the tombstone. A repair record does not rule that out, because
+    /// the record may be stale (INV-PURGE-3).
     async fn is_still_value(&self, evidence: Evidence, refused: &[u8]) -> Result<bool, StoreError> {
         let RegisterLocator { route, scope, version, .. } = self.register;
         let operation = self.candidate.entry.operation;

@@ -1,7 +1,8 @@
 //! Names the versions in a set that a command would give up (INV-ACCEPT-3).
 //!
-//! It needs no quorum and writes nothing. The indexes of the drives that respond give the
-//! candidates, and a read of each one confirms it, because the indexes are not of one moment.
+//! The search needs no quorum and writes nothing. The indexes of the drives that respond show which
+//! versions may be lost. Each of those versions is then read to confirm the loss, because the
+//! indexes were listed at different moments.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,9 +34,9 @@ const READS_AT_ONCE: usize = 64;
 /// The versions of a set that a command gives up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LossScope {
-    /// All that it stores.
+    /// All versions that the set stores.
     Stored,
-    /// Those that clients read from it.
+    /// The versions whose keys the set owns, so that clients read them from this set.
     Owned,
     /// Those with too few shards on the drives that respond.
     Short,
@@ -43,8 +44,8 @@ pub enum LossScope {
     Moving,
     /// Those that have enough shards only with this drive.
     Needing(DriveId),
-    /// Those whose newest write has too few shards even with these closed drives. Each drive has
-    /// the time up to which it has recorded changes, or 0 if that is unknown.
+    /// Those whose newest write has too few shards even with these closed drives. The map gives
+    /// each drive's time up to which it has recorded changes, or 0 if that is unknown.
     Accepted(BTreeMap<DriveId, u64>),
 }
 
@@ -98,7 +99,8 @@ impl LossFinder {
         }
     }
 
-    /// The buckets, and whether these are all. Without a quorum, any drive's record is used.
+    /// Returns the buckets, and whether that list is known to be complete. If the registry has no
+    /// quorum, the bucket records on any drive that responds are used.
     async fn read_buckets(&self) -> (BucketsById, bool) {
         let entry = |name, record: BucketRecord| (record.stamp().id, (name, record.ownership()));
         if let Ok(records) = self.buckets.records().await {
@@ -168,7 +170,8 @@ impl LossSearch<'_> {
         }
     }
 
-    /// Whether an entry is lost if the slots of `whole` have its shards and it needs `need`.
+    /// Whether the command gives up an entry that needs `need` shards to be read, and has intact
+    /// shards in the slots `whole`.
     fn is_lost(&self, whole: &[usize], need: u8, ballot: Ballot, silent: &[usize]) -> bool {
         let need = usize::from(need);
         let drive_of = |slot: &usize| self.set.drives.slot(*slot).drive;

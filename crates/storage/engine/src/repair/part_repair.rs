@@ -22,8 +22,8 @@ use crate::{
 
 use super::throttle::Throttle;
 
-/// After this time, a failed part ends the repair of the object. Until then, the other parts are
-/// still tried.
+/// Once the repair of an object has run for this long, the next part that fails ends it. Until
+/// then, the other parts are still tried.
 const TIMEOUT_MICROS: u64 = 30_000_000;
 
 /// A drive's index reports missing shards only for this many parts at the start of an object.

@@ -44,8 +44,8 @@ pub(super) fn newest_stamps<'a>(tables: impl IntoIterator<Item = &'a Issued>) ->
     merged.buckets.into_iter().filter(|it| it.id != BucketId::NIL).map(|it| (it.id, it)).collect()
 }
 
-/// Whether an older value of a bucket's register has a bucket that the newest value has deleted or
-/// replaced. `values` are sorted newest first.
+/// Whether the newest value of a bucket's register deletes or replaces a bucket that still exists
+/// in an older value. `values` are sorted newest first.
 pub(super) fn was_deleted(values: &[Candidate]) -> bool {
     let mut ids = values.iter().map(|value| {
         let stamp = BucketRecord::of(Some(value)).ok()??.stamp();

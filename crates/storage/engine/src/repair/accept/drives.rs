@@ -95,7 +95,8 @@ pub(super) async fn tables(set: &Set) -> BTreeMap<usize, Issued> {
     results.into_iter().filter_map(table).collect()
 }
 
-/// The corrupt ranges of registers of the drives that respond, by slot.
+/// For each drive that responds, by slot, its corrupt ranges of registers that are not yet
+/// refilled.
 pub(super) async fn unfilled_ranges(set: &Set) -> BTreeMap<usize, Vec<CorruptRange>> {
     let mut found = BTreeMap::new();
     for (slot, result) in set.drives.ask_members(MemberRequest::Ranges).await {

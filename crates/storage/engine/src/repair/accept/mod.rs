@@ -36,7 +36,8 @@ use crate::{
     set::membership::{Membership, SetMembership},
 };
 
-/// The first register after the objects, uploads and parts.
+/// The position after all objects, uploads and parts, where the registers of the `Records` step
+/// begin.
 const RECORDS: &[u8] = &[Keyspace::Bucket as u8];
 
 /// A `Records` or `Objects` step returns after about this time.
@@ -59,7 +60,8 @@ pub enum AcceptStep {
     Records(Option<Bytes>),
     /// The same for objects, uploads and parts.
     Objects(Option<Bytes>),
-    /// Makes the drives count again for the key ranges that `Begin` gave up under this epoch.
+    /// Makes the drives' replies count towards read quorums again in the key ranges that `Begin`
+    /// gave up. The value is the epoch that `Begin` returned.
     CloseRanges(SetEpoch),
     /// Starts the checks of the set's shards.
     Verify,

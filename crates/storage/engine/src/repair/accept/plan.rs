@@ -121,8 +121,8 @@ impl Planner<'_> {
                 }
                 [only] => survey.refused.push(only.clone()),
                 [] if found().any(|it| it.is_empty) => survey.empty = survey.empty.with(slot as u8),
-                // If a drive has several copies, none is opened, because only one may ever serve
-                // (INV-MEMBER-4).
+                // If several directories hold a copy of the same drive, none is opened, because
+                // only one may ever serve (INV-MEMBER-4).
                 _ => survey.absent.push(set.drives.address(slot)),
             }
         }

@@ -1,4 +1,5 @@
-//! Gives all drives the newest value of a register that their shards can restore (INV-ACCEPT-2).
+//! Gives all drives the newest of a register's values that can still be restored from their shards
+//! (INV-ACCEPT-2).
 //!
 //! This is a Prepare, an Accept and a Settle on all drives, so clients may write meanwhile. No
 //! shard is copied: a drive that lacks its shard gets a repair record, and the healer restores it.
@@ -27,7 +28,8 @@ use crate::{
 /// Attempts for one register. The first is often refused by the floors of reopened drives.
 const ATTEMPTS: u32 = 8;
 
-/// The drives disagree about their buckets' stamps too, so requests name none.
+/// The drives may also disagree about the buckets' stamps, so requests carry this placeholder,
+/// which drives do not check.
 const STAMP: BucketStamp = BucketStamp::UNFENCED;
 
 /// The reconciliation of one set's registers.
@@ -43,7 +45,7 @@ pub(super) struct Reconciliation<'a> {
 struct RegisterWork {
     route: Route,
     version: VersionId,
-    /// The highest ballot that a drive has named in a refusal.
+    /// The time of the highest ballot that a drive has named in a refusal.
     floor: HybridTime,
     /// The operations that the drives' indexes showed before the first attempt.
     listed: Vec<OperationId>,
@@ -248,7 +250,8 @@ impl Reconciliation<'_> {
     }
 }
 
-/// The operations that any drive holds, newest first. Their masks are by slot.
+/// The operations that any drive holds, newest first. The bits of each candidate's `shards` mask
+/// stand for slots, not for shard indexes.
 fn candidates(views: &[(usize, KeyView)], version: VersionId) -> Vec<Candidate> {
     let mut found = BTreeMap::new();
     for (slot, view) in views {
