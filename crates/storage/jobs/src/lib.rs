@@ -8,7 +8,7 @@
 //! ```text
 //! waiting --a node has a free slot--> running --> done, failed or cancelled
 //!                                      |   ^
-//!                                      `---' its owner restarts or is silent: resumed
+//!                                      `---' resumed if its owner restarts or is silent
 //! ```
 //!
 //! Ownership only avoids duplicate work. An owner that is cut off keeps working, and a new owner

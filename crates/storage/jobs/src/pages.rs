@@ -30,10 +30,11 @@ pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreE
     }
 }
 
-/// Repeats `attempt` during a short outage, which should not end hours of work.
+/// Repeats `attempt` while the store is unavailable, overloaded or timing out, so that a short
+/// outage does not end hours of work.
 ///
 /// # Errors
-/// That of the last attempt.
+/// The error of the last attempt.
 pub async fn retry_outages<T, F: Future<Output = Result<T, StoreError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, StoreError> {

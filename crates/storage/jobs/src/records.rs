@@ -8,10 +8,11 @@ use holdfast_types::view::{JobState, JobView, JobsView};
 /// between checkpoints plus the allowed clock skew.
 const SILENCE_MICROS_MAX: u64 = 30_000_000;
 
-/// Ended jobs of each kind that stay in the list.
+/// The number of ended jobs of each kind that stay in the list.
 const HISTORY_MAX: usize = 16;
 
-/// Beyond that history, a job stays this long, so that the client that waits for it sees its end.
+/// An ended job stays in the list at least this long, even beyond [`HISTORY_MAX`], so that a client
+/// that waits for the job sees its result.
 const RESULT_MICROS_MIN: u64 = 20_000_000;
 
 pub(crate) fn find<'a>(list: &'a JobsView, id: &str) -> Option<&'a JobView> {
@@ -24,7 +25,8 @@ pub(crate) fn is_free_for(job: &JobView, node: &str, now: u64) -> bool {
     job.state == JobState::Waiting || (!job.has_ended() && (job.owner == node || is_silent))
 }
 
-/// Stores an owner's copy, unless the job was cancelled or taken over.
+/// Puts the owner's copy of a job into the list, unless the stored job has ended or has another
+/// owner.
 pub(crate) fn update(list: &mut JobsView, job: &JobView) {
     match list.jobs.iter_mut().find(|stored| stored.id == job.id) {
         Some(stored) if stored.has_ended() || stored.owner != job.owner => {}

@@ -33,7 +33,8 @@ pub enum JobError {
 /// What the jobs of one kind do. Every step must be safe to repeat.
 #[dyn_async]
 pub trait JobWork: Send + Sync + 'static {
-    /// The percentage of the time in which it works, unless an operator has set another.
+    /// The percentage of the time in which a job of this kind works, unless an operator has set
+    /// another pace.
     fn default_pace(&self) -> u8 {
         100
     }

@@ -19,7 +19,8 @@ use crate::{
     workers::{Worker, WorkerError, WorkerRunner, panic_message},
 };
 
-/// Older releases never read it, so it needs no cluster level.
+/// The name of the cluster document that lists the jobs. Older releases never read this document,
+/// so it needs no cluster level.
 const DOCUMENT: &str = "jobs";
 
 /// The worker that resumes jobs, and under which their stalls are reported.
@@ -34,13 +35,14 @@ const RESUME_EVERY: Duration = Duration::from_secs(5);
 /// The argument of a job that names the node on which its last attempt failed.
 const FAILED_ON: &str = "failed_on";
 
-/// That node leaves the job to the others for this long, which is twice [`RESUME_EVERY`].
+/// The node that [`FAILED_ON`] names leaves the job to the other nodes for this long, which is
+/// twice [`RESUME_EVERY`].
 const AVOID_MICROS: u64 = 10_000_000;
 
 /// A node takes no further job of a kind while it runs this many.
 const SLOTS_PER_KIND: usize = 4;
 
-/// Keeps the document small.
+/// The most unfinished jobs in the cluster. The limit keeps the stored list small.
 const UNFINISHED_MAX: usize = 1000;
 
 /// The jobs of the cluster, and this node's part in running them.
@@ -114,8 +116,8 @@ impl Jobs {
         }
     }
 
-    /// Makes a draft continue a job that ended early. If that failed, another node is preferred,
-    /// because the cause may be its owner's network.
+    /// Makes a draft continue a job that ended early. If the earlier job failed, a node other than
+    /// its owner is preferred, because the cause may be the owner's network.
     #[must_use]
     pub fn continuation(&self, draft: JobView, last: &JobView) -> JobView {
         let JobView { mut arguments, started_micros, progress, owner, .. } = last.clone();
@@ -153,7 +155,7 @@ impl Jobs {
     /// leaves no record.
     ///
     /// # Errors
-    /// Why it ended early.
+    /// The reason why the job ended early.
     ///
     /// # Panics
     /// If its kind is not registered.

@@ -166,11 +166,11 @@ pub enum PlacementError {
     Uneven {
         /// One node.
         host: String,
-        /// Its drives.
+        /// The number of drives that `host` has.
         have: usize,
         /// Another node of the pool.
         other: String,
-        /// Its drives.
+        /// The number of drives that `other` has.
         need: usize,
     },
     /// No set size divides the pool.
@@ -179,9 +179,9 @@ pub enum PlacementError {
          evenly into sets of 2 to 16 drives"
     )]
     SetSize {
-        /// Hosts of the pool.
+        /// The number of hosts in the pool.
         hosts: usize,
-        /// Drives of each.
+        /// The number of drives on each host.
         drives: usize,
     },
     /// A new pool with a directory that the cluster uses.

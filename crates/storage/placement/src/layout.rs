@@ -71,7 +71,8 @@ pub struct Layout {
 pub struct SetLoss {
     /// The sets. No request is sent to them any more.
     pub sets: Vec<SetIndex>,
-    /// The map that was added with the loss. It places the sets' keys if their pool has none left.
+    /// The map that was added with the loss. It places the keys of the lost sets if their pool has
+    /// no other set left.
     pub map: MapId,
     /// Whether other sets have taken over the keys.
     pub is_redirected: bool,
@@ -105,7 +106,7 @@ pub struct Pool {
     pub weight: u64,
     /// Its sets, whose number never changes.
     pub sets: Vec<SetLayout>,
-    /// Whether it is in service.
+    /// The stage of the pool's life: joining, active or retired.
     #[serde(default, skip_serializing_if = "is_default")]
     pub state: PoolState,
     /// The volume argument that it was added with; empty for the cluster's first pools.
@@ -178,7 +179,7 @@ pub struct SetLayout {
     pub epoch: SetEpoch,
     /// From 1 to 16 slots. A drive that replaces another takes its slot.
     pub drives: Vec<DriveSlot>,
-    /// The same in all sets of a pool. It never changes.
+    /// The set's parity, which is the same in all sets of a pool and never changes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parity: Parity,
 }

@@ -28,11 +28,13 @@ impl NamedVolumes {
     /// Compares `volumes` to `layout`.
     ///
     /// Drives are known by their identity, so their directories may have been renamed. Unknown
-    /// directories therefore count as a new pool only if they cannot stand for unnamed drives.
+    /// directories therefore count as a new pool only if they outnumber the layout's drives that
+    /// the volumes do not name.
     #[must_use]
     pub fn compare(volumes: &[PoolSpec], layout: &Layout) -> Self {
         let is_retired = |set: &SetLayout| layout.state_of(set.index) == Some(PoolState::Retired);
-        // A pool that reuses the volumes of a retired one replaces its entries.
+        // Retired sets come first, so that a pool that reuses the volumes of a retired pool
+        // overwrites the retired pool's entries in `places`.
         let sets = layout.sets().filter(|set| is_retired(set)).chain(layout.unretired_sets());
         let places: HashMap<_, _> =
             sets.flat_map(|set| set.drives.iter().map(move |slot| (home_of(slot), set))).collect();

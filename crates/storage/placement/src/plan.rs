@@ -43,10 +43,10 @@ pub struct PoolSpace {
 /// A change that an operator asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PoolChange {
-    /// Gives a pool that has just joined its share.
+    /// Gives a newly joined pool its share of the keys.
     Add(usize),
-    /// Gives one pool of a widening the keys of the other, which is then retired. If it is the old
-    /// pool, that cancels the widening.
+    /// Gives this pool the keys of the other pool of a widening, which is then retired. Naming the
+    /// old pool here cancels the widening.
     TakeOver(usize),
     /// Empties a pool, which is then retired.
     Decommission(usize),
@@ -56,7 +56,7 @@ pub enum PoolChange {
     Weights(Vec<(usize, u64)>),
     /// Returns to the map before the goal.
     Cancel,
-    /// Ends the decommission of this pool, and of no other.
+    /// Cancels the decommission of this pool. Other decommissions continue.
     Keep(usize),
 }
 
@@ -396,7 +396,8 @@ fn map_before(layout: &Layout) -> Result<PoolMap, PlanError> {
     if pools.any(|(pool, weight)| *weight > 0 && pool.state != PoolState::Active) {
         return Err(PlanError::NothingToCancel);
     }
-    // Otherwise, the automatic rebalance would start again.
+    // After a cancelled rebalance, the weights count as manual. Otherwise, the automatic rebalance
+    // would start again.
     map.is_manual |= cancelled.reason == MapReason::Rebalance;
     map.reason = MapReason::Cancel;
     Ok(map)

@@ -7,8 +7,9 @@ use crate::{endpoint::Endpoint, error::PlacementError, volumes::PoolSpec};
 /// The size of a pool's sets: the largest from 2 to 16 that divides the number of drives and
 /// spreads evenly over the hosts (INV-PLACE-3).
 ///
-/// Either each set has equally many drives on every host, or it has one drive on each host of a
-/// group. A pool of one drive is one set of size 1.
+/// Either each set has equally many drives on every host, or the hosts form groups of the set's
+/// size, and each set has one drive on each host of one group. A pool of one drive is one set of
+/// size 1.
 ///
 /// # Errors
 /// [`PlacementError::SetSize`] when there is no such size, as for 17 hosts.

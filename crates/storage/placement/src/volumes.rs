@@ -16,7 +16,7 @@ use crate::{
 /// The drives of one pool, as the arguments name them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSpec {
-    /// In the order of the arguments and their expansion.
+    /// The pool's drives, in the order of the arguments and their expansion.
     pub endpoints: Vec<Endpoint>,
     /// The argument as it was written; `None` for a list of drives.
     pub pattern: Option<String>,

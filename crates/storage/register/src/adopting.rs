@@ -158,7 +158,7 @@ impl Adopting {
         self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
     }
 
-    /// The refusal that explains why no drive accepted, if it names no higher ballot.
+    /// If no drive accepted, the last refusal that named no higher ballot.
     pub fn refusal(&self) -> Option<Refusal> {
         self.round.refusal.filter(|_| self.round.accepted.is_empty())
     }

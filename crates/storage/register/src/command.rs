@@ -75,7 +75,8 @@ impl Destination {
         !matches!(self, Self::Register(_))
     }
 
-    /// The register before any ballot is drawn.
+    /// The register to use until a ballot is drawn. It is `null` for a new version, whose ID is not
+    /// known yet.
     pub(crate) const fn initial(self) -> VersionId {
         if let Self::Register(version) = self { version } else { VersionId::NULL }
     }

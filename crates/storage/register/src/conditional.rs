@@ -12,8 +12,8 @@
 //!                            |     |- A_v holders --------------------------> Written
 //!                            |     |- none refused, fewer than A_v holders -> Unknown
 //!                            |     |- all refused: restart with a higher ballot
-//!                            |     `- some refused: restart with a higher ballot, and with traces
-//!                            `- Keep: with traces, seal the register first -> Kept
+//!                            |     `- some refused: note the traces, restart with a higher ballot
+//!                            `- Keep: seal the register if it has traces ---> Kept
 //! ```
 //!
 //! A failed round leaves *traces* if any drive may have accepted its entry, which a reader could
@@ -324,7 +324,8 @@ impl Conditional {
         self.after_judging(round, ballot, &ignored, grace_over)
     }
 
-    /// The anchor, while the versions down to it are unknown under the present ballot.
+    /// The anchor of [`Subject::Behind`], as long as the versions down to it have not been read
+    /// under the present ballot.
     const fn pending_anchor(&self) -> Option<VersionId> {
         match (self.subject, &self.successors) {
             (Subject::Behind(anchor), None) => Some(anchor),

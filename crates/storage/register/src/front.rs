@@ -1,7 +1,8 @@
 //! How much of a key a drive's reply contains.
 //!
-//! A key may have thousands of versions, and its latest one follows from its *front*: `null`, and
-//! the versions from the newest down to the first that the drive knows to be settled and live.
+//! A key may have thousands of versions, but the latest one can be determined from the key's
+//! *front* alone: `null`, and the versions from the newest down to the first that the drive knows
+//! to be settled and live.
 //!
 //! ```text
 //! null | newest ... open, tombstone, settled and live | older versions: KeyView::more

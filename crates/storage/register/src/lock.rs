@@ -67,8 +67,9 @@ pub fn may_replace(
     }
 }
 
-/// The metadata with which a move between pools replaces `current`, if `metadata` lacks the mark
-/// that drives insist on. The version itself stays protected in the set that owns its key.
+/// Adds the mark to the `metadata` with which a move between pools replaces `current`. Returns
+/// `None` if `current` has no lock record, or `metadata` already has one. The version itself stays
+/// protected in the set that owns its key.
 #[must_use]
 pub fn marked_over(current: &Entry, metadata: &[u8]) -> Option<Bytes> {
     let needs_mark =

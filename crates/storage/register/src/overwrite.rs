@@ -4,12 +4,12 @@
 //! directly before that write. No client can tell whether it was ever stored, so its writer may
 //! stop competing for the key (INV-REG-9). The other write must be:
 //!
-//! | property | otherwise |
+//! | property of the other write | what would go wrong without it |
 //! |---|---|
-//! | unconditional | its condition would have seen this write's value |
+//! | unconditional | the other write's condition would have seen this write's value |
 //! | chosen after this write began | this write would be ordered before its own request |
 //! | above every Accept of this write | a reader could still adopt this write later |
-//! | held by `A_v` drives | the acknowledgement would rest on a version without a spare shard |
+//! | held by `A_v` drives | this write's success would rest on a version without a spare shard |
 
 use holdfast_types::{Ballot, Quorum, VersionId, WriterId};
 
@@ -34,7 +34,8 @@ const fn is_unconditional(order: Ballot) -> bool {
 /// The ballots by which a writer recognizes that another write has overwritten its own.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct OverwriteCheck {
-    /// Nothing that was chosen before this write began has a higher ballot.
+    /// An upper limit on the ballots of all entries that were chosen before this write began.
+    /// `None` until replies have shown such a limit.
     before_start: Option<Ballot>,
     /// The highest ballot under which the writer sent an Accept of its own value.
     highest_sent: Ballot,

@@ -35,8 +35,8 @@ pub enum ResolveMode {
     /// the register has only remains, it is sealed by a tombstone with this new operation ID.
     Sweep(OperationId),
     /// As [`ResolveMode::Sweep`], but adopts the head in every case. The healer uses this when a
-    /// drive cannot install an old entry under its original ballot. So does the writer of a part,
-    /// to bring the upload's register to drives that lack it.
+    /// drive cannot install an old entry under its original ballot. The writer of a part also uses
+    /// it, to bring the upload's register to drives that lack that register.
     Rewrite(OperationId),
     /// As [`ResolveMode::Rewrite`], but skips unsettled entries with too few shards. Their other
     /// shards could only be on drives that were replaced, so a rebuild would wait for them forever.
@@ -150,7 +150,8 @@ impl Resolve {
         }
     }
 
-    /// The version that the next Prepare must reach, if some replies end before the latest one.
+    /// The version that the next Prepare must reach, if some replies end before the key's latest
+    /// version.
     fn deeper(&self, round: &ViewRound) -> Option<VersionId> {
         let Target::Latest = self.target else { return None };
         let walk = VersionWalk::new(Basis::Prepare, self.drives.quorum, &round.answers, &[], None);

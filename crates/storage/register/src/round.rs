@@ -96,7 +96,8 @@ impl LateReplies {
         Self { round, settlement: None }
     }
 
-    /// `entry` was chosen in `round`. `flagged` says that a drive has shown it as settled before.
+    /// The state after `entry` was chosen in `round`. `flagged` says that a drive has shown it as
+    /// settled before.
     pub fn settling(round: AcceptRound, version: VersionId, entry: &Entry, flagged: bool) -> Self {
         let operation = entry.operation;
         let holders = round.whole;
@@ -104,7 +105,8 @@ impl LateReplies {
         Self { round, settlement: Some(Settlement { version, operation, holders, owes_event }) }
     }
 
-    /// `head` needs no further round: a Prepare showed it as settled, with `A_v` shards.
+    /// The state when `head` needs no further round: a Prepare showed it as settled, with `A_v`
+    /// shards.
     pub fn known(head: &Candidate) -> Self {
         let (version, operation, holders) = (head.version, head.entry.operation, head.shards);
         let owes_event = head.owes_event();

@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 
 use super::worker::WorkerScope;
 
-/// The next node joins in after failures, or requests without a reply, for this long.
+/// The next node also starts the work once a node has been failing at it, or has not replied to
+/// requests for its report, for this long.
 pub(super) const FAILOVER_MICROS: u64 = 5_000_000;
 
 /// All workers share a peer's report for this long.
@@ -23,10 +24,11 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The cluster's other nodes, by URL.
 #[dyn_async]
 pub trait WorkerPeers: Send + Sync + 'static {
-    /// Those that are connected.
+    /// The URLs of the peers that are connected.
     fn connected(&self) -> Vec<String>;
 
-    /// Those that come before this process, in order; `None` if it has no drives.
+    /// The URLs of the peers that come before this process, in order; `None` if this process has no
+    /// drives.
     fn predecessors(&self) -> Option<Vec<String>>;
 
     /// Requests a node's report.
@@ -35,9 +37,9 @@ pub trait WorkerPeers: Send + Sync + 'static {
 
 /// What a connected node reports about its workers.
 pub enum PeerWorkers {
-    /// All of them.
+    /// The state of each of the node's workers.
     Listed(Vec<NodeWorkerView>),
-    /// Its release has no such report. It counts as working.
+    /// The node's release has no such report. The node is assumed to be doing its work.
     Unsupported,
     /// The request failed.
     NoReply,
@@ -46,7 +48,8 @@ pub enum PeerWorkers {
 struct CachedWorkers {
     workers: PeerWorkers,
     read_micros: u64,
-    /// When the first of the latest requests without a reply was sent.
+    /// When the first request of the present series of unanswered requests was sent. `None` if the
+    /// last request was answered.
     silent_since: Option<u64>,
 }
 

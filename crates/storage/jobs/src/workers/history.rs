@@ -10,7 +10,8 @@ const STORE_GRACE_MICROS: u64 = 30_000_000;
 /// The shortest time between two warnings about one series of failures, if the cause has changed.
 const NEW_WARNING_MICROS: u64 = 10_000_000;
 
-/// The same, if it has not.
+/// The shortest time between two such warnings if the cause is unchanged, or is a failure of the
+/// store.
 const REMINDER_MICROS: u64 = 600_000_000;
 
 /// A round hangs if nothing that it waits for has happened for this long.
@@ -68,7 +69,8 @@ pub(super) struct RoundHistory {
 impl RoundHistory {
     pub(super) fn view(&self, name: &str, now: u64) -> NodeWorkerView {
         let mut view = NodeWorkerView { name: name.to_owned(), ..self.view.clone() };
-        // Such a round can take days. If it fails too, the series of failures continues.
+        // A round that may wait can take days, so the worker counts as recovered before the round
+        // ends. If that round fails too, the earlier series of failures continues.
         let long_round = self.running.filter(|round| round.may_wait);
         let has_recovered = long_round.is_some_and(|it| now >= it.began + RECOVERED_MICROS);
         let mut failing_since = self.failing_since.filter(|_| !has_recovered);
@@ -106,7 +108,7 @@ impl RoundHistory {
         self.view.panics += 1;
     }
 
-    /// Returns whether this is a change.
+    /// Records whether this node runs the worker, and returns whether that has changed.
     pub(super) fn set_active(&mut self, is_active: bool) -> bool {
         if !is_active {
             self.end_failures();
@@ -116,7 +118,8 @@ impl RoundHistory {
         std::mem::replace(&mut self.view.is_active, is_active) != is_active
     }
 
-    /// Returns whether this ends failures that were logged.
+    /// Records a successful round. Returns whether it ends a series of failures about which a
+    /// warning was logged.
     pub(super) fn record_success(&mut self, wall_micros: u64) -> bool {
         self.running = None;
         self.wait = None;

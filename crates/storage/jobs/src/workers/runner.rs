@@ -43,9 +43,9 @@ pub struct WorkerRunner {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// A part of a worker whose rounds its owner schedules, such as the healing of one erasure set.
-/// All tasks with one name are listed as one worker, in the worst state of any of them. Their
-/// rounds may wait, as with [`Worker::may_wait`].
+/// A part of a worker, such as the healing of one erasure set. The task's owner schedules its
+/// rounds. All tasks with one name are listed as one worker, in the worst state of any of them.
+/// Their rounds may wait, as with [`Worker::may_wait`].
 pub struct WorkerTask {
     runner: Arc<WorkerRunner>,
     key: HistoryKey,
@@ -100,17 +100,18 @@ impl WorkerRunner {
         })
     }
 
-    /// Shares the work with these nodes. Until then, only workers for every node run.
+    /// Shares the work with these nodes. Until this is called, only workers with
+    /// [`WorkerScope::EveryNode`] run.
     pub fn join_cluster(&self, peers: Arc<dyn WorkerPeers>) {
         self.election.get_or_init(|| WorkerElection::new(peers, self.clock.clone()));
     }
 
-    /// Starts a worker with a round. Needs a tokio runtime.
+    /// Starts a worker without a pause before its first round. Needs a tokio runtime.
     pub fn start(self: &Arc<Self>, worker: impl Worker) {
         self.spawn(Duration::ZERO, Box::new(worker));
     }
 
-    /// Starts a worker with a pause. Needs a tokio runtime.
+    /// Starts a worker that pauses before its first round. Needs a tokio runtime.
     pub fn start_after_pause(self: &Arc<Self>, worker: impl Worker) {
         self.spawn(worker.pause(), Box::new(worker));
     }
@@ -166,7 +167,8 @@ impl WorkerRunner {
         self.view(name).filter(|view| view.failing_seconds.is_some()).map(|view| view.last_error)
     }
 
-    /// The same, or else what a last round of the worker had to wait for.
+    /// As [`Self::current_error`]. If there is no error, returns the reason why the worker, or one
+    /// of its tasks, has had to wait since its last successful round.
     #[must_use]
     pub fn current_obstacle(&self, name: &'static str) -> Option<String> {
         self.current_error(name).or_else(|| {
@@ -226,7 +228,8 @@ impl WorkerRunner {
             let running = RunningRound { began, moved: began, rank, may_wait: worker.may_wait() };
             let outcome = self.watch_round((name, 0), running, worker.round()).await;
             self.record((name, 0), &outcome, began);
-            // If the work fails everywhere, all nodes try it, so the later ones do so rarely.
+            // If the work fails everywhere, all nodes try it. Nodes that come later in the order
+            // therefore pause longer after a failure.
             pause = worker.pause() * if outcome.is_err() { rank.max(1) } else { 1 };
         }
     }

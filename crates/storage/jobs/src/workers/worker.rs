@@ -19,7 +19,8 @@ pub trait Worker: Send + 'static {
     /// The pause before the next round, also after a failure.
     fn pause(&self) -> Duration;
 
-    /// Does the work once. It may take any time, but a single wait of a minute counts as a failure.
+    /// Does the work once. A round may take any time, but it counts as failing if nothing that it
+    /// waits for happens for a minute.
     async fn round(&mut self) -> Result<(), WorkerError>;
 
     /// Whether a round may wait for longer on purpose, as for a rate limit. Such a wait is
@@ -33,7 +34,8 @@ pub trait Worker: Send + 'static {
         std::future::pending::<()>().await;
     }
 
-    /// Discards what it keeps between rounds, after a panic or when another node has the work.
+    /// Discards the state that the worker keeps between rounds. The runner calls this after a
+    /// panic, and when the work passes to another node.
     fn reset(&mut self) {}
 
     /// Whether no further round is needed.

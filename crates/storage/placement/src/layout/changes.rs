@@ -20,8 +20,9 @@ use crate::{
     volumes::PoolSpec,
 };
 
-/// A separation raises the epochs of all addresses to the next multiple of this. Older releases
-/// keep such an epoch, whereas they would reject a layout with a new field.
+/// A separation (see [`Layout::separations`]) raises the epochs of all addresses to the next
+/// multiple of this. Older releases keep such an epoch, whereas they would reject a layout with a
+/// new field.
 const EPOCHS_PER_SEPARATION: u32 = 1 << 16;
 
 impl Layout {
@@ -247,8 +248,9 @@ impl Layout {
     }
 
     /// The same generation with a node at another address. An address has its own epoch, like a
-    /// set's membership. If all nodes have moved, they need the new addresses to reach the quorum
-    /// that a new generation would require.
+    /// set's membership. The change cannot use a new generation, because writing one takes a
+    /// quorum, and nodes that have all moved cannot reach a quorum until they know the new
+    /// addresses.
     ///
     /// # Errors
     /// [`PlacementError`] when the URL is malformed or belongs to another node.
@@ -259,8 +261,9 @@ impl Layout {
         next.checked()
     }
 
-    /// How often the cluster was separated from a possible original: by a restore, or by a move of
-    /// all its addresses. Nodes with different counts refuse each other (INV-BACKUP-3).
+    /// How often the cluster was restored, or moved to new addresses as a whole. Each such event is
+    /// a *separation*, because the original cluster may still be running. Nodes with different
+    /// counts refuse each other (INV-BACKUP-3).
     #[must_use]
     pub fn separations(&self) -> u32 {
         self.nodes.iter().map(|node| node.epoch / EPOCHS_PER_SEPARATION).max().unwrap_or(0)
@@ -348,7 +351,8 @@ impl Layout {
         }
     }
 
-    /// The node of a drive as an operator names it. A drive without a host is on the only node.
+    /// The node of the drive that an operator names as `endpoint`. A drive without a host is on the
+    /// only node.
     #[must_use]
     pub fn node_of(&self, endpoint: &Endpoint) -> Option<NodeIndex> {
         match &endpoint.node {

@@ -126,7 +126,7 @@ impl SetLayout {
     /// rebuilds as long as a write quorum of drives still counts (INV-MEMBER-7).
     ///
     /// # Errors
-    /// As [`Self::with_replaced`], when fewer drives would count.
+    /// As [`Self::with_replaced`], but only if fewer drives than a write quorum would count.
     pub fn with_lost_replaced(&self, slot: usize, drive: DriveId) -> Result<Self, PlacementError> {
         let next = self.with_given_up(&[(slot, drive)]);
         if next.counting() >= usize::from(self.quorum().write()) {

@@ -135,15 +135,16 @@ enum BucketStep<E> {
     Reading,
     Waiting,
     Claiming(Registration),
-    /// Drives get the live stamp first, because the bucket serves once the registry shows it as
-    /// live.
+    /// Drives get the live stamp before the registry does, because requests use the bucket as soon
+    /// as the registry shows it as live.
     Informing(Registration, Registration),
     Confirming(Registration, Registration),
     Listing(Registration),
     Marking(Registration, Registration),
     Spreading(Registration),
     Relisting(Registration),
-    /// Has the error if Spreading or Relisting failed. The bucket then becomes live again.
+    /// The third field is the error if Spreading or Relisting failed. In that case, the bucket
+    /// becomes live again.
     Deciding(Registration, Registration, Option<E>),
     Closing(Registration),
     Setting(Registration, Registration),

@@ -1,8 +1,8 @@
 //! [`FollowedBucket`]: the stamp that a machine's commands carry while their bucket changes.
 //!
 //! If a drive refuses a command and names a newer stamp, the next round uses that stamp. A client's
-//! write must first be authorized and decided again for it. If that fails, the write sends no more
-//! commands (INV-BUCKET-5).
+//! write must first be authorized and decided again under the new stamp. If that fails, the write
+//! sends no more commands (INV-BUCKET-5).
 
 use holdfast_types::BucketStamp;
 

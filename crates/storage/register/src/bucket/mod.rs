@@ -10,7 +10,7 @@
 //! | [`contents`] | whether a bucket is empty |
 //! | [`follow`] | [`FollowedBucket`], the stamp for each round while the bucket changes |
 //! | [`ownership`] | [`Ownership`], the map of each key, and the steps of a move between pools |
-//! | [`request`] | [`BucketRequest`], which limits retries; when drives may erase a bucket |
+//! | [`request`] | [`BucketRequest`], which limits retries, and the rule for erasing a bucket |
 
 pub mod change;
 pub mod contents;

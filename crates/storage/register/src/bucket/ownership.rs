@@ -20,8 +20,9 @@ use holdfast_types::{
     limits,
 };
 
-/// With more ranges than this, each first key is stored as its difference from the one before.
-/// Builds below cluster level 4 cannot read that form.
+/// With more ranges than this, the first key of each range is stored without the prefix that it
+/// shares with the first key of the previous range. Builds below cluster level 4 cannot read that
+/// form.
 pub const PLAIN_RANGES_MAX: usize = 256;
 
 /// The object keys from `start` up to, not including, `end`. The default is all keys.
@@ -64,7 +65,8 @@ pub enum WindowState {
     Copying = 1,
     /// Requests for the keys that move wait while the mover copies the rest.
     Frozen = 2,
-    /// The owners are decided, and the mover deletes the copies in the other sets.
+    /// It is decided which set owns each key, and the mover deletes each key's copies from the sets
+    /// that do not own it.
     Clearing = 3,
 }
 

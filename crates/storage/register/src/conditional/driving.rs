@@ -159,7 +159,7 @@ impl Conditional {
     /// Handles an adoption that got too few holders. If no drive can add a shard, the write
     /// continues with the thin entry, so that objects can still be deleted from a full set.
     fn fall_back(&mut self, mut adopting: Adopting, short: TooFew) -> Step<DecideOutcome> {
-        // A chosen entry is adopted twice only by a write that expires an old version. That write
+        // Only a write that expires an old version adopts the same chosen entry twice. That write
         // needs the newer versions to be firm, so it must fail if one is still thin.
         let is_repeated = self.has_resolved(adopting.candidate());
         match adopting.fall_back(self.drives) {

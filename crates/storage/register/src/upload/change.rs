@@ -27,9 +27,10 @@
 //!
 //! If a completion crashes, parts are refused until it is overdue. The next request then seals the
 //! object's key, and never writes the object itself. If the object exists, that request marks the
-//! upload as completed. Otherwise it reopens the upload, and the seal ensures that an entry on a
-//! few drives is never adopted, so the parts may be freed. Drives accept the object only while
-//! their copy of the upload is frozen for its operation (INV-UPLOAD-2).
+//! upload as completed. Otherwise it reopens the upload. If the crashed completion left the
+//! object's entry on a few drives, the seal ensures that this entry is never adopted, so it is safe
+//! to free the parts later. Drives accept the object only while their copy of the upload is frozen
+//! for its operation (INV-UPLOAD-2).
 
 use std::ops::ControlFlow;
 
@@ -76,7 +77,8 @@ pub enum UploadReply<T, E> {
     Status(Option<UploadStatus<T>>),
     /// The transition is in effect, and the upload's register has this value.
     Changed(Option<UploadStatus<T>>),
-    /// The object's key is sealed. Has the completion's response if it wrote the object.
+    /// The object's key is sealed. The value is the completion's response, if that completion wrote
+    /// the object.
     Sealed(Option<T>),
     /// The part is acknowledged.
     PartWritten,
