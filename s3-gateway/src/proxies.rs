@@ -10,7 +10,7 @@ use http::{HeaderMap, request::Parts};
 
 use crate::activity::ClientAddress;
 
-/// Each proxy appends the address from which it received the request.
+/// The header to which each proxy appends the address from which it received the request.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// The scheme by which a proxy received the request.
@@ -32,7 +32,7 @@ impl TrustedProxies {
     }
 
     /// Replaces the request's client address with the one behind the trusted proxies, and returns
-    /// whether that client used TLS. `is_tls` says whether the connection itself does.
+    /// whether that client used TLS. `is_tls` says whether the connection to this node uses TLS.
     pub fn resolve_client(&self, parts: &mut Parts, is_tls: bool) -> bool {
         let Some(ClientAddress(address)) = parts.extensions.get_mut() else { return is_tls };
         if !self.trusts(*address) {
@@ -40,7 +40,8 @@ impl TrustedProxies {
         }
         let (client, hops) = self.client_of(*address, &parts.headers);
         *address = client;
-        // Each trusted proxy appends or sets at most one entry. Earlier ones are the client's own.
+        // Each trusted proxy appends or sets at most one entry of `X-Forwarded-Proto`. Any entries
+        // before those of the proxies came from the client, and are ignored.
         let mut schemes = entries(&parts.headers, FORWARDED_PROTO).take(hops.max(1)).peekable();
         match schemes.peek() {
             Some(_) => schemes.all(|scheme| scheme.trim().eq_ignore_ascii_case("https")),

@@ -85,7 +85,7 @@ struct GatewayParts {
     /// The S3 operations, for admin requests that export and import bucket settings.
     operations: Operations,
     services: Arc<Services>,
-    /// Slots for `mc watch`.
+    /// Limits how many event listeners, such as `mc watch`, this node serves at a time.
     listeners: Arc<Semaphore>,
     hosts: HostResolver,
     admission: RequestAdmission,
@@ -191,9 +191,9 @@ impl GatewayService {
         }
     }
 
-    /// Whether the sender of a request without a query may perform `action` on a key. The request
-    /// is not executed. Unlike the status of an S3 response, the result does not depend on whether
-    /// the object exists.
+    /// Whether the sender of a request may perform `action` on a key. The request must have no
+    /// query. The request is not executed. Unlike the status of an S3 response, the result does not
+    /// depend on whether the object exists.
     ///
     /// # Errors
     /// When the signature is invalid or the store does not respond.
@@ -246,7 +246,7 @@ impl GatewayService {
         self.inner.hosts.is_bucket(&host_of(request.headers(), request.uri()))
     }
 
-    /// Seconds since 1970.
+    /// The current time in seconds since 1970.
     fn now(&self) -> i64 {
         i64::try_from(self.inner.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX)
     }
@@ -471,7 +471,8 @@ impl GatewayService {
         Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, anonymous_permit))
     }
 
-    /// Records the resource that a request uses. Returns it if it differs from the `named` one.
+    /// Finds the resource that a request really uses (see [`KeyResolver`]), and records it in
+    /// `request`. Returns that resource if it differs from `named`, the one that the client sent.
     async fn resolve_object(
         &self,
         named: &Resource,
@@ -539,8 +540,8 @@ impl GatewayService {
         Ok(Some(place))
     }
 
-    /// Passes an admitted request to s3s. XML bodies are read first. An object's body bypasses s3s
-    /// in the request's extensions.
+    /// Passes an admitted request to s3s. XML bodies are read first. An object's body is put into
+    /// the request's extensions, so that it reaches the handler without passing through s3s.
     async fn answer(
         &self,
         mut parts: Parts,

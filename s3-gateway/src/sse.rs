@@ -1,4 +1,5 @@
-//! Server-side encryption in S3 requests: its headers, a bucket's default, and the cluster's.
+//! Server-side encryption in S3 requests: the request headers, and the default encryption of a
+//! bucket and of the cluster.
 
 use std::collections::BTreeMap;
 
@@ -39,14 +40,14 @@ pub(crate) struct CustomerHeaders {
     md5: &'static str,
 }
 
-/// For the object that the request names.
+/// The headers with the customer's key for the object that the request names.
 pub(crate) const OF_OBJECT: CustomerHeaders = CustomerHeaders {
     algorithm: "x-amz-server-side-encryption-customer-algorithm",
     key: "x-amz-server-side-encryption-customer-key",
     md5: "x-amz-server-side-encryption-customer-key-md5",
 };
 
-/// For the source of a copy.
+/// The headers with the customer's key for the source of a copy.
 pub(crate) const OF_SOURCE: CustomerHeaders = CustomerHeaders {
     algorithm: "x-amz-copy-source-server-side-encryption-customer-algorithm",
     key: "x-amz-copy-source-server-side-encryption-customer-key",
@@ -64,7 +65,8 @@ pub(crate) struct BucketDefault {
 }
 
 impl BucketDefault {
-    /// A setting that cannot be read is an error, so that it never results in plaintext.
+    /// Reads the bucket's default encryption, if it has one. A setting that cannot be read is an
+    /// error, so that it never causes an object to be stored unencrypted.
     pub(crate) fn of(settings: &BucketSettings) -> Result<Option<Self>, StoreError> {
         let damaged = |error| StoreError::Internal {
             message: format!("cannot read the bucket's encryption setting: {error}"),
@@ -73,7 +75,7 @@ impl BucketDefault {
     }
 }
 
-/// The name of the key in a bucket's default encryption, if that names one.
+/// The name of the KMS key that a bucket's default encryption specifies, if it specifies one.
 ///
 /// # Errors
 /// When the setting cannot be read.
@@ -101,7 +103,7 @@ impl SseHeaders<'_> {
     }
 
     /// How a new object is encrypted. The request's headers take precedence over the bucket's
-    /// default, and that over the cluster's default.
+    /// default, and the bucket's default takes precedence over the cluster's.
     pub(crate) fn for_new_object(
         self,
         bucket: Option<BucketDefault>,

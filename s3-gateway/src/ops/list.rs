@@ -51,7 +51,8 @@ macro_rules! asked {
     };
 }
 
-/// Builds the output of one of the three: the common fields, its own fields, and the rows.
+/// Builds the output of one of the three operations from the common fields, the operation's own
+/// fields, and the XML of the listed objects.
 macro_rules! answer {
     ($output:ident { $($field:ident: $value:expr,)* }, $asked:ident, $page:ident, $rows:expr) => {{
         let mut answer = S3Response::new($output {
@@ -277,8 +278,9 @@ pub(crate) async fn versions(
     list.list.with_attributes |= with_digests;
     let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
     if with_digests && gateway.authority.caller.is_site() {
-        // Hide SSE-C objects from the other site of a pair. They are not replicated, so a former
-        // primary has the only copy, and a repair from the other site would remove it.
+        // Hide SSE-C objects from the other site of a primary and standby pair. They are not
+        // replicated, so a former primary has the only copy, and a repair from the other site would
+        // remove that copy.
         page.versions.retain(|row| !row.object.has_customer_key());
     }
     if asked.with_attributes {

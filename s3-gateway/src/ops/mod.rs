@@ -1,5 +1,5 @@
 //! The handlers of S3 operations, with one module for each family, and the table that connects them
-//! to s3s. s3s returns `NotImplemented` for an operation that is not in the table.
+//! to s3s. `request::access` refuses an operation that is not in the table.
 //!
 //! A handler converts s3s's input, calls the store, and builds s3s's output. Most handlers contain
 //! no permission check, because their `Gateway` has a store that authorizes the request against the
@@ -142,8 +142,8 @@ impl Gateway {
         Ok(self.authority.authorizer.rules.of(&settings))
     }
 
-    /// Whether the caller may also perform `action` on the target of `to`, according to the cached
-    /// users and settings.
+    /// Whether the caller may also perform `action` on the bucket, key and version that `to` names,
+    /// according to the cached users and settings.
     pub(crate) async fn is_also_allowed(
         &self,
         action: &'static str,
@@ -156,9 +156,10 @@ impl Gateway {
         Ok(verdict.is_allowed())
     }
 
-    /// A gateway that authorizes the request as if it had the headers `said`. They stand for values
-    /// that came in the body, or when a multipart upload was created. Policies then see the same
-    /// condition keys, and require the same permissions, however a value was sent.
+    /// A gateway that authorizes the request as if it had the headers `said`. These headers stand
+    /// for values that the client sent in the request's body, or sent earlier when it created a
+    /// multipart upload. Policies then see the same condition keys, and require the same
+    /// permissions, however a value was sent.
     pub(crate) fn with_implied_headers(&self, said: &[(&'static str, &str)]) -> Self {
         let RequestAuthorizer { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();

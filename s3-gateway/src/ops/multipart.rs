@@ -89,7 +89,8 @@ pub(crate) async fn create(
 }
 
 /// Evaluates the conditions of a new upload, so that its client does not send the parts in vain.
-/// The completion evaluates them again, because minio-go states them only here.
+/// They are stored with the upload and evaluated again at its completion, because minio-go sends
+/// them only when it creates the upload.
 async fn check_early(
     gateway: &Gateway,
     bucket: &str,
@@ -102,7 +103,8 @@ async fn check_early(
         Err(StoreError::NoSuchKey { .. }) => None,
         found => Some(found.map_err(s3_error)?.info.meta),
     };
-    // A node of a lower level would complete the upload without its conditions.
+    // A node that supports only a lower cluster level would complete the upload without its
+    // conditions.
     let feature = "a condition on CreateMultipartUpload";
     gateway.store.require_level(ClusterLevel::GROWTH, feature).await.map_err(s3_error)?;
     check_write(conditions, current.as_ref()).map_err(s3_error)

@@ -11,7 +11,8 @@ use crate::{
     ops::{Gateway, acl, object_lock, object_metadata, tagging},
 };
 
-/// The model hub's proof that it has verified an object's content.
+/// The name of the user metadata in which the model hub records that it has verified an object's
+/// content.
 const VERIFIED_METADATA: &str = "holdfast-verified";
 
 /// The headers, metadata, ACL, tags, lock and owner that a request gives a new object.
@@ -29,8 +30,9 @@ pub(crate) async fn attributes(
     Ok(without_reserved_metadata(gateway, attributes))
 }
 
-/// Only the node itself and replication can set [`VERIFIED_METADATA`]. Editors keep an object's
-/// metadata, and would otherwise carry the proof over to other content.
+/// Removes [`VERIFIED_METADATA`] unless the request comes from the node itself or from replication.
+/// Programs that edit an object keep its metadata, so the new content would otherwise appear to be
+/// verified too.
 pub(super) fn without_reserved_metadata(
     gateway: &Gateway,
     mut attributes: api::ObjectAttributes,

@@ -47,7 +47,8 @@ pub(crate) async fn upload(
         checksum: None,
     };
     if announced.checksum.is_none() {
-        // The whole object would have no checksum if one part had none.
+        // Compute a checksum for this part, because the whole object would have no checksum if one
+        // part had none.
         let upload = gateway.store.upload(&put.bucket, &put.key, put.upload).await;
         let algorithm = upload.map_err(s3_error)?.checksum_algorithm;
         let algorithm =

@@ -11,8 +11,9 @@ use crate::{
     ops::{Gateway, setting_version},
 };
 
-/// In a response, the dialect in which the policy is evaluated: `aws` or `minio`. In a request,
-/// `aws`, or `keep` for the dialect of the policy that is replaced.
+/// The header that names the dialect in which a policy is evaluated. In a response, its value is
+/// `aws` or `minio`. In a request, its value is `aws`, or `keep` to use the dialect of the policy
+/// that is replaced.
 const RULES_HEADER: &str = "x-holdfast-policy-rules";
 
 pub(crate) async fn put(
@@ -38,7 +39,7 @@ pub(crate) async fn put(
 fn parse(request: &S3Request<PutBucketPolicyInput>, previous: Option<&Policy>) -> S3Result<Policy> {
     let text = &request.input.policy;
     let kind = PolicyKind::Bucket(&request.input.bucket);
-    // Only the import of an archive sets a dialect.
+    // Only the import of an archive puts a dialect into the request's extensions.
     let imported = request.extensions.get::<Dialect>();
     let rules = request.headers.get(RULES_HEADER).map(HeaderValue::as_bytes);
     let parsed = match (imported, rules, previous) {

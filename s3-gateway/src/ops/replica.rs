@@ -158,8 +158,8 @@ pub(super) async fn delete(
     Ok(S3Response::with_status(output, StatusCode::NO_CONTENT))
 }
 
-/// Stores a delete marker, or removes it. MinIO removes a marker by repeating the request that
-/// created it with a later time.
+/// Stores a delete marker, or removes it. To remove a marker, MinIO repeats the request that
+/// created the marker, but sends a later time in it.
 async fn put_marker(
     gateway: &Gateway,
     bucket: &str,
@@ -188,7 +188,8 @@ async fn put_marker(
     Ok(())
 }
 
-/// A copy of a version onto itself, which updates its headers, metadata, tags and lock in place.
+/// Handles a replica write that copies a version onto itself. It updates the version's headers,
+/// metadata, tags and lock in place.
 pub(super) async fn revise(
     gateway: &Gateway,
     request: S3Request<CopyObjectInput>,

@@ -34,7 +34,7 @@ pub struct VersionRecord {
     pub order: u64,
     /// Whether it is a delete marker.
     pub is_delete_marker: bool,
-    /// The ID that the bucket has at both sites of a pair.
+    /// The ID that the bucket has at both the primary and the standby site.
     pub site_bucket: Option<String>,
     /// An [`ObjectMeta`] in Base64.
     meta: String,
@@ -60,7 +60,8 @@ impl VersionRecord {
     }
 }
 
-/// The caller must be allowed to read the version, and be one of the bucket's replica writers.
+/// Responds with the [`VersionRecord`] of a version. The caller must be allowed to read the
+/// version, and be one of the bucket's replica writers.
 pub(super) async fn get(
     gateway: &Gateway,
     input: GetObjectInput,

@@ -92,8 +92,9 @@ async fn replace_rules(
     gateway.store.configure(bucket, &edit).await.map_err(s3_error)
 }
 
-/// The ID of the destination that a rule names by its ARN or, as in S3, by its bucket. Old releases
-/// of `mc` put the ARN into the role.
+/// The ID of the destination that a rule names. The rule gives the destination's ARN or, as in S3,
+/// the destination's bucket. Old releases of `mc` put the destination's ARN into the
+/// configuration's `Role` element.
 fn resolve(
     destinations: &[BucketDestination],
     arn: &str,

@@ -33,7 +33,7 @@ macro_rules! empty {
 empty! {
     logging: GetBucketLoggingInput => GetBucketLoggingOutput;
     accelerate: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput;
-    // `crate::xml::schema` refuses this unless it is empty.
+    // `crate::xml::schema` refuses PutBucketLogging unless its configuration is empty.
     no_logging: PutBucketLoggingInput => PutBucketLoggingOutput;
     no_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput;
     no_analytics: DeleteBucketAnalyticsConfigurationInput => DeleteBucketAnalyticsConfigurationOutput;

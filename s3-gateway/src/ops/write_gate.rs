@@ -56,7 +56,8 @@ pub(super) fn check(
     if replicates { check_replica_writer(authority, bucket, settings) } else { Ok(()) }
 }
 
-/// Fails unless the request is signed by the other site, or with a key that an operator has named.
+/// Fails unless the request is signed by the other site of a primary and standby pair, or with an
+/// access key that an operator has named as one of the bucket's replica writers.
 pub(super) fn check_replica_writer(
     authority: &RequestAuthorizer,
     bucket: &str,

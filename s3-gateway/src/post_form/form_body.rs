@@ -72,7 +72,8 @@ impl FormBody {
         Self { inner, splitter, ends: Ends { head, part }, left: FIELDS_BYTES_MAX }
     }
 
-    /// Reads everything up to `end`, and charges it to the limit for the data before the file.
+    /// Reads everything up to `end`. These bytes count towards [`FIELDS_BYTES_MAX`], the limit for
+    /// the data before the file.
     pub(super) async fn read(&mut self, end: End) -> S3Result<Vec<u8>> {
         let mut read = Vec::new();
         loop {

@@ -83,8 +83,8 @@ fn decoded(coded: &str) -> String {
     String::from_utf8_lossy(&text::decode_path(text)).into_owned()
 }
 
-/// Refuses transfer encodings, which are deprecated (RFC 7578, 4.7). Ignoring one would store the
-/// encoded text instead of the file.
+/// Refuses every transfer encoding that is not in [`PLAIN`]. Transfer encodings are deprecated (RFC
+/// 7578, 4.7). Ignoring one would store the encoded text instead of the file.
 fn check_encoding(encoding: &str) -> S3Result<()> {
     if PLAIN.iter().any(|plain| encoding.eq_ignore_ascii_case(plain)) {
         return Ok(());

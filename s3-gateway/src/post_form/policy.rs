@@ -28,7 +28,7 @@ const FREE_GROUPS: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
 /// A parsed policy. Anyone who has the signed form can use it until it expires.
 #[derive(Debug)]
 pub(super) struct FormPolicy {
-    /// Seconds since 1970.
+    /// The time at which the policy expires, in seconds since 1970.
     expires: i64,
     conditions: Vec<FormCondition>,
     /// The allowed file sizes in bytes.
@@ -38,7 +38,7 @@ pub(super) struct FormPolicy {
 #[derive(Debug)]
 struct FormCondition {
     operator: FormOperator,
-    /// In lower case.
+    /// The name of the form field that the condition tests, in lower case.
     field: String,
     value: String,
 }
@@ -184,7 +184,8 @@ impl FormRule {
     }
 }
 
-/// Accepts a string too, because some libraries write numbers as strings.
+/// Parses a bound of `content-length-range`. It may be a string too, because some libraries write
+/// numbers as strings.
 fn size(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }

@@ -37,7 +37,7 @@ const HEADERS: [&str; 16] = [
     "x-amz-website-redirect-location",
 ];
 
-/// Prefixes of more such fields.
+/// A field that starts with one of these prefixes also becomes the header of the same name.
 const GROUPS: [&str; 4] =
     ["x-amz-checksum-", "x-amz-grant-", METADATA, "x-amz-server-side-encryption"];
 

@@ -1,5 +1,6 @@
 //! The gateway's implementations of s3s's hooks for access checks, secrets and bucket names.
-//! Signatures have already been verified by then ([`crate::request::authentication`]).
+//! Signatures have already been verified when s3s calls these hooks
+//! ([`crate::request::authentication`]).
 
 use std::sync::Arc;
 

@@ -15,8 +15,10 @@
 //!
 //! The *endpoints* are the host of the public URL, and `s3` and `minio` below each domain.
 //!
-//! The last row stops `PUT /logs/app.log` at `data.store.example` from writing to the bucket `logs`
-//! when the domain is not configured. [`crate::request::host_resolver`] has the exceptions.
+//! In the third row, the bucket is the part of the host before the endpoint, and the *longer name*
+//! is the part before the domain. The last row stops `PUT /logs/app.log` at `data.store.example`
+//! from writing to the bucket `logs` when the domain is not configured.
+//! [`crate::request::host_resolver`] has the exceptions.
 //!
 //! The paths of MinIO's own APIs are recognized only if the bucket is not in the host.
 

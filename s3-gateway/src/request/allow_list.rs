@@ -56,8 +56,9 @@ const OF_VERSIONS: [&str; 6] = [
     "PutObjectTagging",
 ];
 
-/// The operations that create an object. Parts and completions need the customer's key. S3 ignores
-/// their other attributes, because the object gets those that its upload was created with.
+/// The operations that create an object. Requests that upload a part or complete an upload are
+/// included because they need the customer's SSE-C key. S3 ignores the other object attributes in
+/// those requests, because the object gets the attributes that its upload was created with.
 const UPLOADS: &[&str] = &[
     "CompleteMultipartUpload",
     "CopyObject",
@@ -103,7 +104,7 @@ const ACL: &[&str] = &[
     "x-amz-grant-write-acp",
 ];
 
-/// The other attributes of a new object.
+/// The headers with the attributes of a new object, other than its ACL.
 const OBJECT: &[&str] = &[
     "x-amz-object-lock-legal-hold",
     "x-amz-object-lock-mode",
@@ -142,7 +143,7 @@ const OF_WRITES: &HeaderTable = &[
     (&["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"], &["CreateBucket"]),
 ];
 
-/// The further headers of writes that are not replica writes.
+/// The headers that writes other than replica writes accept in addition to [`OF_WRITES`].
 const OF_CLIENTS: &HeaderTable = &[
     (
         &["if-match", "if-none-match"],
@@ -164,7 +165,7 @@ const REPLICA_WRITES: &[&str] = &[
     "PutObject",
 ];
 
-/// The further headers of replica writes.
+/// The headers that replica writes accept in addition to [`OF_WRITES`].
 const OF_REPLICAS: &HeaderTable = &[
     (
         &[
@@ -232,7 +233,8 @@ fn check_subresources(operation: &str, reads: bool, query: &[Pair<'_>]) -> S3Res
             _ if is_argument(name) || OF_LISTS.contains(&name) => false,
             // Web pages add all kinds of words to the URLs of objects.
             "GetObject" | "HeadObject" => is_known && value.is_empty(),
-            // A listing in place of an unknown configuration would be parsed as an empty one.
+            // If an unknown subresource were ignored, the client would get a listing of the bucket,
+            // and would parse it as an empty configuration.
             _ => (is_known && !is_plain) || (is_word(name) && value.is_empty()),
         };
         if !is_subresource {
@@ -278,8 +280,8 @@ fn check_parameter(operation: &str, is_replica: bool, name: &str, value: &str) -
         "versionId" if is_replica => operation != "UploadPart",
         "versionId" => OF_VERSIONS.contains(&operation),
         "partNumber" => operation.starts_with("UploadPart"),
-        // SDKs name the intended operation. A newer one may differ from the routed one only in
-        // something that s3s does not read.
+        // SDKs name the intended operation in `x-id`. s3s may route a newer operation to an older
+        // one, if their requests differ only in something that s3s does not read.
         "x-id" if value != operation => {
             return Err(not_implemented(&format!("{value}, requested as {operation},")));
         }

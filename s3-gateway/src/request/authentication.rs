@@ -37,7 +37,7 @@ const TOKEN: &str = "X-Amz-Security-Token";
 /// What a signature covers.
 #[derive(Debug, Default)]
 pub(crate) struct Covered {
-    /// Headers, in lower case.
+    /// The names of the signed headers, in lower case.
     headers: Vec<String>,
     /// The resource that a Version 2 signature names instead of a host and path.
     /// [`crate::request::validation`] compares it with the request's resource.
@@ -435,9 +435,9 @@ fn is_true(
 
 type HeaderValues<'r> = Vec<(&'r str, &'r [u8])>;
 
-/// The values of all signed headers; `None` if one is missing. Three kinds need not be among the
-/// request's headers: the host in HTTP/2, an `Expect` that a proxy has handled, and headers that
-/// the signer moved into the query (AWS SDK for JavaScript 2).
+/// The values of all signed headers; `None` if one is missing. Three kinds of signed headers may be
+/// absent from the request's headers: the host in HTTP/2, an `Expect` that a proxy has handled, and
+/// headers that the signer moved into the query (AWS SDK for JavaScript 2).
 fn covered<'r>(
     headers: &'r HeaderMap,
     host: &'r str,
@@ -481,8 +481,8 @@ fn sent<'r>(
     }
 }
 
-/// Builds the `SignatureDoesNotMatch` error. As in S3, it shows the text that the server signed. It
-/// also names the host and path, as does the log, to help operators whose proxy changes them.
+/// Builds the `SignatureDoesNotMatch` error. As in S3, it shows the text that the server signed.
+/// The error and the log also name the host and path, to help operators whose proxy changes them.
 fn mismatch(
     parts: &Parts,
     host: &str,

@@ -3,7 +3,7 @@
 //!
 //! MinIO reads the bucket of such a request from its path, so its applications may use an endpoint
 //! that begins with a bucket's name. The host is therefore accepted if that bucket was imported, or
-//! if the node has MinIO's settings.
+//! if the node is configured with MinIO's environment variables.
 
 use std::{collections::HashMap, sync::Arc};
 

@@ -179,9 +179,9 @@ pub(crate) fn ambiguous_host() -> S3Error {
 }
 
 /// Removes the signature's parameters from the query, and converts the headers that SDKs moved
-/// there back into headers. The signature of a presigned URL covers them. A real header takes
-/// precedence. Checksums of an empty body are dropped, because SDKs add them when they sign a URL
-/// without having the body.
+/// there back into headers. The signature of a presigned URL covers these moved headers. A real
+/// header takes precedence. Checksums of an empty body are dropped, because SDKs add them when they
+/// sign a URL without having the body.
 fn move_query_to_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<()> {
     let is_version_2 = version_2::is_claimed(query);
     let is_presigned = is_version_2 || value(query, "X-Amz-Signature").is_some();
@@ -255,7 +255,8 @@ pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
             Some(header_not_implemented("this annotation directive"))
         }
         "write-offset-bytes" => Some(header_not_implemented("appending to objects")),
-        // Reduced redundancy only permits less redundancy, so such objects are stored like others.
+        // `REDUCED_REDUNDANCY` permits less redundancy but does not require it, so such objects are
+        // stored like others.
         "storage-class" if !matches!(value, "STANDARD" | "REDUCED_REDUNDANCY") => {
             let detail = format!("storage class {value} is not available; use STANDARD");
             Some(invalid("InvalidStorageClass", detail))

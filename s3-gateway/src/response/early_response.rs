@@ -6,7 +6,7 @@
 //! UploadPartCopy and CompleteMultipartUpload). This gateway does so only if an operation takes
 //! longer than [`QUIET`]. All other responses have the status of their outcome.
 //!
-//! A version's ID is sent in a header, but is known only once the version is written. In a
+//! An object's version ID is sent in a header, but is known only once the version is written. In a
 //! versioned bucket, the headers are therefore held back for as long as clients allow.
 
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::response::GatewayBody;
 const QUIET: Duration = Duration::from_secs(10);
 
 /// The longest wait for a version ID. It covers the 20 s within which a completion writes its
-/// object, and is still below those 30 s.
+/// object, and is still below the 30 s after which some clients and proxies disconnect.
 const QUIET_FOR_VERSION: Duration = Duration::from_secs(25);
 
 /// The XML declaration, which must come first in a document. It is therefore sent before the white
@@ -47,7 +47,8 @@ pub(crate) fn may_take_long(parts: &Parts) -> bool {
 /// [`QUIET`].
 ///
 /// # Errors
-/// The early response, whose body is completed when the operation ends.
+/// If the operation is not ready in time, `Err` holds the early response, which is not a failure.
+/// Its body is completed when the operation ends.
 pub(crate) async fn respond_in_time(
     mut answering: BoxFuture<'static, Response<GatewayBody>>,
     has_versions: BoxFuture<'_, bool>,

@@ -45,7 +45,7 @@ impl GatewayService {
             ));
         }
         inner.hosts.check(&request_info.host, &address, false).await?;
-        // The fields must be read before the sender is known.
+        // The signature is in the fields, so they must be read while the sender is still unknown.
         let unread = inner.admission.unread(request_info.activity.client());
         let read = read_in(&unread, PostForm::read(&form.headers, body)).await?;
         let (caller, secret) = self.signer_of(&read).await?;

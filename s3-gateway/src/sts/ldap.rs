@@ -121,7 +121,8 @@ impl TokenService {
         Ok(StsResult::Ldap { keys, expires_micros })
     }
 
-    /// Records the user, or refuses them if they have no policy.
+    /// Records the user's sign-in, or refuses the user if no policy is attached to them or to their
+    /// groups.
     async fn admit_ldap_user(&self, user: &LdapUser, expires_micros: u64) -> S3Result<()> {
         let name = user.dn.key();
         let record = ExternalUser::of_ldap(user);

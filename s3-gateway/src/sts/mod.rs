@@ -68,8 +68,8 @@ const ACTIONS: [(&str, &str); 4] = [
     ("AssumeRoleWithWebIdentity", "the identity provider authenticates the caller"),
 ];
 
-/// The accepted parameters. Some of them grant or restrict nothing, because there are no roles and
-/// only the provider's keys verify a token.
+/// The accepted parameters. Some of them have no effect on permissions, because Holdfast has no
+/// roles, and verifies a token only with the identity provider's keys.
 const PARAMETERS: [&str; 13] = [
     "Action",
     SESSION_SECONDS,
@@ -270,7 +270,8 @@ impl TokenService {
     }
 
     /// If the request has [`SESSION_SECONDS_MAX`], finds the longest lifetime in whole minutes for
-    /// which no policy denies `action`. If all are denied, uses the minimum lifetime.
+    /// which no policy denies `action`. If every lifetime is denied, uses the minimum one. Sets the
+    /// expiry of `request` to the result.
     async fn fit_lifetime<'f>(
         &self,
         request: &mut SessionRequest,

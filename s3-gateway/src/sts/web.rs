@@ -18,7 +18,8 @@ use crate::{
 
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
-/// The most unknown policies that an error names. The claim may list hundreds of groups.
+/// The most unknown policies that an error names. The token's claim with the policy names may list
+/// hundreds of groups.
 const NAMES_SHOWN_MAX: usize = 10;
 
 /// The error code (STS API, AssumeRoleWithWebIdentity, "Errors").
@@ -51,7 +52,8 @@ impl TokenService {
             issued_micros: now,
             expires_micros: match field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) {
                 Some(_) => asked,
-                // By default the session also ends with the token, but lasts at least 15 minutes.
+                // If the request specifies no lifetime, the session ends after the default lifetime
+                // or when the token expires, whichever is earlier. It lasts at least 15 minutes.
                 None => asked.min(said.expires * 1_000_000).max(now + 900 * 1_000_000),
             },
         };
@@ -96,7 +98,8 @@ impl TokenService {
         Ok((user, said))
     }
 
-    /// Records a token for a session of `seconds`, or refuses it if it is revoked.
+    /// Records a token that is used for a session of `seconds` seconds. Fails if the token is
+    /// revoked, or if its user is not admitted (see [`check_admitted`]).
     async fn record_token(&self, name: &str, said: &WebClaims, seconds: u64) -> S3Result<()> {
         let mut user = ExternalUser::of_openid(&said.policies, &said.claims);
         user.token_micros = said.issued * 1_000_000;

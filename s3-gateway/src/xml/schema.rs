@@ -1,8 +1,8 @@
 //! Refuses the XML elements that an operation must not ignore, and removes the harmless unknown
 //! ones (INV-GATE-3).
 //!
-//! s3s cannot tell them apart. It skips all unknown children of a root or a list, and fails on all
-//! others.
+//! s3s cannot tell these two kinds apart. It skips every unknown child of a root or a list, and
+//! fails on every other unknown element.
 
 use std::{ops::Range, sync::LazyLock};
 
@@ -11,8 +11,8 @@ use quick_xml::{Reader, events::Event};
 
 use crate::headers::significance::is_significant;
 
-/// Documents that delete data, protect it or grant access. None of their elements is harmless. Each
-/// text is a root, followed by the elements that may appear in it at any depth.
+/// Documents that delete data, protect it or grant access. No unknown element in them is harmless.
+/// Each string names a root element, followed by the elements that may appear in it at any depth.
 const STRICT: &[&str] = &[
     "AccessControlPolicy AccessControlList DisplayName EmailAddress Grant Grantee ID Owner \
      Permission URI",
@@ -145,7 +145,8 @@ impl AllowedContent {
 /// unknown roots pass, because s3s refuses them itself.
 ///
 /// # Errors
-/// When the operation would ignore another element, or text.
+/// When the operation would ignore an element that is not harmless, or would ignore or misread
+/// text.
 pub(crate) fn check(xml: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     // The reader's positions do not count a byte order mark.
     let xml = xml.strip_prefix("\u{feff}".as_bytes()).unwrap_or(xml);

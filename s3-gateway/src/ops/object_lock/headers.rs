@@ -45,7 +45,8 @@ pub(crate) async fn of_new_object(
     Ok(lock)
 }
 
-/// Authorizes the removal of a retention as one of 0 days, so that a policy's minimum applies.
+/// Authorizes the removal of a retention as if the request set a retention of 0 days. A policy that
+/// demands a minimum retention period therefore also refuses the removal.
 pub(super) async fn check_removal(gateway: &Gateway, bucket: &str) -> S3Result<()> {
     let settings = gateway.store.newest_settings(bucket).await.map_err(s3_error)?;
     let authority = gateway.with_implied_headers(&[(UNTIL, "1970-01-01T00:00:00Z")]).authority;

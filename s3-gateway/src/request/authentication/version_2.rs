@@ -36,8 +36,8 @@ pub(crate) const PARAMETERS: [&str; 3] = [ACCESS_KEY, "Expires", "Signature"];
 const HEADERS: [&str; 2] = ["content-md5", "content-type"];
 
 /// Subresources that are newer than this version, and that boto3, mc or s3cmd do not sign. A GET
-/// that is signed in its header may leave them out. A write may not, because a captured PutObject
-/// could then be replayed as PutObjectRetention.
+/// that is signed in its `Authorization` header may leave them out of its signature. A write may
+/// not, because a captured PutObject could then be replayed as PutObjectRetention.
 const OFTEN_UNSIGNED: [&str; 9] = [
     "attributes",
     "encryption",
@@ -96,7 +96,8 @@ impl<'r> UnverifiedSignature<'r> {
             let message = "AWS authorization header is invalid.  Expected AwsAccessKeyId:signature";
             return Err(invalid("InvalidArgument", message));
         };
-        // INV-GATE-2: these parameters would take effect as headers.
+        // INV-GATE-2: `x-amz-*` query parameters are refused, because they would take effect as
+        // headers although this signature does not cover them.
         let mut names = query.iter().map(|(name, _)| name.to_ascii_lowercase());
         if let Some(name) = names.find(|name| name.starts_with("x-amz-")) {
             return Err(not_signed(&name));
