@@ -22,8 +22,8 @@ const STAMPS_MAX: usize = 4096;
 pub(crate) struct StampCache(Mutex<HashMap<BucketId, BucketStamp>>);
 
 impl StampCache {
-    /// Returns the stamp of the key's bucket. If none is cached, it has epoch 0, so that a drive
-    /// that knows the bucket refuses it and reports the current one.
+    /// Returns the stamp of the key's bucket. If none is cached, this returns a stamp with epoch 0,
+    /// so that a drive that knows the bucket refuses the request and reports the current stamp.
     pub(crate) fn of(&self, key: &RegisterKey) -> BucketStamp {
         let (epoch, phase) = (BucketEpoch(0), BucketPhase::Live);
         let unknown = BucketStamp { id: key.bucket, epoch, phase };

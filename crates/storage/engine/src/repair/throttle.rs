@@ -49,7 +49,8 @@ const RESTORE_BYTES_PER_MICRO: u64 = 100;
 /// The longest rest after a restore. The restored shards wait on their drives during the rest.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// A body from this size on is large. A smaller one counts in proportion.
+/// The size from which a body counts as large. A smaller body takes a proportionally smaller share
+/// of the capacity for restores.
 const LARGE_BODY_KIB: usize = 1 << 10;
 
 /// The largest stripe, of which a restore keeps two in memory.
@@ -70,7 +71,7 @@ pub(crate) struct Throttle {
     /// The memory for restores, in KiB. Bodies wait here without a time limit.
     bodies: Semaphore,
     bodies_kib: usize,
-    /// On the monotonic clock: until then this node counts as serving clients.
+    /// The monotonic time until which this node counts as serving clients.
     local_clients_until: AtomicU64,
     /// As `local_clients_until`, for the clients of other nodes.
     remote_clients_until: AtomicU64,

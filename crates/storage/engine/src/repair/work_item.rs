@@ -32,7 +32,7 @@ pub(super) enum HealClaim {
     /// The node has the first online drive that holds the entry, or an operator has requested the
     /// pass.
     Responsible,
-    /// The node's own drive lacks this shard, which the other drives may not know.
+    /// The node's own drive lacks this shard, and the other drives may not know that it is missing.
     OwnShard(u8),
     /// The responsible node has healed nothing for this long.
     Stalled(Duration),

@@ -62,8 +62,8 @@ const STALL_RANK_MAX: usize = 3;
 /// The number of registers that are resolved or purged at once. Their requests share messages.
 const SMALL_AT_ONCE: usize = 128;
 
-/// Registers that a pass remembers having worked on, so that it skips them at the node's other
-/// drives. Working on one twice does no harm.
+/// The most registers that a pass remembers having worked on. It skips those when the node's other
+/// drives list them too. Working on one twice does no harm.
 const SEEN_MAX: usize = 65_536;
 
 /// The healer's backlogs, by slot.
@@ -363,9 +363,10 @@ impl SetPass<'_> {
         }
     }
 
-    /// Leaves the tombstones in the open windows of pool moves (see `moves`) for later, because a
-    /// mover needs them to find the traces of earlier copies (INV-MOVE-4). The windows are read
-    /// after the tombstones were listed.
+    /// Removes from `page` the tombstones in open *windows*, the key ranges that are being moved
+    /// between pools (see `moves`). They are purged later, because a mover needs them to find the
+    /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were
+    /// listed.
     async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
         let listed = page.len();
         match open_windows(&self.workers.buckets).await {

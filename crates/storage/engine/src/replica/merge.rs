@@ -64,8 +64,8 @@ pub(crate) fn merged(
 }
 
 /// Fills in the change times that MinIO left out. MinIO sends no time for an attribute that it
-/// never had, and its releases of 2023 send no time with any change. A value without a time wins
-/// over a stored change with a time only if it sets tags or adds protection.
+/// never had, and its releases of 2023 send no time with any change. A sent value without a time
+/// wins over a stored change with a time only if the sent value sets tags or adds protection.
 fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta) {
     let until = |retention: Option<Retention>| retention.map(|it| it.until_micros);
     let is_longer = until(sent.lock.retention) > until(stored.lock.retention);

@@ -44,7 +44,8 @@ use crate::{
 
 use self::lost_body::restore_body;
 
-/// Versions in the first page of a search. Most requests name one of the newest.
+/// The number of versions in the first page of a search for a foreign ID. It is small, because most
+/// requests name one of the newest versions.
 const FIRST_PAGE_VERSIONS: usize = 16;
 
 /// The error of a replica write whose version is already stored.
@@ -101,8 +102,8 @@ pub(crate) async fn find_register(
     Ok(if found.is_foreign() { VersionId::of(replica.ballot()) } else { found })
 }
 
-/// Waits until this node's clock has passed the replica's order. Its entry then gets a higher
-/// ballot, and so does every later write to the key (INV-REPLICA-1).
+/// Waits until this node's clock has passed the replica's order. The replica's entry then gets a
+/// ballot above that order, and so does every later write to the key (INV-REPLICA-1).
 pub(crate) async fn wait_for_clock(replica: &Replica, sets: &Sets) -> Result<(), StoreError> {
     let ahead = (replica.ballot().time.micros() + 1).saturating_sub(sets.now_micros());
     if ahead > limits::CLOCK_SKEW_MICROS_MAX {
@@ -288,8 +289,8 @@ async fn search(
     Ok(id)
 }
 
-/// Fails if a request named a version by its register instead of its foreign ID. A policy that
-/// denies an ID must not be avoidable in that way.
+/// Fails if a request named a version by its register instead of its foreign ID. A client could
+/// otherwise get around a policy that denies access to the foreign ID.
 pub(crate) fn check_named(named: Option<VersionId>, id: VersionId) -> Result<(), StoreError> {
     if named.is_none_or(|named| named == id) { Ok(()) } else { Err(StoreError::NoSuchVersion) }
 }

@@ -1,5 +1,5 @@
-//! Holds a set's writes for a backup, and records the first change that spoils the copies
-//! (INV-BACKUP-2).
+//! Makes a set's writes wait while an operator copies the drives for a backup, and records the
+//! first change that spoils those copies (INV-BACKUP-2). The wait is called a *hold*.
 //!
 //! Each set has its own [`BackupRecord`], so a write depends on no other set. `adminctl backup
 //! start` stores the record and then raises the set's epoch. A process sends an entry under an
@@ -51,13 +51,13 @@ const READ_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct BackupRecord {
     /// Identifies the backup.
     pub(crate) started_micros: u64,
-    /// The time limit.
+    /// The time by which the backup must be finished.
     pub(crate) until_micros: u64,
     /// The end of the hold; 0 if the backup has none.
     pub(crate) hold_until_micros: u64,
     /// Whether copying may have begun. Before that, writes in flight finish, and are not recorded.
     pub(crate) is_copying: bool,
-    /// The losses that the cluster had accepted at the start.
+    /// The number of data losses that operators had accepted when the backup started.
     pub(crate) losses: usize,
     /// A fingerprint of the cluster's drives at the start.
     pub(crate) drives: u64,
@@ -175,8 +175,8 @@ impl BackupGate<'_> {
         Ok(record.is_some_and(|it| it.hold_left(self.0.drives.clock.wall_micros()).is_some()))
     }
 
-    /// Lets a new request wait out a hold, also while that is still being prepared. A failure is
-    /// left to the request's write.
+    /// Makes a new request wait until a hold has ended, even if copying has not begun yet. A
+    /// failure to read the record is ignored here, because the request's write reports it.
     pub(crate) async fn wait_until_writes_resume(&self) {
         let open_through = &self.0.coordination.backup.open_through;
         while self.0.drives.members.epoch().0 > open_through.load(Ordering::Relaxed)
@@ -304,7 +304,7 @@ impl BackupGate<'_> {
     }
 }
 
-/// The reason that `adminctl backup finish` gives for a write.
+/// Describes how `write` spoils the backup. `adminctl backup finish` shows this text.
 fn describe(write: &GatedWrite<'_>, had_hold: bool) -> String {
     let name = String::from_utf8_lossy(&write.key.name);
     let subject = match write.key.space {

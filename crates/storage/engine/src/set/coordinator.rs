@@ -164,7 +164,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         })
     }
 
-    /// Whether full drives have refused the entry, and left it too little parity (INV-QUORUM-4).
+    /// Whether the entry has too little parity because full drives have refused it (INV-QUORUM-4).
     /// The writer then continues as if the replies were lost, even if the machine has succeeded.
     pub(super) fn needs_more_parity(&self) -> bool {
         let Some(staged) = self.staged.as_ref().filter(|_| !self.failures.full.is_empty()) else {
@@ -339,7 +339,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// authorized again (INV-BUCKET-5). If that fails, nothing more is sent, which the machine sees
     /// as silence.
     ///
-    /// If the write is withdrawn and `commands` must not be sent, this returns the reply to them.
+    /// If the write is withdrawn and `commands` must not be sent, this returns the reply that the
+    /// machine gets for each of them instead.
     async fn follow_bucket(&mut self, commands: &[(u8, Command)]) -> Option<Reply> {
         let changed = self.bucket.advance()?;
         let client = self.staged.as_ref()?.draft.client.clone()?;
@@ -580,8 +581,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     /// If a restarted drive refused a ballot below its ceiling, raises this process's next ballots
-    /// above that ceiling. The write may succeed without the drive, which would otherwise keep
-    /// refusing every key until the clock reaches its ceiling.
+    /// above that ceiling. This write may succeed without that drive. If the ballots were not
+    /// raised, the drive would keep refusing every key until the clock reaches its ceiling.
     fn follow_ceiling(&mut self, shard: u8, refusal: &Refusal) {
         let is_ceiling = |it: &Ballot| *it == Ballot::ceiling(it.generation, it.time);
         if let Some(ceiling) = refusal.winner().filter(is_ceiling)
@@ -608,8 +609,8 @@ where
         self.settle_written(None);
     }
 
-    /// As [`Self::settle`]. If the writer's own entry was `written`, the drives that refused it
-    /// because they had restarted get it through Install first.
+    /// As [`Self::settle`]. `written` is the writer's own entry, if it was written. Drives that
+    /// refused that entry because they had restarted get it through Install first.
     pub(crate) fn settle_written(mut self, written: Option<&Entry>) {
         self.feed_replies();
         let chosen = self.machine.settlement();

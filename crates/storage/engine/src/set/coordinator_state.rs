@@ -75,7 +75,8 @@ impl BallotState {
         self.ahead_of_clock |= drawn.ahead_of_clock;
     }
 
-    /// Lets the next ballot allow for a delay of `took_micros` before its Accept is sent.
+    /// Records that an Accept was delayed by `took_micros`, so that the next ballot is picked far
+    /// enough ahead of the clock to allow for such a delay.
     pub(super) fn note_delay(&mut self, took_micros: u64) {
         self.lead_micros = (2 * took_micros).min(BACKOFF_MICROS_MAX) as u32;
     }

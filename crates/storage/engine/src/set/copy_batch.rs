@@ -202,7 +202,8 @@ impl Member {
         self.batch.state.lock().phases.len()
     }
 
-    /// Returns whether the batch has its promise.
+    /// Waits for this member's turn to send its Accepts. Returns whether the drives have promised
+    /// the leader's ballot.
     async fn wait_to_send(&self) -> bool {
         let (signal, signalled) = oneshot::channel();
         {

@@ -1,7 +1,7 @@
 //! Two documents of the registry: the layout, which decides the cluster's pools and maps, and the
 //! cluster level, which is stored as a single byte.
 //!
-//! A cluster without the level's register is at the first level. Because the level only rises, a
+//! A cluster that has never stored a level is at the first level. Because the level only rises, a
 //! cached value that is high enough needs no check.
 
 use bytes::Bytes;

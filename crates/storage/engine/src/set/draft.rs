@@ -72,7 +72,8 @@ pub(crate) trait WriteClient: fmt::Debug + Send + Sync {
         None
     }
 
-    /// `None` unless the bucket has destinations for replication.
+    /// Returns what is needed to build the write's replication note, or `None` if the bucket has no
+    /// replication destinations.
     fn replicated_write(&self, _: WriteCause) -> Option<ReplicatedWrite<'_>> {
         None
     }
@@ -83,7 +84,7 @@ pub(crate) trait WriteClient: fmt::Debug + Send + Sync {
     }
 
     /// Stores which operation is about to be sent to which register, so that another node can seal
-    /// it.
+    /// that register.
     async fn record_destination(&self, _: VersionId, _: OperationId) -> Result<(), StoreError> {
         Ok(())
     }

@@ -68,8 +68,9 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     /// As [`Self::explain`], but first seals the register if a bucket change stopped the write
-    /// halfway. The entries that some drives accepted then cannot appear later. The cause of the
-    /// refusal is reported only if the seal shows that no reader has finished the write meanwhile.
+    /// halfway. The entries that some drives accepted then cannot appear later. The error that
+    /// stopped the write is reported only if the seal shows that no reader has finished the write
+    /// meanwhile.
     pub(super) async fn ended(&mut self, failure: Failure, version: VersionId) -> StoreError {
         let explained = self.explain(failure);
         let (Failure::Unknown { .. }, Some(refused)) = (failure, self.bucket.take_refused()) else {

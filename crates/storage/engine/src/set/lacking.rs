@@ -55,7 +55,7 @@ pub(super) async fn among(
     Ok(None)
 }
 
-/// Skips `spare` of the `slots` that lack the item, and returns the next one that lacks it.
+/// If more than `spare` of the drives in `slots` lack the item, returns the slot of one of them.
 fn excess(drives: &SetDrives, item: &PendingItem, slots: &[usize], spare: usize) -> Option<usize> {
     let route = drives.route(&item.key).ok()?;
     slots.iter().copied().filter(|slot| item.missing.has(route.shard_of(*slot))).nth(spare)

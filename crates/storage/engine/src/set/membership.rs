@@ -152,7 +152,8 @@ impl SetMembership<'_> {
         beside: Option<usize>,
     ) -> Result<(SetLayout, Issued), StoreError> {
         let drives = self.drives();
-        // The register needs W counting drives. With fewer, their adoption is the decision.
+        // Writing the register needs W counting drives. With fewer, the new membership is decided
+        // once all of them have adopted it.
         drives.fetch_membership().await;
         let membership = self.0.membership();
         let (known, proposed) = (membership.epoch, change(&membership)?);
@@ -205,7 +206,7 @@ impl SetMembership<'_> {
         Ok(if stored.epoch > known.epoch { stored } else { known })
     }
 
-    /// Step 2: has the drives adopt `next`. Enough of them must do so that no coordinator with an
+    /// Step 2: makes the drives adopt `next`. Enough of them must do so that no coordinator with an
     /// older epoch can reach a quorum. Drives that are being rebuilt do not count towards that, and
     /// neither does the drive in slot `beside`, for which the epoch is raised.
     async fn issue(&self, next: &SetLayout, beside: Option<usize>) -> Result<Issued, StoreError> {
@@ -295,8 +296,8 @@ impl Membership {
 
     /// Assigns the slot of `gone` to the new drive `fresh`. The caller then formats that drive as
     /// joining, and calls [`Self::admit_drive`]. It is safe to repeat this for a slot whose new
-    /// drive never began. A drive that is [`ReplacedDriveData::Lost`] need not wait for the rebuild
-    /// of others (INV-MEMBER-7).
+    /// drive never reached step 3 (begin). A drive that is [`ReplacedDriveData::Lost`] may be
+    /// replaced while other drives are still being rebuilt (INV-MEMBER-7).
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] if `gone` is not a member or another drive of the set is

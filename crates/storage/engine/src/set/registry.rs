@@ -1,8 +1,9 @@
 //! The registry: the records of buckets and the cluster's documents, which are all in one set.
 //!
-//! The registry moves to another set as one window (see `moves`). Its stamp has epoch 0 until then,
-//! and each step of a move raises the epoch. The record of the move stays in the set that the
-//! registry leaves, and names the new set (INV-MOVE-7).
+//! The registry moves to another set as a single *window*, a range of keys that is copied and then
+//! handed over (see `moves`). The registry's stamp has epoch 0 until its first move, and each step
+//! of a move raises the epoch. The record of the move stays in the set that the registry leaves,
+//! and names the new set (INV-MOVE-7).
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,8 +36,8 @@ const RECORD: &str = "set/registry";
 /// How often a request that waits for a frozen window reads its record.
 pub(crate) const FREEZE_POLL: Duration = Duration::from_millis(20);
 
-/// How long a freeze may last before a waiting request ends it: 2 s, and up to 32 s for a window
-/// whose earlier freezes were too short.
+/// How long a window may stay frozen for its hand-over before a waiting request ends the freeze:
+/// 2 s, and up to 32 s for a window whose earlier freezes were too short.
 pub(crate) fn freeze_limit(window: &MoveWindow) -> Duration {
     Duration::from_secs(2 << window.thaws.min(4))
 }

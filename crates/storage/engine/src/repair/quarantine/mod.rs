@@ -308,7 +308,8 @@ impl Quarantine {
     }
 
     /// Retries one version immediately, and describes the outcome in one line. `register` is the
-    /// field of that name in its [`QuarantineRow`]. For a reverted write, this ends the report.
+    /// field of that name in its [`QuarantineRow`]. For a reverted write, nothing is retried, and
+    /// the write is only removed from the list.
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] if the version is not quarantined on this node.

@@ -18,7 +18,8 @@ use crate::{
 
 use super::{ENTRIES_MAX, Quarantine, QuarantinedVersion};
 
-/// The daemon saves the list every few seconds. After this time, the rebuild retries later.
+/// How long a rebuild waits for its report to be saved before it defers the key. The daemon saves
+/// the quarantine list every few seconds.
 const SAVE_WAIT: Duration = Duration::from_secs(30);
 
 const WHY: &str = "a write that may have been acknowledged has too few shards left, so the key \

@@ -67,9 +67,9 @@ impl Rebuild {
         Ok(ranges.into_iter().filter(|range| !range.is_hidden() && range.is_unfilled()).collect())
     }
 
-    /// Has min(W, n - 1) other drives adopt an epoch above `older`, and then tells the drive to
-    /// open its ranges. A writer can then not complete a quorum with an accept that the drive has
-    /// forgotten.
+    /// Makes min(W, n - 1) other drives adopt an epoch above `older`, and then tells the corrupt
+    /// drive to open its ranges. After that, no writer can complete a quorum with an accept that
+    /// the drive has forgotten.
     async fn open_under_new_epoch(&self, older: SetEpoch) -> Result<(), StoreError> {
         let membership = SetMembership(&self.set).renew(older, self.slots[0]).await?;
         let (epoch, bytes) = (membership.epoch, membership.to_bytes().into());

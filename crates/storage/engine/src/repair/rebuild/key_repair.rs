@@ -106,9 +106,9 @@ impl Rebuild {
         Ok(PartFate::Over)
     }
 
-    /// Handles a failed repair of a register that every drive's index has covered. Abandons an
-    /// interrupted write that has too few shards, and returns [`RebuildOutcome::Lost`] if the value
-    /// cannot be restored. Otherwise it returns an error.
+    /// Handles the failed repair of a register, if every drive has listed that part of its index.
+    /// Abandons an interrupted write that has too few shards, and returns [`RebuildOutcome::Lost`]
+    /// if the value cannot be restored. Otherwise it returns an error.
     pub(super) async fn handle_failed_repair(
         &self,
         compared: &ComparedRegister,
@@ -140,7 +140,8 @@ impl Rebuild {
     }
 
     /// The unsettled entry that heads the register, if it has too few shards to be adopted and may
-    /// have been acknowledged. Any reader skips one that cannot have been.
+    /// have been acknowledged. An entry that cannot have been acknowledged needs no handling,
+    /// because every reader skips it.
     async fn unrestorable_write(
         &self,
         stamp: BucketStamp,
@@ -156,7 +157,8 @@ impl Rebuild {
         }
         views.sort_by_key(|(shard, _)| *shard);
         let answers: Vec<_> = views.into_iter().map(|(_, view)| Answer::View(view)).collect();
-        // This only predicts what a Prepare will show. `abandon` sends one before it writes.
+        // These reads only predict what a Prepare will show. `abandon` sends a real Prepare before
+        // it writes.
         let judged = judge(Basis::Prepare, drives.quorum, &answers, version);
         let Judgement::Found(head) = judged else { return None };
         (head.verdict == Verdict::Open && head.shards.count() < head.entry.data_shards())

@@ -111,7 +111,8 @@ impl Rebuilds {
         }
     }
 
-    /// Has the actor of each set check the drives of `node` regularly, until the engine is gone.
+    /// Schedules a regular check of the drives of `node` with the actor of each set. The checks run
+    /// until the engine is dropped.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let rebuilds = Arc::downgrade(self);
         self.membership.sets.start_in_every_set(move |set| {
@@ -119,7 +120,7 @@ impl Rebuilds {
         });
     }
 
-    /// The rebuilds of this node's drives since it was started.
+    /// The progress of every rebuild of this node's drives since the node was started.
     #[must_use]
     pub fn views(&self) -> Vec<RebuildView> {
         self.views.lock().values().cloned().collect()
@@ -141,7 +142,8 @@ impl Rebuilds {
         self.throttle.pause_and_limit()
     }
 
-    /// Gives the slot's drive a new view. Returns false if it has an unfinished one.
+    /// Creates the `RebuildView` that shows operators the progress of the drive in `slot`. Returns
+    /// false if the drive already has an unfinished view.
     fn begin(&self, set: &Set, slot: usize) -> bool {
         let member = set.drives.slot(slot);
         let mut views = self.views.lock();
@@ -333,8 +335,8 @@ impl Rebuild {
         outcome.map(|()| failures)
     }
 
-    /// Makes the drives count, except those in the `unproven` slots. All of them are notified
-    /// before the membership is changed, because that raises the epoch and so invalidates the
+    /// Makes the drives count, except those in the `unproven` slots. All proven drives are notified
+    /// before the membership is changed, because the change raises the epoch and so invalidates the
     /// proof.
     async fn conclude(
         &self,

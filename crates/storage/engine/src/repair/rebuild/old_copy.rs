@@ -26,8 +26,9 @@ use crate::{
 use super::{Rebuilds, display_name};
 
 impl Rebuilds {
-    /// Whether the set knows every key that one of its drives had at `epoch`. It may not if it has
-    /// no other drive, or if an operator has begun to accept a loss since.
+    /// Whether the set knows every key that one of its drives had at `epoch`. The set may have lost
+    /// keys if it has only one drive, or if an operator has begun to accept a loss since that
+    /// epoch.
     #[must_use]
     pub fn knows_keys_since(&self, set: SetIndex, epoch: SetEpoch) -> bool {
         self.membership.sets.at(set).is_ok_and(|set| {
@@ -38,8 +39,9 @@ impl Rebuilds {
         })
     }
 
-    /// Checks that every version of a set can be read without the predecessors of `new_drives`.
-    /// The bodies below `position` were read by an earlier call, and this one advances it.
+    /// Checks that every version of a set can be read without the predecessors of `new_drives`. The
+    /// bodies below `position` were read by an earlier call. This call advances `position` as it
+    /// reads.
     ///
     /// # Errors
     /// The first version that cannot be read, or the drives that do not list their indexes.

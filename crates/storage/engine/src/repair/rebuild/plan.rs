@@ -61,7 +61,8 @@ pub(super) struct RebuildPlan {
 /// The passes over a range, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, prost::Enumeration)]
 pub(super) enum RebuildPass {
-    /// Restores the versions with fewer spare shards than the loss of the new drives explains.
+    /// Restores the versions that have fewer spare shards than a version that lacks only its shards
+    /// on the new drives.
     Urgent = 0,
     /// Restores the others.
     All = 1,
@@ -95,7 +96,7 @@ pub(super) struct RangeTask {
     /// The first pass that is not finished.
     #[prost(enumeration = "RebuildPass", tag = "3")]
     pub(super) pass: i32,
-    /// That pass is finished below this register.
+    /// The register below which `pass` is finished.
     #[prost(bytes = "bytes", tag = "4")]
     pub(super) position: Bytes,
     /// The node that has taken the range.

@@ -63,7 +63,8 @@ struct MissingRegister {
     compared: ComparedRegister,
     /// Whether the indexes of all drives of the set covered this register.
     is_shown: bool,
-    /// In the proof, describes the register if other drives lack it too.
+    /// A description of the register for operators. It is set only during the proof, and only if
+    /// drives other than the new ones lack the register too.
     short: Option<DegradedVersionView>,
 }
 

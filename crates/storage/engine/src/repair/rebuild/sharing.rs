@@ -2,7 +2,8 @@
 //!
 //! The node with the new drives, the *owner*, stores a plan. The other nodes take its ranges,
 //! restore them and store their positions. The owner takes ranges only while no other node does,
-//! because that would add reads to its link, which already receives every restored shard.
+//! because working on a range adds reads to the owner's network link, which already receives every
+//! restored shard.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -282,8 +283,8 @@ impl PlanOwner<'_> {
         RebuildPlan::create(&self.0.set, &Vec::from_iter(drives), &self.0.all.throttle).await
     }
 
-    /// Has all nodes carry out `plan`, or a plan that replaces it. Returns false if the work cannot
-    /// be shared.
+    /// Shares the work of `plan`, or of a plan that replaces it, among all nodes, and waits for it.
+    /// Returns false if the work cannot be shared.
     pub(super) async fn share(&self, mut plan: RebuildPlan) -> Result<bool, StoreError> {
         if plan.ranges().len() == 1 {
             return Ok(false);

@@ -53,18 +53,19 @@ pub(super) enum Outcome {
 pub(super) struct ShardSurplus {
     /// Intact shards beyond the needed ones, on the drives that replied.
     pub(super) spare: i32,
-    /// The drives that did not reply count as holders here.
+    /// The slots that have a shard, and the number of shards needed. Unlike in `spare`, drives that
+    /// did not reply are assumed to have theirs.
     pub(super) shortfall: Shortfall,
 }
 
 /// The result of a check.
 pub(super) struct CheckResult {
     pub(super) outcome: Outcome,
-    /// Before and after healing; `None` for deleted entries.
+    /// The state of the shards before and after healing, or `None` for a deleted entry.
     pub(super) shards: Option<[ShardSurplus; 2]>,
     /// Whether a drive lacked the entry although it was recorded as a holder.
     pub(super) was_unrecorded: bool,
-    /// The drives that did not reply, or do not count.
+    /// The number of drives that did not reply, or are not counting drives.
     pub(super) unseen: u8,
 }
 

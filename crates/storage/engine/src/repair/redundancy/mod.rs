@@ -56,7 +56,8 @@ use super::{
 /// is how long health checks wait for the view.
 const VIEW_WAIT: Duration = Duration::from_millis(750);
 
-/// `None` for a set whose drives did not list their repair records.
+/// The versions that wait for healing in each set. The value is `None` for a set whose drives did
+/// not list their repair records.
 type UnhealedBySet = BTreeMap<SetIndex, Option<Unhealed>>;
 
 /// This node's part in the comparisons of all sets.
@@ -133,7 +134,8 @@ impl Comparisons {
     pub(crate) async fn request_after_restore(&self, set: SetIndex) -> Result<(), StoreError> {
         let set = self.sets.at(set)?;
         let floors = purge_floors(set).await;
-        // A drive that reports no floor may have the highest one.
+        // A drive that did not report its purge floor may have the highest one, so assume the
+        // maximum for it.
         let floor = floors.iter().map(|floor| floor.map_or(u64::MAX, |it| it.time.0)).max();
         let request = |record: &mut ComparisonRecord| {
             record.requested = true;

@@ -40,7 +40,7 @@ const REST_FACTOR: u32 = 4;
 /// The longest rest, for a page that waited for a hung drive.
 const REST_MAX: Duration = Duration::from_secs(10);
 
-/// Keeps the stored record small.
+/// An error message is truncated to this many characters, to keep the stored record small.
 const ERROR_CHARS_MAX: usize = 500;
 
 pub(super) struct ComparisonPass<'a> {

@@ -23,7 +23,8 @@ const FIRST_SAMPLES: usize = 32;
 /// Picks and reads the samples of one pass.
 pub(super) struct ShardSampler<'a> {
     set: &'a Set,
-    /// Small shards are in the log and large ones in the volumes, so each kind has its own count.
+    /// The numbers of small and of large bodies picked so far. They are counted separately, because
+    /// small shards are in the log and large ones in the volumes.
     picked: [usize; 2],
     /// By slot: the reads that found the shard intact or corrupt, minus the reads that failed.
     balance: Vec<i64>,

@@ -41,7 +41,8 @@ const REPEAT_SECONDS_MIN: u64 = 60;
 /// thus causes only one pass.
 const AFTER_RETURN_SECONDS: u64 = 60;
 
-/// One command is assumed to reach all nodes within this time.
+/// A request this soon after the start of a pass may be a duplicate, because one `heal start`
+/// command is assumed to reach all nodes within this time.
 const DUPLICATE_SECONDS: u64 = 30;
 
 /// How often a node reads the record.

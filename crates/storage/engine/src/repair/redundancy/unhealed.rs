@@ -92,8 +92,8 @@ impl Unhealed {
     }
 }
 
-/// The shards that are needed to read the entry of a record, which is 0 if it has no body or was
-/// deleted. `None` if the drive in slot `holder` does not return it.
+/// The number of shards that are needed to read the entry of a repair record. It is 0 if the entry
+/// has no body or was deleted, and `None` if the query to the drive in slot `holder` fails.
 async fn shards_needed(
     set: &Set,
     holder: usize,

@@ -1,9 +1,9 @@
 //! Re-encodes the versions that were stored with fewer data shards while drives were offline
 //! (`docs/internals/protocol.md`, "Re-encoding").
 //!
-//! Drives count these *narrow* versions, so a node without work only reads a counter of its own
-//! drives. A key is re-encoded by the node that has its first shard. In a *round*, a node goes over
-//! its share of a set's narrow versions once.
+//! Each drive keeps a count of these *narrow* versions, so a node that has nothing to re-encode
+//! only has to read the counts of its own drives. A key is re-encoded by the node that has its
+//! first shard. In a *round*, a node goes over its share of a set's narrow versions once.
 //!
 //! | module | holds |
 //! |---|---|
@@ -74,7 +74,7 @@ pub(crate) struct Reencoder {
     /// Keeps the healer and a round of this node from re-encoding the same version twice.
     keys: KeyLocks,
     views: Mutex<BTreeMap<SetIndex, ReencodingView>>,
-    /// Whether a backup is in progress, and when that must be read again.
+    /// The cached answer to whether a backup is in progress, and the time at which it expires.
     backup: Mutex<Option<(bool, Instant)>>,
 }
 

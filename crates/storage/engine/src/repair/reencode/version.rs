@@ -38,8 +38,8 @@ use crate::{
 
 use super::Reencoder;
 
-/// Both encodings exist for a moment. A version is not re-encoded if that would leave a drive less
-/// than this percentage of free space.
+/// A version is not re-encoded if a drive would be left with less than this percentage of free
+/// space while the old and the new encoding both exist.
 const FREE_PERCENT_MIN: u64 = 2;
 
 /// A body of at least this size needs a `large_bodies` permit and its own check for free space.
@@ -60,7 +60,8 @@ pub(super) struct NarrowVersion<'a> {
 }
 
 impl NarrowVersion<'_> {
-    /// Returns false if there was nothing to do, or if another write came in between.
+    /// Re-encodes the version. Returns false if there was nothing to do, if the work has to wait,
+    /// or if another write came in between.
     pub(super) async fn reencode(self) -> Result<bool, StoreError> {
         let _permit = self.reencoder.versions.acquire().await;
         let _lock = self.reencoder.keys.take(self.key, KEY_WAIT).await;
@@ -292,8 +293,9 @@ impl NarrowVersion<'_> {
         self.as_owner(|stamp| self.set.update(stamp, self.key.clone(), self.version, decide)).await
     }
 
-    /// Pins the old bytes for GETs that have found the old entry but have not pinned it yet. Fails
-    /// unless every drive is still online.
+    /// Keeps the drives from freeing the old bytes for a while, for the sake of GETs that have
+    /// found the old entry but have not pinned its bytes yet. Fails unless every drive is still
+    /// online.
     async fn pin(self, old: &Entry) -> Result<(), StoreError> {
         let drives = &self.set.drives;
         let pin = DriveRequest::Pin(Pin {

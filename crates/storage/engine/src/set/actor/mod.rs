@@ -52,8 +52,8 @@ pub(crate) struct SetActor {
 }
 
 impl SetActor {
-    /// Starts the actor of `set`, and returns it with its view. Must be called within a tokio
-    /// runtime.
+    /// Starts the actor of `set`. Returns its address, and the `SetDrives` in which it publishes
+    /// the membership and drive health. Must be called within a tokio runtime.
     pub(super) fn launch(
         seams: &EngineContext,
         layout: &Arc<Layout>,

@@ -30,12 +30,12 @@ pub(crate) trait RepairJob: Send + 'static {
     /// Runs one pass. A job that works only in some passes repeats its last result in the others.
     async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError>;
 
-    /// Why the job has work left on which its last pass made no progress, if that is so.
+    /// Returns the reason if the job has work left and its last pass made no progress on it.
     fn stall(&self) -> Option<String> {
         None
     }
 
-    /// Whether the next pass should wait twice as long as the last one.
+    /// Whether the wait before the next pass should be twice as long as the previous wait.
     fn backs_off(&self) -> bool {
         false
     }
