@@ -57,8 +57,9 @@ impl Salt {
     }
 }
 
-/// An empty buffer for blocks, at a multiple of [`BUFFER_ALIGN`]. Its memory is not cleared. The
-/// allocator reuses it, and returns it to the system when the node is idle.
+/// An empty buffer for blocks, at a multiple of [`BUFFER_ALIGN`]. Its memory is not cleared. Once
+/// the buffer is dropped, the allocator reuses the memory, or returns it to the system when the
+/// node is idle.
 #[must_use]
 pub fn aligned_buffer(capacity: usize) -> BytesMut {
     let mut buffer = BytesMut::with_capacity(capacity + BUFFER_ALIGN);

@@ -1,7 +1,8 @@
 //! The erasure code: systematic Reed-Solomon over GF(2^8).
 //!
-//! The matrices come from the `reed-solomon-erasure` crate, but [`multiply_rows`] applies them. It
-//! selects the CPU's vector instructions at run time, whereas that crate fixes them at build time.
+//! The matrices come from the `reed-solomon-erasure` crate, but [`multiply_rows`] applies them.
+//! That function selects the CPU's vector instructions at run time, whereas the crate fixes them at
+//! build time.
 
 use std::sync::OnceLock;
 
@@ -101,8 +102,9 @@ impl Codec {
                 .find(|shard| unused & 1 << shard != 0 && rows[*shard][missing] != 0)
                 .expect("any k rows of a Reed-Solomon matrix are independent");
             unused &= !(1 << parity);
-            // A shard plus the sum that computes it is zero, so adding any multiple of that to a
-            // row does not change the row's result.
+            // In this field, a shard plus the sum that computes it is zero. The row `zero` stands
+            // for that expression, so adding a multiple of it to another row does not change that
+            // row's result.
             let mut zero = rows[parity];
             zero[parity] = 1;
             for row in rows[..self.n].iter_mut().filter(|row| row[missing] != 0) {

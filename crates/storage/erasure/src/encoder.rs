@@ -15,7 +15,7 @@ use crate::{
     stripe::Slices,
 };
 
-/// Bytes of each shard in one step, which takes well below a millisecond.
+/// The bytes of each shard that one step encodes. A step takes well below a millisecond.
 const STEP_BYTES: usize = 8 * SLICE_BYTES;
 
 /// A stripe that is being encoded.
@@ -24,7 +24,8 @@ pub struct StripeEncoder<'a> {
     groups: &'a [&'a [u8]],
     /// The body bytes that each data shard has not taken yet.
     sources: Vec<Slices<'a>>,
-    /// By shard. The blocks of a group are adjacent parts of one allocation.
+    /// The blocks that are being built, by shard index. The blocks of a group are adjacent parts of
+    /// one allocation.
     blocks: Vec<BytesMut>,
     hashers: Vec<XxHash3_128>,
     payload_len: usize,

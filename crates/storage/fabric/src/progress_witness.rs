@@ -9,7 +9,7 @@ pub trait ProgressWitness: Send + Sync {
     /// The marks that this node stores.
     fn stored(&self) -> Vec<v1::ProgressMark>;
 
-    /// Stores the marks of a peer's own drives, and closes the drives of this node that contradict
-    /// the report.
+    /// Stores the progress marks that a peer reports for its own drives. Closes those drives of
+    /// this node that the report shows to be stale.
     fn receive(&self, report: &v1::ProgressReport);
 }

@@ -16,7 +16,8 @@ pub(crate) const CALLS_SHARING: usize = 64;
 /// The most calls or replies in the queue of one exchange. When it is full, senders wait.
 pub(crate) const CALLS_QUEUED: usize = 1024;
 
-/// Calls or replies are added to a frame until it reaches this size. The last one may exceed it.
+/// Calls or replies are added to a frame until it reaches this size. The last call or reply may
+/// take the frame beyond this size.
 pub(crate) const EXCHANGE_FRAME_BYTES: usize = 256 << 10;
 
 /// A call above this size is large. Several hundred small calls add up to the same size.
@@ -38,13 +39,13 @@ pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
 /// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
 pub(crate) const READ_CONNECTIONS: usize = 4;
 
-/// Reads share a connection, and so its frames and wake-ups, until their windows add up to this.
-/// The window of a read is how far the peer may send ahead of the reader.
+/// Reads use the same connection until their windows add up to this size, so that they share its
+/// frames and wake-ups. The window of a read is how far the peer may send ahead of the reader.
 pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 
 /// When the windows of a connection's reads add up to more than this, each window shrinks. At least
-/// half of this stays in flight, or 8 MiB on a session's four connections. That keeps the link
-/// busy, because it takes 0.3 ms at 200 Gbit/s.
+/// half of this amount stays in flight, which makes 8 MiB on a session's four connections. That
+/// keeps the network busy, because sending 8 MiB takes 0.3 ms at 200 Gbit/s.
 pub(crate) const READ_CONNECTION_BYTES: u64 = 4 << 20;
 
 /// No window shrinks below this size, which is the full window on a node with little memory.
@@ -94,8 +95,9 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first pause before an unreachable peer is tried again. It doubles up to [`BACK_OFF_MAX`].
 pub(crate) const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest pause. A peer that comes back is noticed within this time. A restarted node reports
-/// ready after a second, and its peers must have reconnected and probed its drives by then.
+/// The longest pause before an unreachable peer is tried again. A peer that comes back is noticed
+/// within this time. A restarted node reports ready after a second, and its peers must have
+/// reconnected and probed its drives by then.
 pub(crate) const BACK_OFF_MAX: Duration = Duration::from_millis(400);
 
 /// The pause between two probes of a session, which notice a lost peer even without traffic.
@@ -118,7 +120,8 @@ pub(crate) const FIRST_MESSAGE_BYTES_MAX: usize = 2 * (limits::CONTROL_MESSAGE_B
 /// The longest handshake, which has only IDs, numbers and a URL. Any client can send one.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 
-/// The longest first message of an upload. Its keys and sixteen targets need much less.
+/// The longest first message of an upload. That message lists at most sixteen target drives and
+/// their keys, which need much less.
 pub(crate) const STREAM_OPENING_BYTES_MAX: usize = 64 << 10;
 
 /// The default limit on the concurrent calls of all peers. More are refused as overloaded.

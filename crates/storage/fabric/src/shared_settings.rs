@@ -13,8 +13,8 @@ use crate::wire::auth::CallKey;
 pub(crate) const SEPARATIONS: &str = "separations";
 
 /// How often this process's cluster was *separated*: restored from a backup, or moved to new
-/// addresses. It is unknown at first. A process opens no session with a peer that has another count
-/// (INV-BACKUP-3). Clones share it.
+/// addresses. The count is unknown at first. A process opens no session with a peer that has
+/// another count (INV-BACKUP-3). Clones share the count.
 #[derive(Clone, Default, Debug)]
 pub struct SeparationCount(Arc<Mutex<Option<u32>>>);
 

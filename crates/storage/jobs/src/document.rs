@@ -11,7 +11,7 @@ use holdfast_types::seam::Clock;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::Mutex;
 
-/// How often a change is attempted while other nodes come first.
+/// The most attempts at a change, which is retried if another node has written the document first.
 const ATTEMPTS_MAX: u32 = 32;
 
 /// A cluster document that has its type's default until it is written.
@@ -27,7 +27,7 @@ impl<T> JsonDocument<T>
 where
     T: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + Sync,
 {
-    /// Reads nothing yet.
+    /// Creates a handle for the cluster document `name`, without reading the document.
     #[must_use]
     pub fn new(name: &'static str, store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
         Self { name, store, cache: CachedDocument::new(name, clock), writing: Mutex::default() }

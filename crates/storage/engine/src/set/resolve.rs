@@ -68,7 +68,7 @@ impl Resolving<'_> {
     }
 
     /// The route to use. For background work, a chosen operation is exempt from the route's guard,
-    /// so that it can be written again.
+    /// so that the operation can be written again.
     async fn allowed_route(&self) -> Result<Route, StoreError> {
         let route = self.route.clone();
         if !route.is_guarded() || matches!(self.reach, ResolveMode::Open) {

@@ -1,9 +1,9 @@
 //! Scans a keyspace of one set: merges the sorted pages of R counting drives, and evaluates them
 //! key by key.
 //!
-//! Drives skip settled tombstones, and report the ranges in which they did. A name that no page
-//! shows counts as deleted. If one page shows a name that another drive may have skipped, the name
-//! is read from that drive before it is evaluated (INV-LIST-3).
+//! Drives skip settled tombstones, and report the ranges in which they skipped some. A name that no
+//! page shows counts as deleted. If one page shows a name that another drive may have skipped, the
+//! name is read from that drive before it is evaluated (INV-LIST-3).
 //!
 //! A *gap* is a range that a drive cannot report, usually because of corruption. The drive counts
 //! as silent there. A *spare* is a drive that is queried only if others are late or fail.
@@ -33,7 +33,8 @@ use super::{Set, digests::HeardPages, draft::ScanResult};
 /// The number of skipped names that are read concurrently. Their requests share messages.
 const READS_AT_ONCE: usize = 256;
 
-/// Shorter pages are fetched in full, because their digests save too little to risk another round.
+/// The lowest page limit at which drives are asked for digests. Shorter pages are fetched in full:
+/// digests would save little there, and a digest that differs costs another round.
 const DIGEST_KEYS_MIN: usize = 64;
 
 /// How a scan treats entries that the pages show as open.
@@ -98,7 +99,7 @@ struct CoveringDrive {
 pub(super) struct PageMerge {
     asked: Vec<CoveringDrive>,
     rest: Vec<vec::IntoIter<ScannedKey>>,
-    /// A name to begin with, whether a page shows it or not.
+    /// The name that the merge returns first, whether a page shows it or not.
     first: Option<Bytes>,
     /// The first position that some page does not cover; `None` if the range is exhausted.
     pub(super) end: Option<ScanPosition>,
@@ -185,8 +186,9 @@ impl Scanning<'_> {
         Ok(PageMerge::of(self.pages(false, false).await?.into_full()))
     }
 
-    /// Adds to each page its drive's registers for the names that it skipped and another page
-    /// shows. Returns false if a drive does not reply, in which case the pages cannot be evaluated.
+    /// Reads each name that one page shows and another page may have skipped from the drive that
+    /// sent the latter page, and adds the registers to that page. Returns false if a drive does not
+    /// reply, in which case the pages cannot be evaluated.
     async fn read_skipped(&self, pages: &mut [(usize, ScanPage)]) -> bool {
         let end = common_end(pages);
         let mut wanted = BTreeSet::new();
@@ -308,8 +310,8 @@ impl Scanning<'_> {
         answers
     }
 
-    /// Returns a version of a key, or its latest one; `None` if it is deleted. It uses the pages'
-    /// `judgement` if that is conclusive, and otherwise reads the key.
+    /// Returns a version of a key, or its latest one; `None` if it is deleted. The result comes
+    /// from the pages' `judgement` if that is conclusive, and otherwise from a read of the key.
     pub(super) async fn conclude(
         &self,
         key: &RegisterKey,
@@ -468,7 +470,8 @@ impl PageMerge {
         Self { asked, rest, first: None, end }
     }
 
-    /// Begins with the name at which the pages start, whether one of them shows it or not.
+    /// Makes the merge begin with `start`, the name at which the pages start, whether a page shows
+    /// that name or not.
     pub(super) fn include(&mut self, start: Bytes) {
         self.first = Some(start);
     }

@@ -23,12 +23,12 @@ use crate::{
 use super::{Set, actor::SetActor, owed::RecorderSlot};
 
 /// When an operator accepts a loss of data, the set's epoch rises to the next multiple of this. The
-/// new epoch exceeds all epochs that the drives have forgotten. The epoch also serves as a count of
-/// the losses, in the layout that every node has.
+/// new epoch exceeds all epochs that the drives have forgotten. The epoch divided by this number
+/// also counts the set's losses, and every node knows the epoch from the layout.
 ///
-/// A separate count would not be safe below level 5. The previous release rejects a membership with
-/// an unknown field, and a cluster that needs `adminctl drive accept` may be unable to raise its
-/// level. A drive also keeps its epoch when the membership itself is lost.
+/// A separate count would not be safe below cluster level 5. The previous release rejects a
+/// membership with an unknown field, and a cluster that needs `adminctl drive accept` may be unable
+/// to raise its level. A drive also keeps its epoch when the membership itself is lost.
 pub(crate) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
 /// How long an operator's query waits for a node. A healthy node replies in milliseconds.
@@ -44,13 +44,14 @@ pub(crate) struct RegistryHome {
     pub(crate) record_at: SetIndex,
     /// The epoch of the registry's stamp.
     pub(crate) epoch: u64,
-    /// A single range of all keys. Its map number is the index of the set that stores the registry.
+    /// Which set stores the registry. The value has a single range that covers all keys, and the
+    /// map number of that range is used as the set's index.
     pub(crate) ownership: Ownership,
 }
 
 impl RegistryHome {
-    /// The registry in `set`, as if it had never moved. If it has, that set's drives refuse the
-    /// stamp.
+    /// Assumes that the registry is in `set` and has never moved. If the registry has moved, the
+    /// drives of `set` refuse the stamp that results.
     pub(super) fn assumed(set: SetIndex) -> Self {
         Self { record_at: set, epoch: 0, ownership: Ownership::uniform(set.0.into()) }
     }
@@ -128,7 +129,8 @@ impl Sets {
         self.seams.nodes.extend_to(&merged.nodes, &**connect);
         self.known.replace(self.launch(Arc::new(merged)));
         if is_newer {
-            // Check the cached location here, because no drive of a retired set refuses its stamp.
+            // Check the registry's cached location here. If it names a retired set, no drive is
+            // left to refuse the outdated stamp.
             let mut home = self.home.write();
             let is_active = |set| self.layout().state_of(set) == Some(PoolState::Active);
             if registry != known.registry || !is_active(home.record_at) || !is_active(home.set()) {

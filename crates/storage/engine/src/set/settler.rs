@@ -14,7 +14,8 @@ use holdfast_types::{
 
 use crate::drives::{SetDrives, messages::Calls, placement::Route};
 
-/// The most operations in one batch. Below cluster level 5, each takes a request to every drive.
+/// The most operations in one batch. Below cluster level 5, each operation needs its own request to
+/// every drive.
 pub(super) const BATCH_NOTES_MAX: usize = limits::BATCH_REQUESTS_MAX / DRIVES_MAX as usize;
 
 /// An operation that was chosen, and the drives that hold its shards.
@@ -30,9 +31,9 @@ pub(crate) struct Chosen {
 
 /// Sends Settle to all drives that are up, in one message for each node, and waits for the replies.
 ///
-/// If a bucket has a newer stamp, its Settles are sent once more. Otherwise the writes just before
-/// each step of a move would wait for the resolver, and the space that they free would stay in use
-/// until then.
+/// If drives refuse a bucket's Settles because the bucket has a newer stamp, those Settles are sent
+/// once more with that stamp. Without this, the writes just before each step of a move would stay
+/// unsettled until the resolver ran, and the space that they free would stay in use as long.
 pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
     assert!(notes.len() <= BATCH_NOTES_MAX, "a message has room for all notes");
     let newer = send(drives, &notes).await;
@@ -69,7 +70,8 @@ async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, B
     newer
 }
 
-/// Builds one request to each drive for all operations with the same bucket stamp and drives.
+/// Groups the operations that have the same bucket stamp and go to the same drives. For each group,
+/// builds one `SettleBatch` request to each of those drives.
 fn batched_requests(drives: &SetDrives, notes: &[Chosen]) -> Vec<(usize, DriveRequest)> {
     let mut groups: Vec<((BucketStamp, HolderMask), Vec<SettleItem>)> = Vec::new();
     for Chosen { route, scope, version, operation, holders } in notes {

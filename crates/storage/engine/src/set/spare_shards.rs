@@ -23,8 +23,8 @@ use super::staged::Staged;
 pub(super) struct SpareShards {
     entry: Entry,
     sources: Vec<(u8, ShardSource)>,
-    /// Keeps the uploaded shards. Dropping the lease would discard those that no drive has
-    /// accepted.
+    /// Keeps the uploaded shards on their drives. Dropping the lease would discard those that no
+    /// drive has accepted.
     _lease: Option<Arc<UploadLease>>,
 }
 

@@ -108,7 +108,8 @@ impl Staged {
         uploaded.holders().intersection(up)
     }
 
-    /// Records that the entry was chosen and not outbid on any drive, so no upload is left to free.
+    /// Records that the entry was chosen and not outbid on any drive, so the drives have no unused
+    /// uploaded shards to discard.
     pub(crate) fn mark_stored(&self) {
         if let Data::Uploaded(uploaded) = &self.draft.data {
             uploaded.lease.mark_stored();

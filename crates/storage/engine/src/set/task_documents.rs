@@ -1,5 +1,5 @@
-//! Documents through which nodes share work: protobuf messages below one prefix, which a node takes
-//! and finishes with conditional writes. Pool moves and rebuilds use them.
+//! Documents through which nodes share work: protobuf messages whose names have a common prefix. A
+//! node uses conditional writes to take a task and to finish it. Pool moves and rebuilds use them.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -19,8 +19,9 @@ pub(crate) fn decode<T: Message + Default>(found: &Candidate) -> Option<T> {
     T::decode(&live.metadata[..]).ok()
 }
 
-/// The decision of a conditional write that stores `next`, or removes the document, if `replaces`
-/// accepts the stored one. The write returns whether it did.
+/// Builds the decision of a conditional write. If `replaces` accepts the stored document, the write
+/// stores `next`, or removes the document if `next` is `None`. The write returns whether `replaces`
+/// accepted the stored document.
 pub(crate) fn replace_if<T: Message + Default>(
     operation: OperationId,
     next: Option<&T>,

@@ -1,9 +1,10 @@
 //! [`ThinVersion`]: adds spare shards to a version whose online shards are just enough to read it.
 //!
-//! The offline drives may hold the version too. It may then have been acknowledged, so reads must
-//! return it. But if those drives do not hold it, the failure of one holder would destroy a version
-//! that a client has seen. No adoption can add a shard, so the reader does what the writer would
-//! have done, and encodes the body for the online drives (INV-QUORUM-3).
+//! The offline drives may hold the version too. In that case the version may have been
+//! acknowledged, so reads must return it. But if those drives do not hold it, the failure of one
+//! holder would destroy a version that a client has seen. No adoption can add a shard, so the
+//! reader does what the writer would have done, and encodes the body for the online drives
+//! (INV-QUORUM-3).
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,9 +60,9 @@ impl<'a> ThinVersion<'a> {
         is_due.then_some(Self { set, scope, key, version: *version, operation: entry.operation })
     }
 
-    /// Encodes the version again, unless its writer fixes it first. A failure is only logged,
-    /// because the version has to stay readable. The future is boxed so that it does not enlarge
-    /// the future of every read.
+    /// Encodes the version again, unless its writer settles or re-encodes it first. A failure is
+    /// only logged, because the version has to stay readable. The future is boxed so that it does
+    /// not enlarge the future of every read.
     pub(super) fn add_spares(self) -> BoxFuture<'a, ()> {
         let run = async move {
             if let Err(error) = self.run().await {
@@ -73,7 +74,7 @@ impl<'a> ThinVersion<'a> {
 
     async fn run(self) -> Result<(), StoreError> {
         let Self { set, scope, key, version, .. } = self;
-        // A reader must not wait for the end of a backup's hold.
+        // A backup may be holding back the set's writes, and a reader must not wait for that.
         if BackupGate(set).holds_writes().await? {
             return Ok(());
         }
@@ -100,9 +101,9 @@ impl<'a> ThinVersion<'a> {
         found.entry.operation == self.operation && found.is_thin(self.set.quorum())
     }
 
-    /// Fails unless every online drive has space for the revision. A revision that only some of
-    /// them hold could be neither adopted nor ignored, and would hide the version until the offline
-    /// drives are back.
+    /// Fails if an online drive reports less than `size` bytes of free space. A revision that only
+    /// some of the online drives hold could be neither adopted nor ignored, and would hide the
+    /// version until the offline drives are back.
     async fn check_space(self, size: u64) -> Result<(), StoreError> {
         let drives = &self.set.drives;
         let online = (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot));

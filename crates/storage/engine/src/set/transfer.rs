@@ -69,12 +69,12 @@ impl Set {
     }
 
     /// Writes a mover's copy or tombstone to a register of a key that this set does not own.
-    /// Returns the operation ID that the draft had when it was decided. The stored entry may have
-    /// another ID if its body was encoded again.
+    /// Returns the operation ID that the draft had before its body was encoded. The stored entry
+    /// may have another ID if its body was encoded again.
     ///
-    /// This is the only write that replaces a version whatever its object lock. Its ballot is above
-    /// that of every earlier copy (INV-MOVE-10), and the write stops when the bucket's epoch rises
-    /// (INV-MOVE-2).
+    /// This is the only write that replaces a version regardless of the version's object lock. The
+    /// write's ballot is above that of every earlier copy (INV-MOVE-10), and the write stops when
+    /// the bucket's epoch rises (INV-MOVE-2).
     pub(crate) async fn write_copy(
         &self,
         scope: BucketStamp,

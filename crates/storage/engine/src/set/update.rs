@@ -46,7 +46,8 @@ pub(super) struct Updating<'a, D> {
 }
 
 impl<D> Updating<'_, D> {
-    /// Returns the result of the caller's decision, and the register that was written to, if any.
+    /// Returns the result of the caller's decision, and a version ID. If the decision was to write,
+    /// that ID names the register that was written to.
     pub(super) async fn run<T: Send>(self) -> Result<(T, VersionId), StoreError>
     where
         D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
@@ -167,8 +168,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// As [`Self::as_one_operation`]. Like a read, it is retried while another writer's entry
-    /// cannot be adopted, because that writer is about to finish or replace it.
+    /// As [`Self::as_one_operation`]. Like a read, the operation is retried while another writer's
+    /// entry cannot be adopted, because that writer is about to finish or replace it.
     async fn until_resolved(
         &mut self,
         route: &Route,
@@ -200,8 +201,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         }
     }
 
-    /// Returns the caller's decision, or fails if an object lock protects the entry that it
-    /// replaces.
+    /// Returns the caller's decision. Fails if the decision is to replace an entry that an object
+    /// lock protects.
     fn decision(&mut self, current: Option<&Candidate>, versions: &[Candidate]) -> IndexedDecision {
         let decided = (self.decide.0)(current, versions)?;
         let register = match self.destination {
@@ -220,8 +221,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         }
     }
 
-    /// Runs one machine to its end. If the outcome is unknown, it continues with the same machine,
-    /// and with the body in a new shape if necessary.
+    /// Runs one [`Conditional`] state machine to its end. If the outcome is unknown, the write is
+    /// retried with the same machine, and with the body in a new shape (geometry) if necessary.
     async fn as_one_operation(
         &mut self,
         route: &Route,
@@ -271,8 +272,8 @@ impl Updating<'_, IndexedDecider<'_>> {
                 Pause::Done(outcome) => return Ok((outcome, coordinator)),
                 Pause::Evaluate(current) => current,
             };
-            // If the bucket has changed, the request can be authorized again only once it has an
-            // entry to send. Before that, the change fails the request.
+            // If the bucket has changed, the request can be authorized again only if it already has
+            // an entry to send. Without an entry, the request fails here.
             if coordinator.staged.is_none() {
                 coordinator.check_bucket()?;
             }

@@ -41,18 +41,19 @@ use super::{
     staged::Staged,
 };
 
-/// The pause before the third attempt and later ones. The likely obstacle by then is another write
-/// that also lacks holders, and whose writer still waits for the offline drives. No other writer
-/// can succeed meanwhile. Without a pause, this write would use up all its attempts before the
-/// other write retries.
+/// The pause before the third attempt and later ones. A write that has failed twice is probably
+/// blocked by another write, which also lacks holders, and whose writer still waits for the offline
+/// drives. No other writer can succeed meanwhile. Without a pause, this write would use up all its
+/// attempts before the other write retries.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
-/// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, its owner probably
-/// waits for offline drives. A waiting write then skips the lock, and risks being outbid.
+/// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, the lock's owner
+/// probably waits for offline drives. A waiting write then skips the lock, and risks being outbid.
 const LOCK_SLACK: Duration = Duration::from_secs(1);
 
-/// How long a write without traces waits for its key's lock while the queue moves. It is short
-/// enough for the write to end within `limits::REQUEST_MICROS_MAX`.
+/// The longest time that a write without traces waits for its key's lock, even if the lock keeps
+/// changing hands. The time is short enough for the write to end within
+/// `limits::REQUEST_MICROS_MAX`.
 const TURN_MAX: Duration = Duration::from_secs(20);
 
 /// Waits before a write is attempted again.
@@ -101,14 +102,15 @@ pub(super) struct Writing<'a> {
     /// Boxed because it is rare and large, and a bulk delete runs a thousand writes at once.
     unknown: Option<Box<UnknownAttempt>>,
     cause: UnknownCause,
-    /// Whether an earlier operation was sealed.
+    /// Whether an earlier attempt was overtaken, and its operation was sealed.
     was_overtaken: bool,
     /// How often the write was retried under a newer membership.
     set_changes: u32,
-    /// An attempt that begins after this time is the last. It is set after the first wait for the
-    /// key's lock.
+    /// An attempt that begins after this time is the last. The time is set after the first wait for
+    /// the key's lock.
     end: Option<Instant>,
-    /// Passed on from one attempt's coordinator to the next.
+    /// During a backup, whether the write replaces something, once that is known. The value is
+    /// passed on from one attempt's coordinator to the next.
     replaces: Option<bool>,
 }
 
@@ -164,7 +166,8 @@ impl<'a> Writing<'a> {
         Ok(renewed.draft)
     }
 
-    /// Waits out a backup's hold, which does not count as time spent on retries.
+    /// Waits while a backup holds back the set's writes. The wait does not count as time spent on
+    /// retries.
     async fn wait_for_backup(&mut self) {
         let time_left = self.end.map(task::until);
         BackupGate(self.set).wait_before_write(&self.route.key).await;
@@ -186,8 +189,8 @@ impl<'a> Writing<'a> {
         let traces = unknown.is_some();
         let staged = self.stage(draft, unknown.as_deref()).await?;
         if !traces && self.drives().restarts.is_recent() && !planted(Bug::CeilingIgnored) {
-            // Raise this process's ballots above each drive's bound, if that is within the clock
-            // skew limit.
+            // Raise this process's ballots above each drive's bound, if the bound is within the
+            // clock skew limit.
             for bound in Box::pin(read_bounds(self.drives(), self.scope, self.route)).await {
                 self.set.draw_above(bound);
             }
@@ -302,7 +305,8 @@ impl<'a> Writing<'a> {
 
     fn may_retry(&self, failure: Failure, traces: bool, last: bool, is_outdated: bool) -> bool {
         // A write that has waited out an outage may learn only in its last attempt that it was
-        // overtaken. It is sealed then, so it gets one more attempt, which has no traces.
+        // overtaken. Its operation is sealed by then, so the write gets one more attempt, as a new
+        // operation without traces.
         let is_late_seal = traces && matches!(failure, Failure::Overtaken);
         // If the bucket or set has changed and nothing was written, the whole request is retried.
         let has_written = matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
@@ -318,7 +322,8 @@ impl<'a> Writing<'a> {
     }
 
     /// Writes the register of a multipart upload to all online drives, if the upload still takes
-    /// parts. Drives that missed its start refuse its parts, and the healer may be too slow.
+    /// parts. Drives that missed the start of the upload refuse its parts, and the healer may bring
+    /// them the register too late.
     async fn heal_upload(&self, operation: OperationId) -> Result<(), StoreError> {
         let Some(guard) = self.route.guard_of(operation) else { return Ok(()) };
         let upload = self.set.read(self.scope, &guard.key, Some(VersionId::NULL)).await?;

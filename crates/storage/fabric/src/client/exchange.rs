@@ -51,15 +51,15 @@ type CallOutcome = Result<PartialReply, CallFault>;
 pub struct PartialReply {
     /// The results of some requests, or of all.
     pub reply: v1::CallReply,
-    /// `None` with the last part.
+    /// The rest of the reply; `None` if this is the last part.
     pub more: Option<RemainingReply>,
 }
 
 /// The rest of a reply. Dropping it stops waiting for the rest.
 pub struct RemainingReply {
     next: oneshot::Receiver<CallOutcome>,
-    /// The pending call, until the next part arrives. The next [`RemainingReply`] then takes it
-    /// over.
+    /// The pending calls and this call's number, so that dropping this value removes the call. It
+    /// is cleared when the next part arrives, because that part's [`RemainingReply`] takes over.
     call: Option<(PendingCalls, u64)>,
 }
 
@@ -268,7 +268,8 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
         },
         _ => Err(CallFault::Lost("the response is invalid".to_owned())),
     };
-    // Unlock first. If the caller is gone, the rest of the reply is dropped, which takes this lock.
+    // Unlock first. If the caller is gone, `tell` drops the `RemainingReply`, whose destructor
+    // takes this lock.
     drop(calls);
     answer.tell(outcome);
 }

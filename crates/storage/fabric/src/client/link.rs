@@ -75,7 +75,7 @@ impl Link {
         }
     }
 
-    /// Why it is down; `None` otherwise.
+    /// Why the link is down; `None` while it is up or connecting.
     #[must_use]
     pub fn why_down(&self) -> Option<String> {
         match &*self.state.borrow() {
@@ -84,7 +84,7 @@ impl Link {
         }
     }
 
-    /// Why it is down, if the cause is that the clocks differ too much.
+    /// Why the link is down, if the cause is that the clocks differ too much.
     pub(super) fn clock_error(&self) -> Option<String> {
         match &*self.state.borrow() {
             LinkState::Down(why) if why.is_clock_skew => Some(why.to_string()),

@@ -57,7 +57,8 @@ pub struct LocalNodeInfo {
     pub level: SharedLevel,
     /// Settings that must be the same on all nodes. Peers get fingerprints of their values.
     pub settings: SharedSettings,
-    /// Tells a restored cluster from its original.
+    /// How often its cluster was restored or moved. The count distinguishes a restored cluster from
+    /// the original.
     pub separations: SeparationCount,
 }
 
@@ -159,7 +160,7 @@ impl RemoteNode {
     }
 
     /// Lists the state of the node's drives, which works before there is a layout. Before it
-    /// replies, the node durably stores `incarnations`, which are those of the caller's drives.
+    /// replies, the node durably stores `incarnations`, the incarnations of the caller's drives.
     ///
     /// # Errors
     /// When the node is unreachable, or could not store them.
@@ -172,7 +173,8 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.survey(request).await }).await
     }
 
-    /// Has the node store a proposed layout on all its drives, in preparation for [`Self::commit`].
+    /// Asks the node to store a proposed layout on all its drives, in preparation for
+    /// [`Self::commit`].
     ///
     /// # Errors
     /// When the node did not store it, or its reply was lost.
@@ -182,7 +184,8 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.propose(document).await }).await.map(drop)
     }
 
-    /// Has the node format its drives with the layout that all nodes stored in [`Self::propose`].
+    /// Asks the node to format its drives with the layout that all nodes stored in
+    /// [`Self::propose`].
     ///
     /// # Errors
     /// When the node did not format them, or its reply was lost.
@@ -304,8 +307,8 @@ impl RemoteNode {
     }
 
     /// Runs `ask` on an open session. A node that has restarted does not know the session, and
-    /// refuses the call without executing it. The session is then renewed once, and the call
-    /// retried.
+    /// refuses the call without executing it. In that case a new session is opened, and the call is
+    /// retried once.
     async fn with_session<T, F>(
         &self,
         ask: impl Fn(Arc<ClientSession>) -> F,

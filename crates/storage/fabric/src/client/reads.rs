@@ -61,7 +61,8 @@ pub(super) struct ReadStreams {
 struct ReadConnection {
     channel: Channel,
     stream: tokio::sync::Mutex<Option<Arc<ReadStream>>>,
-    /// The connection's *load*: the sum of the windows of its reads, before any shrinking.
+    /// The connection's *load*: the sum of the windows of its reads. Each window counts at its full
+    /// size, even while a high load makes it smaller.
     load_bytes: Arc<AtomicU64>,
 }
 

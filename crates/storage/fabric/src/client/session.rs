@@ -40,7 +40,7 @@ struct BulkConnection {
     streams: Arc<AtomicUsize>,
 }
 
-/// Counts a stream on its bulk connection until it is dropped.
+/// Counts one stream on a bulk connection until this permit is dropped.
 #[derive(Default)]
 pub struct StreamPermit(Arc<AtomicUsize>);
 

@@ -38,7 +38,7 @@ impl CallSigner {
         Self { key, session, next: Arc::new(AtomicU64::new(first)), config }
     }
 
-    /// The stamp of the next call or stream. No two are the same.
+    /// The [`Stamp`] (time, session and number) of the next call or stream. No two are the same.
     pub fn stamp(&self) -> Stamp {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let time_micros = self.config.clock.wall_micros();

@@ -40,8 +40,8 @@ struct RemoteUpload {
     answer: MessageReader<Body>,
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
-    /// A single permit, which joined blocks hold until they are written to the socket. Without it,
-    /// HTTP/2 would queue several such messages, whose memory no limit would account for.
+    /// A single permit, which joined blocks hold until they are written to the socket. Without the
+    /// permit, HTTP/2 would queue several such messages, whose memory no limit would account for.
     joined_turn: Arc<Semaphore>,
     _place: StreamPermit,
 }

@@ -35,8 +35,8 @@ use super::{
 /// The log reports refused handshakes at most this often.
 const REFUSAL_LOG_INTERVAL_MICROS: u64 = 5_000_000;
 
-/// The requests of peers that concern the node instead of a drive. Some arrive before there is a
-/// layout.
+/// Handles those requests of peers that concern the whole node instead of a drive. Some arrive
+/// before there is a layout.
 #[dyn_async]
 pub trait Startup: Send + Sync + 'static {
     /// Lists the state of this node's drives, after durably storing the incarnations of the
@@ -180,7 +180,7 @@ impl Host {
         self.draining.send_replace(true);
     }
 
-    /// Whether [`Self::drain`] was called.
+    /// A receiver whose value becomes true when [`Self::drain`] is called.
     pub(crate) fn draining(&self) -> watch::Receiver<bool> {
         self.draining.subscribe()
     }
@@ -233,7 +233,7 @@ impl Host {
         &self.config.startup
     }
 
-    /// Reserves a slot for one call.
+    /// Takes a permit for one call.
     pub(crate) fn admit_call(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent calls from peers");
         self.calls.clone().try_acquire_owned().map_err(busy)
@@ -247,14 +247,14 @@ impl Host {
         self.call_bytes.clone().try_acquire_many_owned(bytes).map_err(busy)
     }
 
-    /// Reserves a slot for one upload. Uploads have their own limit, so that slow ones never cause
-    /// a read to be refused.
+    /// Takes a permit for one upload. Uploads have their own limit, so that slow ones never cause a
+    /// read to be refused.
     pub(crate) fn admit_upload(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent uploads from peers");
         self.uploads.clone().try_acquire_owned().map_err(busy)
     }
 
-    /// Reserves a slot for one shard read.
+    /// Takes a permit for one shard read.
     pub(crate) fn admit_stream(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent streams from peers");
         self.reads.clone().try_acquire_owned().map_err(busy)
@@ -295,8 +295,8 @@ impl Host {
         Ok(Admitted { key, number: stamp.number, peer })
     }
 
-    /// Verifies a handshake against the cluster secret. [`Self::shake_hands`] checks its clock and
-    /// nonce.
+    /// Verifies a handshake against the cluster secret. [`Self::shake_hands`] checks the
+    /// handshake's time and nonce.
     pub(crate) fn authenticate_handshake(
         &self,
         path: &str,
@@ -339,7 +339,7 @@ impl Host {
         self.check_level(&peer)?;
         // Raise this node's level to the peer's, because the peer may send what only that level
         // allows. This node's level can be too low if all its drives were offline when the level
-        // was raised, and it has restarted since (INV-LEVEL-1).
+        // was raised, and the node has restarted since (INV-LEVEL-1).
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
         if is_member {
             let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);

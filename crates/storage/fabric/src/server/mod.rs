@@ -140,7 +140,8 @@ impl FabricService {
     }
 }
 
-/// The limits on the first message to `path`. Without a session, only a handshake gets this far.
+/// The limits on the first message to `path`. A handshake is the only request whose first message
+/// is read without a session.
 fn allowance(path: &str) -> FirstMessageLimits {
     let (bytes_max, time_max) = match path {
         // The client gives up a handshake after this time.

@@ -8,19 +8,21 @@ use holdfast_types::limits;
 
 use crate::wire::auth::{AuthError, CallKey, check_clock};
 
-/// The most sessions, enough for hundreds of nodes with several sessions each. Beyond it, the least
-/// recently used one is evicted.
+/// The most sessions, enough for hundreds of nodes with several sessions each. Beyond this limit,
+/// the least recently used session is evicted.
 const SESSIONS_MAX: usize = 4096;
 
-/// The most handshakes that are remembered within the allowed clock skew. Further ones are refused
-/// until the oldest expire, because evicting them would let a flood enable replays.
+/// The most handshakes that are remembered within the allowed clock skew. Further handshakes are
+/// refused until the oldest expire, because evicting the oldest early would let a flood enable
+/// replays.
 const HANDSHAKES_MAX: usize = 65_536;
 
 /// The requests of a session may arrive out of order by this many numbers, and older numbers are
 /// refused. A session never has that many requests in flight.
 const WINDOW_CALLS: u64 = 65_536;
 
-/// The process that opened a session. Each open exchange or read stream holds a reference.
+/// The process that opened a session. Each open exchange or read stream holds a reference to this
+/// value, so the reference count shows whether the peer is connected.
 #[derive(Debug, Default)]
 pub struct SessionPeer {
     /// The name that it reports.

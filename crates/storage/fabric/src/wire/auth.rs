@@ -11,7 +11,8 @@
 //!
 //! A MAC covers the method, the time, the session, the request's number and the digest of the first
 //! message. A captured request is therefore refused if it is sent again, later, or to another
-//! method. Another node, or the same one after a restart, does not know its session.
+//! method. Another node, or the same node after a restart, refuses the request because it does not
+//! know the request's session.
 //!
 //! Other nodes do reply to a captured handshake, but the reply does not reveal the session's key.
 //! So only a request within a session proves that its sender is a peer.
@@ -191,8 +192,8 @@ pub struct FrameMac {
 }
 
 impl FrameMac {
-    /// For the exchange or read stream that was opened as call `number` of the session with this
-    /// key.
+    /// Creates the MAC state for one direction of the exchange or read stream that was opened as
+    /// call `number` of a session. `session` is that session's key.
     #[must_use]
     pub fn new(session: &CallKey, direction: Direction, number: u64) -> Self {
         let way: &[u8] = match direction {

@@ -104,9 +104,9 @@ pub(crate) fn put_header(frame: &mut impl BufMut, length: usize) {
 /// An item in the queue of a `QueueBody`.
 #[derive(Debug)]
 pub enum OutgoingFrame {
-    /// A frame's head and the bytes that follow it.
+    /// One frame in two pieces: its encoded start, and the block bytes that follow, if any.
     Message(Bytes, Bytes),
-    /// The end of the stream, with trailers in a response.
+    /// The end of the stream. It has trailers if the stream is a response.
     End(Option<HeaderMap>),
 }
 

@@ -35,8 +35,9 @@ pub(crate) struct Tables<'a> {
     keys: Vec<Bytes>,
     key_index: HashMap<&'a RegisterKey, u32>,
     entries: Vec<Bytes>,
-    /// The entries with each ballot and operation. They are still compared in full, so that two
-    /// contents under one ballot, which only a bug elsewhere could cause, are not merged here.
+    /// The collected entries and their indexes, by ballot and operation. Entries that match in both
+    /// are still compared in full, so that two contents under one ballot, which only a bug
+    /// elsewhere could cause, are not merged here.
     entry_index: HashMap<(Ballot, OperationId), Vec<(&'a Entry, u32)>>,
 }
 

@@ -1,7 +1,7 @@
 //! The frames of an exchange, and of the commands on a read stream. A *part* is one call, reply or
-//! command. The parts that are queued when the stream can send form one *frame*, which is one gRPC
-//! message, up to a size limit. A frame's *seal* is the sender's time and a MAC, and is unrelated
-//! to the sealing of a register.
+//! command. Whenever the stream can send, the queued parts, up to a size limit, are joined into one
+//! *frame*, which is one gRPC message. A frame's *seal* is the sender's time and a MAC, and is
+//! unrelated to the sealing of a register.
 //!
 //! ```text
 //! 0 | length u32 | 1: time fixed64 | 2: mac 32 bytes | 3: content = parts
@@ -58,7 +58,8 @@ pub enum PartKind {
 /// One call, reply or command on its way into a frame.
 #[derive(Debug)]
 pub struct FramePart {
-    /// The encoded part after [`HEAD_BYTES_MAX`] free bytes, so it can become a frame in place.
+    /// [`HEAD_BYTES_MAX`] free bytes, followed by the encoded part. The free bytes have room for a
+    /// frame's head, so the buffer can become a frame without a copy.
     buffer: Vec<u8>,
 }
 
