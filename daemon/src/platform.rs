@@ -71,7 +71,8 @@ pub trait Platform: Send + Sync {
         Box::new(|| ())
     }
 
-    /// The options to open a drive with, given those that follow from its capacity.
+    /// The options to open a drive with. `sized` has the options that were derived from the drive's
+    /// capacity.
     fn drive_options(&self, sized: DriveOptions) -> DriveOptions {
         sized
     }

@@ -96,7 +96,8 @@ use crate::{
 /// finish, and idle ones are closed at once.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// 2025-01-01. A clock that shows an earlier time is wrong, because the software is newer.
+/// The earliest plausible time, 2025-01-01, in microseconds since the Unix epoch. A clock that
+/// shows an earlier time is wrong, because this software was released after that date.
 const EARLIEST_MICROS: u64 = 1_735_689_600_000_000;
 
 /// Resolves when the process must stop, on SIGTERM or Ctrl-C.
@@ -110,7 +111,8 @@ struct Process {
     random: Arc<dyn Random>,
     root: RootKeys,
     key: CallKey,
-    /// The cluster secret, if it is the same after a restart.
+    /// The cluster secret; `None` if it was generated for this run only and will change at a
+    /// restart.
     lasting_secret: Option<Vec<u8>>,
     /// The root keys for encryption at rest.
     root_keys: KeySettings,
@@ -349,8 +351,8 @@ impl Process {
     /// Plans the layout of a new cluster with these volumes.
     ///
     /// Volumes that cannot form a new cluster are normally a fatal error. But they may list the
-    /// drives of an existing cluster that has grown, which needs no plan. If that is possible, the
-    /// planning error is returned inside `Ok`.
+    /// drives of an existing cluster that has grown, which needs no plan. If such a cluster may
+    /// exist, the planning error is returned inside `Ok`.
     fn plan_cluster(
         &self,
         pools: &[PoolSpec],

@@ -44,8 +44,8 @@ use crate::{
 /// The longest body that is accepted without a declared length.
 const UNMEASURED_BYTES_MAX: usize = 1 << 20;
 
-/// The most bodies that are read at once in each [`WaitingRoom`]. They do not count as requests in
-/// flight meanwhile.
+/// The most bodies that are read at once in each [`WaitingRoom`]. While a body is read there, its
+/// request does not count as in flight.
 const ROOM_MAX: usize = 64;
 
 /// `1 / UNREAD_BYTES_SHARE` of the memory for buffered request data is set aside for bodies whose
@@ -110,7 +110,9 @@ pub(crate) struct AdmissionPermit {
 }
 
 impl AdmissionPermit {
-    /// Keeps the given permits until the response has been sent, which suits a short response.
+    /// Keeps the given permits until the response has been sent. `turn` is either the request's
+    /// turn, which a short response may keep, or the permit that [`RequestAdmission::leave`] got in
+    /// exchange for it.
     pub(crate) const fn new(
         turn: OwnedSemaphorePermit,
         anonymous_permit: Option<AnonymousPermit>,
@@ -188,7 +190,8 @@ impl RequestAdmission {
     }
 
     /// Waits for the request's turn. An HTTP/2 client sends part of its body while it waits, and
-    /// that memory is charged to an account. `holder` yields the account, and is awaited only then.
+    /// that memory is charged to the sender's account in the memory budget. `holder` yields the
+    /// account's name, and is awaited only if such a request has to wait.
     pub(crate) async fn turn(
         &self,
         parts: &Parts,

@@ -93,7 +93,7 @@ fn open_descriptors() -> u64 {
     if size > 0 { size } else { fs::read_dir(directory).map_or(0, |all| all.count() as u64) }
 }
 
-/// The process and its build.
+/// The metrics of the process's resource usage, and of the version that it runs.
 pub fn families(sources: &MetricSources, process: &ProcessStats) -> Vec<MetricFamily> {
     let version = labels([("version", env!("CARGO_PKG_VERSION"))]);
     vec![

@@ -29,7 +29,8 @@ pub(super) fn of_capacity(view: Option<&ClusterView>) -> [MetricFamily; 3] {
     ]
 }
 
-/// The cluster's abandoned uploads, which have samples only on the node that counts them.
+/// The metrics of the cluster's abandoned uploads. They have samples only on the node that counts
+/// those uploads.
 pub(super) async fn of_uploads(sources: &MetricSources) -> [MetricFamily; 2] {
     let count = async { sources.abandoned_counter()?.follow().await };
     let found = tokio::time::timeout(TIMEOUT, count).await.ok().flatten();

@@ -35,11 +35,12 @@ pub struct Collector {
     pub endpoint: Uri,
     /// How spans are sent.
     pub protocol: OtlpProtocol,
-    /// Headers for exports over HTTP. The gRPC exporter reads the variable itself.
+    /// Headers for exports over HTTP. The gRPC exporter reads `OTEL_EXPORTER_OTLP_HEADERS` itself.
     pub headers: HeaderMap,
     /// The time limit for one export, retries included.
     pub timeout: Duration,
-    /// The file with the CAs that its certificate is verified against; `None` for the system's CAs.
+    /// The file with the CAs that the collector's certificate is verified against; `None` for the
+    /// system's CAs.
     pub authorities: Option<String>,
     /// Which requests are traced.
     pub sampling: Sampling,

@@ -3,7 +3,8 @@
 //! The address may come from a flag, a variable or a file, so the check cannot work it out. The
 //! container may have no writable file system, and the check is not permitted to read the
 //! descriptors of another user's process. The node therefore puts the URL into the name of an
-//! abstract Unix socket, which every process can list in `/proc/net/unix`. Nothing is read from it.
+//! abstract Unix socket, which every process can list in `/proc/net/unix`. Nothing is read from
+//! that socket.
 
 use std::{
     fs, io,

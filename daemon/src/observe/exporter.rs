@@ -1,4 +1,5 @@
-//! Sends spans over HTTP (`http/protobuf`), and logs a collector that does not accept them.
+//! Sends spans over HTTP (`http/protobuf`), and logs a warning when the collector does not accept
+//! them.
 
 use std::{
     fmt,
@@ -39,7 +40,8 @@ const RETRYABLE: [u16; 4] = [429, 502, 503, 504];
 pub(super) struct HttpExporter {
     target: Arc<HttpTarget>,
     resource: ResourceAttributesWithSchema,
-    /// The SDK exports on a thread of its own, which cannot drive sockets or timers.
+    /// The runtime that sends the requests. It is needed because the SDK exports on a thread of its
+    /// own, which cannot drive sockets or timers.
     runtime: Handle,
 }
 
@@ -112,7 +114,8 @@ impl HttpTarget {
     }
 }
 
-/// Logs when exports begin to fail and when they succeed again. The SDK drops such spans silently.
+/// Logs when exports begin to fail and when they succeed again. The SDK itself silently drops the
+/// spans of a failed export.
 #[derive(Debug)]
 pub(super) struct LoggingExporter<E> {
     inner: E,

@@ -32,7 +32,8 @@ impl TailEvents {
         }
     }
 
-    /// The retained lines, oldest first. `seen` is the value of `added` at the caller's last read.
+    /// The retained lines that were added since the caller's last read, oldest first. `seen` is the
+    /// value that `added` had at that read.
     fn after(&self, seen: usize) -> Vec<String> {
         let known = self.events.len().saturating_sub(self.added - seen);
         self.events.iter().skip(known).cloned().collect()

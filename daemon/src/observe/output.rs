@@ -18,7 +18,8 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
-/// The queue's limit: some 20,000 lines, enough for a burst or a reader that restarts.
+/// The queue's limit: some 20,000 lines, enough to hold a burst of lines, or those logged while the
+/// log's reader restarts.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// How long a process that exits or panics waits for its last lines to be written.
@@ -145,8 +146,8 @@ impl LineQueue {
         self.added.notify_one();
     }
 
-    /// Waits for a line and writes it. Returns the number of dropped lines to report once the
-    /// reader has caught up.
+    /// Waits for a line and writes it. If the write succeeds and leaves the queue empty, returns
+    /// the number of dropped lines that have not been reported yet, if there are any.
     fn write_next(&self, write: impl FnOnce(OutputStream, &[u8]) -> io::Result<()>) -> Option<u64> {
         let mut pending = self.pending.lock();
         self.added.wait_while(&mut pending, |pending| pending.lines.is_empty());

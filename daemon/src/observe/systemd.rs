@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-/// A receiver that has stalled must not block the node.
+/// The time limit for sending a datagram, so that a stalled receiver cannot block the node.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends `state` (`READY=1`, `STOPPING=1`, `STATUS=...`) to the socket that `NOTIFY_SOCKET` names.

@@ -137,7 +137,7 @@ where
     lines.with_filter(filter.and(may_be_logged()))
 }
 
-/// Excludes [`NEVER_LOGGED`].
+/// A filter that excludes the events of the target [`NEVER_LOGGED`] and of its modules.
 fn may_be_logged<S>() -> impl Filter<S> {
     let its = |target: &str| {
         target

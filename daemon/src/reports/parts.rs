@@ -33,11 +33,12 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// `adminctl` waits longer, so that it still gets the other nodes' reports.
 const MACHINE_TIME: Duration = Duration::from_secs(120);
 
-/// The time limit for reading the state of a backup. A set that does not reply is reported anyway.
+/// The time limit for reading the state of a backup. If an erasure set does not reply in time, the
+/// node's condition is reported without that state.
 const BACKUP_TIME: Duration = Duration::from_secs(2);
 
-/// The interval at which a live log gets new lines. Sending lines can log further ones, and these
-/// wait for the next interval.
+/// The interval at which a live log gets new lines. Sending lines can itself cause new lines to be
+/// logged, and those wait for the next interval.
 const LOG_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The parts of a node, or of a gateway.
@@ -60,7 +61,7 @@ pub struct NodeParts {
     pub secrets: Secrets,
     /// The speed tests in progress.
     pub tests: SpeedTests,
-    /// Its fabric server, unless it is a gateway.
+    /// The node's fabric server; `None` on a gateway.
     pub host: Option<Weak<Host>>,
 }
 

@@ -12,10 +12,12 @@ use holdfast_node::failure::FatalError;
 use super::{Process, sizes::memory_bytes};
 
 /// Data that waits to be written to the cache takes at most the memory divided by this. A gateway
-/// can spare that much, because a node spends more than that on its drives.
+/// can spare that much, because it has no drives, on which a node spends a larger share of its
+/// memory.
 const QUEUE_SHARE: u64 = 8;
 
-/// A longer queue would not help a disk that is slower than the network.
+/// The upper limit on the data that waits to be written to the cache. A longer queue would not help
+/// a disk that is slower than the network.
 const QUEUE_BYTES_MAX: u64 = 4 << 30;
 
 /// Starts the cache if one is configured. Does not touch the disk.

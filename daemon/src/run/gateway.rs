@@ -370,8 +370,8 @@ impl Process {
         Hub::new(gateway.clone(), self.clock.clone(), config)
     }
 
-    /// A single node may have no lasting cluster secret. It then signs all users out of the console
-    /// when it restarts.
+    /// Returns the cluster secret if it survives restarts, and random bytes otherwise. A single
+    /// node may have no such secret, and then signs all users out of the console when it restarts.
     fn secret_or_random(&self) -> Vec<u8> {
         let random = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
         self.lasting_secret.clone().unwrap_or_else(random)

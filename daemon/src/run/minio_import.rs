@@ -22,7 +22,8 @@ use super::{
 };
 
 /// The document that exists once the import is finished. It contains a [`MinioSourceState`] as
-/// JSON. Earlier releases stored the setting's value in it, and check only that it exists.
+/// JSON. Earlier releases stored the value of `HOLDFAST_IMPORT_FROM` in it, and they check only
+/// that the document exists.
 const FINISHED_DOCUMENT: &str = "minio-import";
 
 /// The time between two checks of whether an operator has run `adminctl import finish`.
@@ -69,8 +70,9 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
     Ok(())
 }
 
-/// Fails if MinIO was used after the import. Serving the copy would hide newer objects and
-/// revocations, and importing again would undo what was changed here.
+/// Fails if MinIO was used after the import. Serving the imported data would hide the objects
+/// written and the access revoked in MinIO since then, and importing again would undo what was
+/// changed here.
 async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
     let Ok(imported) = serde_json::from_slice::<MinioSourceState>(record) else {
         log_unchecked(drives, "its state was not recorded");

@@ -137,7 +137,8 @@ impl DriveOpener<'_> {
     /// an older state than the peers remember.
     ///
     /// # Errors
-    /// [`FatalError`] as for [`open`], or when the drives are copies and their cluster runs.
+    /// [`FatalError`] as for [`open`], or when this node's drives are copies of the drives of a
+    /// cluster that is still running.
     pub async fn open(
         self,
         startup: &LocalStartup,

@@ -1,8 +1,8 @@
 //! Applies the provisioning file and creates the default buckets, before the node reports ready.
 //!
-//! A mistake stops the node only while the cluster has no buckets or users. A cluster that is in
-//! use keeps serving, and shows the mistake as the error of the worker. A read-only site waits, and
-//! applies the file when it is promoted.
+//! A mistake in the file or in the list of buckets stops the node only while the cluster has no
+//! buckets or users. A cluster that is in use keeps serving, and shows the mistake as the error of
+//! the `provisioning` worker. A read-only site waits, and applies the file when it is promoted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,11 +21,12 @@ use crate::config::provision::ProvisionSettings;
 
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
-/// The pause between comparisons with a file that was only partly applied.
+/// The pause between comparisons of the cluster's state with a provisioning file that was only
+/// partly applied.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
-/// How long provisioning may delay a node of a cluster that is in use. It is longer than the lease
-/// of a node that died while it applied the file.
+/// How long provisioning may delay a node of a cluster that is in use. A node holds a lease while
+/// it applies the file, and this wait is long enough for the lease to expire if that node has died.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Returns when the node may report ready.

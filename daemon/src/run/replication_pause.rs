@@ -18,8 +18,8 @@ use holdfast_remote::network::{TargetNetwork, TargetStream};
 pub(super) struct PausableNetwork {
     network: Arc<dyn TargetNetwork>,
     engine: Weak<Engine>,
-    /// The last result. It is used while the engine has no quorum, because the sites must still
-    /// reach each other then.
+    /// Whether the engine's last answer allowed connections. It is used while the engine has no
+    /// quorum, because the sites must still reach each other during such an outage.
     is_allowed: AtomicBool,
 }
 

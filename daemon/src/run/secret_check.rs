@@ -1,6 +1,6 @@
-//! Keeps a node unready while it lacks a key that the cluster uses: the cluster secret of the
-//! users, or a key of the key ring (INV-CRYPT-8). The node still serves root, whose commands
-//! recover from a lost key.
+//! Keeps a node unready while it lacks a key that the cluster uses: the cluster secret that the
+//! stored users are encrypted with, or a key of the key ring (INV-CRYPT-8). The node still serves
+//! root, whose commands recover from a lost key.
 
 use std::time::Duration;
 
@@ -19,8 +19,9 @@ const USERS: &str = "the stored users were encrypted with a different cluster se
     `adminctl user reset` if it is lost";
 
 impl Running {
-    /// Repeats the check until it passes. A ring that another node creates or rewraps later leaves
-    /// this node ready, because one node's setting must not stop all others. Never returns.
+    /// Repeats [`Self::check_secret`] until it passes. If another node creates or rewraps the key
+    /// ring after that, this node stays ready, because one node's setting must not stop all others.
+    /// Never returns.
     pub(super) async fn watch_secret<T>(&self) -> T {
         let mut has_passed = false;
         loop {

@@ -3,9 +3,10 @@
 //!
 //! A connection is *busy* while it has a request in progress, and *idle* otherwise. A *dismissed*
 //! connection was told to close. It accepts requests only for a short grace period, and counts
-//! until its socket is closed. A *request head* is a request's first line and headers. A *refusal*
-//! is an error response, or any response that the router produces itself. It does not keep its
-//! connection busy, and has limits of its own until the client has read it.
+//! towards the connection limit until its socket is closed. A *request head* is a request's first
+//! line and headers. A *refusal* is an error response, or any response that the router produces
+//! itself. A refusal does not keep its connection busy. Instead, separate limits apply to the
+//! refusals that clients have not read yet.
 //!
 //! ```text
 //!         request            response sent
@@ -72,8 +73,9 @@ const CHATTER_BYTES_MAX: usize = 16 << 10;
 /// unread refusals are closed.
 const REFUSALS_MAX: usize = 4096;
 
-/// The busy limit divided by this is the reserve. One reserve is for connections that may turn out
-/// to be peers, and a second one is for dismissed connections.
+/// A *reserve* is a number of connections that may be open beyond the limit on busy connections,
+/// and is that limit divided by this. There are two reserves: one for connections that may turn out
+/// to be peers, and one for dismissed connections.
 const RESERVE_SHARE: usize = 8;
 
 /// The smallest reserve, because each peer opens several connections.

@@ -36,7 +36,8 @@ const CONNECTIONS_SHARE: usize = 8;
 /// The longest that an admin request to another node may take. Healing on demand is the slowest.
 const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The largest response of another node: a long list of quarantined objects.
+/// The size limit for another node's response. The largest response is a long list of quarantined
+/// objects.
 const PEER_RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The console's listener, once it is open.

@@ -20,7 +20,7 @@ pub(super) struct GatheredBody<B: Body> {
     body: B,
     limit_bytes: usize,
     /// Whether the connection waited for the next piece. Such a piece is sent alone: asking for
-    /// more would make the engine read ahead for a client that is too slow for that.
+    /// more would make the engine read ahead for a client that is too slow to need it.
     has_waited: bool,
     /// The trailers, error or end of stream that followed the last gathered piece.
     held: Option<Option<Result<Frame<Bytes>, B::Error>>>,

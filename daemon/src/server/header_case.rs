@@ -20,7 +20,8 @@ const NAMES: &str = "Accept-Ranges Access-Control-Allow-Credentials Access-Contr
     Last-Modified Location Retry-After Vary X-Content-Type-Options";
 
 thread_local! {
-    /// One for each thread, because every copy changes the reference counts of the names.
+    /// The extension that holds the spellings. Each thread has its own, because cloning it for a
+    /// response changes the reference counts of the names, which threads would contend for.
     static SPELLINGS: Extensions = parse_spellings();
 }
 

@@ -208,7 +208,8 @@ struct ConnectionHandler {
 }
 
 impl ConnectionHandler {
-    /// Serves a connection that another runtime accepted, and moves its socket to this one's epoll.
+    /// Serves a connection that another runtime accepted, and moves its socket to the epoll
+    /// instance of the current runtime.
     async fn adopt(self, stream: TcpStream, place: ConnectionPermit, stop: watch::Receiver<bool>) {
         match stream.into_std().and_then(TcpStream::from_std) {
             Ok(stream) => self.open(stream, place, stop).await,
@@ -306,7 +307,8 @@ async fn must_end(client: &ClientConnection, stop: &mut watch::Receiver<bool>) {
     }
 }
 
-/// Serves requests until the connection ends. If it must end, it is shut down gracefully.
+/// Serves requests until the connection ends. If [`must_end`] returns first, the connection is shut
+/// down gracefully, or dropped if an HTTP/1 request head is still incomplete.
 async fn run<C: Future<Output = hyper::Result<()>>>(
     mut connection: Pin<&mut C>,
     shut_down: fn(Pin<&mut C>),

@@ -36,9 +36,9 @@ impl RolloutState {
     }
 }
 
-/// The sets that would stop serving writes or reads if `node` stopped now, but not if all their
-/// drives were healthy. A set that can never do without this node is left out, because waiting
-/// cannot help it.
+/// The sets that would stop serving writes or reads if `node` stopped now, although they could do
+/// without it if all their drives were healthy. A set that can never do without this node is left
+/// out, because waiting cannot help it.
 pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     let is_needing = |set: &&SetView| {
         let drives = || view.drives.iter().filter(|it| it.set == set.set && it.node == node);

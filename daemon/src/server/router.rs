@@ -237,7 +237,8 @@ impl RequestRouter {
         }))
     }
 
-    /// `busy` is `None` if the connection limits did not admit the request.
+    /// Answers a request that is not for the fabric. `busy` is `None` if the connection limits did
+    /// not admit the request.
     async fn answer_client(
         &self,
         request: Request<Incoming>,

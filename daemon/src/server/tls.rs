@@ -154,7 +154,7 @@ pub(crate) fn keep_renewing(certs: Option<Arc<Certs>>, workers: &Arc<WorkerRunne
 struct CertificateReloader {
     certs: Option<Arc<Certs>>,
     hangup: Signal,
-    /// Whether SIGHUP started this round. The log then always has the result.
+    /// Whether SIGHUP started this round. If so, the result is logged even if nothing has changed.
     is_requested: bool,
     reminded: Instant,
 }

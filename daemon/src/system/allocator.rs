@@ -1,8 +1,9 @@
 //! The process's allocator: mimalloc, called through its fast paths and configured to delay
 //! returning memory to the system.
 //!
-//! glibc's allocator returns memory between stripes and then requests it again. With it, encoding 1
-//! MiB bodies at 12+4 costs 0.56 CPU-seconds per GB, against 0.20 without that trimming.
+//! glibc's allocator returns memory between stripes and then requests it again. With that
+//! allocator, encoding bodies of 1 MiB at 12+4 costs 0.56 CPU-seconds per GB, against 0.20 if it
+//! keeps the memory.
 #![allow(unsafe_code)]
 
 use std::{

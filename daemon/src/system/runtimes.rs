@@ -9,7 +9,8 @@ use std::io;
 use holdfast_node::system::resources;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// The most runtimes. There is a limit because each opens its own connections to every peer.
+/// The maximum number of runtimes. There is a limit because each opens its own connections to every
+/// peer.
 pub(crate) const RUNTIMES_MAX: usize = 16;
 
 /// The default size of a runtime. Smaller runtimes would send emptier frames to peers, and balance

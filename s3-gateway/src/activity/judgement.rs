@@ -74,7 +74,7 @@ impl Judgements {
 pub(crate) struct DecisionRecorder {
     /// `None` if there is no listener. Decisions are then not even formatted.
     activity: Option<Arc<RequestActivity>>,
-    /// Replaces the resource in the recorded decisions.
+    /// If set, this text is recorded as the resource of each decision, in place of the real one.
     about: Option<Arc<str>>,
 }
 

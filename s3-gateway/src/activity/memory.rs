@@ -67,7 +67,8 @@ pub struct RequestHistory {
     minutes: Mutex<VecDeque<Minute>>,
     /// The number of the current minute.
     now: AtomicU64,
-    /// The time that a request must reach to be among the slowest of the current minute.
+    /// The duration in microseconds that a request must reach to be among the slowest of the
+    /// current minute.
     floor: AtomicU64,
 }
 

@@ -62,8 +62,8 @@ const SLOW_DOWN: &str = "SlowDown";
 const BACKLOG_MAX: usize = 4096;
 
 /// The most bytes of a path, query, key or user agent that are reported. The path of the longest
-/// key has about 3,100. The limit is needed because any client can send more, and reports are also
-/// kept in memory.
+/// key has about 3,100 bytes when it is percent-encoded. The limit is needed because any client can
+/// send more, and reports are also kept in memory.
 const TEXT_BYTES_MAX: usize = 4096;
 
 /// The address that a request's connection came from. The HTTP server adds it to the request's
@@ -437,8 +437,8 @@ impl Drop for RequestEnd {
             let _ = activity.all.listeners.send(Arc::clone(&view));
         }
         if *operation != ADMIN {
-            // The node's own time: until the response began, plus the waits for its data, minus the
-            // waits for the client's body.
+            // The node's own time is the time until the response began, plus the waits for the
+            // response's data, minus the waits for the client to send the request's body.
             let own = self.first_byte_micros.unwrap_or(duration_micros) + self.reading_micros;
             let own = own.saturating_sub(activity.timers.receiving_micros());
             activity.all.memory.note(now, self.status, own, || remembered(&view));

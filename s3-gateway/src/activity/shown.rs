@@ -108,9 +108,9 @@ fn is_harmless(name: &str) -> bool {
     known.into_iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// Redacts a path or key that contains the credentials of a presigned URL. That happens when a
-/// client escapes the URL's question mark, and the credentials are still valid. Other names with a
-/// question mark are returned unchanged.
+/// Redacts a path or key that contains the credentials of a presigned URL. They end up there when a
+/// client escapes the URL's question mark, and a reader of the log could still use them. Other
+/// names with a question mark are returned unchanged.
 pub(crate) fn path(path: &str) -> Cow<'_, str> {
     if !path.bytes().any(|byte| byte == b'?' || byte == b'%') {
         return path.into();

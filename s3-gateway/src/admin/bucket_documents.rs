@@ -89,7 +89,7 @@ impl BucketDocuments<'_> {
         }
     }
 
-    /// Sets a setting from its document. `dialect` is that of a bucket policy.
+    /// Sets a setting from its document. `dialect` is used only if the document is a bucket policy.
     ///
     /// # Errors
     /// Those of the setting's PUT operation.

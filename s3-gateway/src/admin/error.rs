@@ -1,4 +1,5 @@
-//! Errors of admin requests. The gateway writes them as XML or JSON, as the path's clients expect.
+//! Errors of admin requests. The gateway writes them as XML or JSON, whichever the clients of the
+//! requested API expect.
 
 use holdfast_engine_api::StoreError;
 use http::StatusCode;

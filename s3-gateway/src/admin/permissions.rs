@@ -32,7 +32,7 @@ pub struct AdminDecision {
     pub why: String,
     /// The ARN that was evaluated.
     pub resource: String,
-    /// Whether the decision depends on an object that does not exist.
+    /// Whether the decision needed facts about the object, but the object does not exist.
     pub is_object_missing: bool,
 }
 

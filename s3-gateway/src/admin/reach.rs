@@ -113,7 +113,8 @@ impl<'a> UserReach<'a> {
         )
     }
 
-    /// The key parts of the patterns that could match below a prefix.
+    /// Takes the resource patterns that could match a key below `prefix`, and returns them without
+    /// their bucket part. The result always starts with `*`.
     fn key_patterns(&self, bucket: &str, prefix: &str, settings: &BucketSettings) -> Vec<String> {
         let rules = self.authority.authorizer.rules.of(settings);
         let granted = rules.policy.iter();

@@ -38,7 +38,8 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// The size of a burst, which takes about 20 ms on a hard disk and 2 ms on an NVMe drive.
 const BURST_BYTES: u64 = 4 * PIECE_BYTES;
 
-/// The bytes between two flushes, which limits how much a client's flush can have to wait for.
+/// The number of bytes that the test writes between two flushes. This limits how much test data a
+/// flush for a client's write may have to wait for.
 const FLUSH_BYTES: u64 = 16 * BURST_BYTES;
 
 /// A drive counts as hanging if its test exceeds the time limit by this much.

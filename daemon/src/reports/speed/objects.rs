@@ -300,8 +300,8 @@ impl Body for TestBody {
 mod tests {
     use super::*;
 
-    /// The test's space follows from the fullest drive, and the test is refused if too little is
-    /// left.
+    /// The fullest drive determines how much a speed test may write, and the speed test is refused
+    /// if too little space is left.
     #[test]
     fn nearly_full_drives_are_left_alone() {
         let drive = |free: u64| {
