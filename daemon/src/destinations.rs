@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 
-/// The pause after a measurement is this many times as long as the measurement took, between
-/// `PAUSE_MIN` and `PAUSE_MAX`, because a measurement scans every set.
+/// A measurement scans every set, so the pause after it is this many times as long as the
+/// measurement took. The pause stays between `PAUSE_MIN` and `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 10;
 
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -43,7 +43,8 @@ impl DestinationMonitor {
         workers.start(DestinationWatcher { monitor, workers: workers.clone(), admin, took });
     }
 
-    /// The last measurement. Its lags keep growing while no new one succeeds.
+    /// The last measurement. The lags are computed from the current time, so they keep growing
+    /// while no new measurement succeeds.
     pub(crate) fn measured(&self) -> Vec<DestinationView> {
         let mut views = self.measured.lock().clone();
         views.retain(|view| self.registry.get(&view.id).is_some());

@@ -11,7 +11,8 @@ use holdfast_services::Services;
 use holdfast_types::{seam::Clock, view::EventTargetView};
 use parking_lot::Mutex;
 
-/// The worker that counts the backlog. Its node also counts the abandoned uploads.
+/// The name of the worker that counts the backlog of events. The node that runs this worker also
+/// counts the abandoned uploads.
 pub(crate) const BACKLOG_WORKER: &str = "event-backlog";
 
 /// The pause between counts of the backlog. Each count scans every set.
@@ -52,7 +53,8 @@ impl EventMonitor {
         self.services.notifier.targets.all().iter().map(|target| target.view()).collect()
     }
 
-    /// The backlog of each target, including empty ones. Returns nothing unless this node counts.
+    /// The backlog of each target, including empty ones. Returns nothing unless this node is the
+    /// one that counts the cluster's backlog.
     pub(crate) fn backlogs(&self) -> Vec<EventTargetView> {
         let Some(counted) = self.backlog.lock().clone() else { return Vec::new() };
         let mut idle = self.targets();

@@ -57,7 +57,8 @@ pub(crate) fn key_settings(config: &Config) -> Result<KeySettings, FatalError> {
 }
 
 /// Moves the key ring off the old cluster secret as soon as that is safe. Operators who rotate the
-/// secret may not know that it also wraps the ring, and would lose data by discarding it.
+/// secret may not know that it also wraps the ring, and would lose data by discarding the old
+/// secret.
 pub(crate) fn start_key_ring_rewrap(
     config: &Config,
     ring: Arc<KeyRing>,

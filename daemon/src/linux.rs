@@ -94,8 +94,8 @@ impl Platform for LinuxPlatform {
     fn disk_factory(&self, path: &str) -> DiskFactory {
         let faults = self.faults.clone();
         let path = path.to_owned();
-        // This bypasses `LocalStorage`, because its crate is optimized for size and would compile
-        // `Disk`'s default methods that way.
+        // The disk is created here and not by `LocalStorage`, whose crate is optimized for size.
+        // There, `Disk`'s default methods would be optimized for size too.
         Arc::new(move || Ok(faults.disk(&path, Arc::new(RealDisk::new(&path)?))))
     }
 }

@@ -13,7 +13,8 @@ use super::queue::AuditQueue;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The pause between idle rounds, which only show that the worker is still running.
+/// The pause between rounds while there is nothing to do. Such rounds only show that the worker is
+/// still running.
 pub(super) const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reason why documents were not delivered.
@@ -38,8 +39,8 @@ pub(super) trait Receiver: Send {
 }
 
 /// Sends the queued records in order. A rejected batch is split, so that a size limit or one bad
-/// record does not lose the others. Once the receiver accepts records again, the audit log reports
-/// how many it rejected.
+/// record does not lose the others. Once the receiver accepts records again, a notice in the audit
+/// log reports how many records the receiver rejected.
 pub(super) struct AuditDelivery {
     queue: Arc<AuditQueue>,
     receiver: Box<dyn Receiver>,

@@ -20,7 +20,7 @@ const DELIVERY_BYTES_MAX: usize = 512 << 10;
 pub(super) struct AuditQueue {
     /// The node's URL.
     node: String,
-    /// The receiver's name in the log.
+    /// The receiver's name in this process's log.
     place: String,
     waiting: Mutex<AuditBacklog>,
     news: Notify,

@@ -26,8 +26,8 @@ pub struct Addresses {
 /// Splits a node's URL into its host and port.
 ///
 /// # Errors
-/// [`FatalError`] when the URL lacks a scheme, host or port. The URLs in the volumes were already
-/// checked.
+/// [`FatalError`] when the URL lacks a scheme, host or port. That cannot happen for a URL from the
+/// volumes, because those were already checked.
 pub(crate) fn host_and_port(url: &str) -> Result<(String, u16), FatalError> {
     let split = Scheme::of_url(url).and_then(|_| authority_of(url).rsplit_once(':'));
     let parsed = split.and_then(|(host, port)| Some((host, port.parse().ok()?)));

@@ -16,8 +16,9 @@ pub(crate) struct PeerWitnesses(pub PeerList);
 #[dyn_async]
 impl ReplayPeer for PeerWitnesses {
     async fn knows(&self, order: &str) -> bool {
-        // An offline node misses this request. The request still cannot be replayed there after a
-        // restart, because a node refuses every request that was signed before it started.
+        // An offline node does not learn of this admin request. The request still cannot be
+        // replayed on that node once it has restarted, because a node refuses every request that
+        // was signed before it started.
         let ask = |peer: Arc<RemoteNode>| async move {
             let asked = tokio::time::timeout(WITNESS_TIMEOUT, peer.witness(order.to_owned())).await;
             asked.is_ok_and(|answer| answer.unwrap_or(false))

@@ -41,7 +41,7 @@ impl Cli {
     }
 }
 
-/// The command line, with all settings in the long help of each role.
+/// The definition of the command line, in which the long help of each role also lists all settings.
 fn command_with_help() -> Command {
     let settings = holdfast_settings::help();
     let with_settings = |command: Command| {

@@ -7,7 +7,8 @@ use holdfast_node::failure::FatalError;
 use holdfast_provision::parse_quantity;
 use holdfast_types::amount::parse_duration;
 
-/// Longer than a week, so that a model that is loaded once a week stays cached.
+/// The default expiry is longer than a week, so that a model that is loaded once a week stays
+/// cached.
 const DEFAULT_EXPIRY: Duration = Duration::from_secs(8 * 86_400);
 
 /// The smallest cache size. A smaller number probably lacks its unit.

@@ -135,8 +135,8 @@ impl Environment {
             let value = self.get(name).unwrap_or_default().trim();
             name.starts_with("MINIO_") && !value.is_empty() && !is_service_link(name, value)
         };
-        // A configuration for MinIO always names its directories. If MinIO's variables are set
-        // without any, the directories were left out by mistake.
+        // A configuration for MinIO always names its directories. If MinIO's variables are set but
+        // name no directories, those were left out by mistake.
         self.settings.keys().filter(is_theirs).min().map_or(Ok(()), |name| {
             Err(FatalError::new(
                 format!("{no_volumes}; {name} is set, which requires explicit drive directories"),
@@ -285,8 +285,8 @@ impl Environment {
         if let Some((filter, _)) =
             value.split_once(" #").filter(|_| known == "LOG" || known.ends_with(IN_FILE))
         {
-            // Remove the comment, which would become part of a path. In a log filter, it would
-            // silence the log, including this warning.
+            // Remove the comment, which would become part of a path. In a log filter, the comment
+            // would silence the log, including the warning below.
             let filter = filter.trim().to_owned();
             self.settings.insert(name.clone(), filter);
             self.notes

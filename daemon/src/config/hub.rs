@@ -5,7 +5,7 @@ use holdfast_node::failure::FatalError;
 use holdfast_s3_gateway::is_new_bucket_name;
 use holdfast_services::NodeSecret;
 
-/// Where the hub fetches missing models.
+/// The upstream hub, from which this cluster's hub fetches the models that it lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HubUpstream {
     /// Its URL, and the allowed repositories.

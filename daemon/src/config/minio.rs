@@ -39,7 +39,8 @@ const SECRETS: &str = "/run/secrets";
 /// MinIO's default certificates directory, relative to the home directory.
 const HOME_CERTS: &str = ".minio/certs";
 
-/// Settings that do not count for [`Translated::is_used`], even if they come from MinIO's.
+/// Settings that do not make [`Translated::is_used`] true, even if they were translated from
+/// MinIO's variables.
 const INCIDENTAL: [&str; 10] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",

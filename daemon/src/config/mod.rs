@@ -137,7 +137,8 @@ pub struct Config {
     pub secret_files: Vec<PathBuf>,
     /// Whether metrics can be read without authentication.
     pub metrics_are_public: bool,
-    /// Whether public metrics include those with bucket names, as they do with MinIO's setting.
+    /// Whether public metrics include those with bucket names, as they do with
+    /// `MINIO_PROMETHEUS_AUTH_TYPE=public`.
     pub bucket_metrics_are_public: bool,
     /// Whether buckets and objects can be public.
     pub allows_public: bool,
@@ -145,7 +146,8 @@ pub struct Config {
     pub ignores_acls: bool,
     /// Origins whose scripts may use buckets without CORS rules; `None` when it is not set.
     pub cors_origins: Option<Vec<String>>,
-    /// The buckets and users to create at startup. The caller sets this, because it needs files.
+    /// The buckets and users to create at startup. The caller sets this field, because files must
+    /// be read for it.
     pub provision: provision::ProvisionSettings,
     /// The model hub's bucket; `None` when the hub is off.
     pub hub_bucket: Option<String>,
@@ -290,8 +292,8 @@ impl Config {
         DirectoryRules { allows_system, is_single, takes_buckets: is_single && self.is_for_minio }
     }
 
-    /// The directories that a container started as root hands over to its user; `None` on a
-    /// gateway.
+    /// The directories that a process which starts as root in a container hands over to the user
+    /// that it will run as; `None` on a gateway.
     #[must_use]
     pub fn handover_volumes(&self) -> Option<HandoverVolumes<'_>> {
         let Role::Server { pools, defaults, allow_root_disk } = &self.role else { return None };

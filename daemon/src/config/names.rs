@@ -37,8 +37,9 @@ fn has_too_many_other_letters(one: &str, other: &str) -> bool {
     lacking > EDIT_DISTANCE_MAX
 }
 
-/// Whether Kubernetes generated the variable for a service, whose name can look like a prefix of
-/// settings: `HOLDFAST_SERVICE_HOST`, `HOLDFAST_PORT=tcp://...`, `HOLDFAST_PORT_9000_TCP_ADDR`.
+/// Whether Kubernetes generated the variable for a service. Such variables start with the service's
+/// name, so they can look like settings: `HOLDFAST_SERVICE_HOST`, `HOLDFAST_PORT=tcp://...`,
+/// `HOLDFAST_PORT_9000_TCP_ADDR`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let service = name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT");
     let link = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));

@@ -1,4 +1,4 @@
-//! `HOLDFAST_PROVISION_FILE` and `HOLDFAST_DEFAULT_BUCKETS`.
+//! Reads the settings `HOLDFAST_PROVISION_FILE` and `HOLDFAST_DEFAULT_BUCKETS`.
 //!
 //! The files are read before the process drops root's privileges. Errors are stored and reported
 //! later, because they are fatal only if the cluster is not in use yet.

@@ -24,7 +24,8 @@ pub(super) const USUAL: [&str; 2] = ["/etc/default/holdfast", minio::unit_file::
 /// Standard input is not read as a settings file if it is larger than this.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Shorter words in a message, such as `PORT`, are not taken for the names of settings.
+/// Words in a message that are shorter than this, such as `PORT`, are not taken for the names of
+/// settings.
 const NAME_BYTES_MIN: usize = 9;
 
 /// The files that may contain this process's settings, by path, in order of precedence.
@@ -62,9 +63,9 @@ impl SettingsFiles {
         Self(named.into_iter().chain(of_units(standard_input().into_iter().chain(usual))).collect())
     }
 
-    /// Adds the lines of the settings that `failure` is about to its message. `variables` are the
-    /// values in effect, and `variable_of` returns the variable that decides a setting, if any
-    /// does.
+    /// Adds to the message of `failure` the file and line of each setting that the failure
+    /// concerns. `variables` are the values in effect, and `variable_of` returns the variable that
+    /// decides a setting, if any does.
     #[must_use]
     pub fn locate(
         &self,

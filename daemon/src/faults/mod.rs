@@ -43,13 +43,15 @@ const SETTING: &str = "HOLDFAST_FAULTS";
 /// The interval at which the directory is read, and at which blocked calls check their fault again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// What a delayed drive or link adds. It is long enough to outweigh a busy machine's own delays.
+/// The latency that the `delay` faults add to a drive or link. It is long enough to outweigh a busy
+/// machine's own delays.
 const DELAY: Duration = Duration::from_millis(5);
 
 /// The name of the switch for the counters, without the process ID.
 const COUNT: &str = "count-";
 
-/// The switches that slow a serial section down, without the process ID.
+/// The names of the switches that each slow down a section of code that runs serially, without the
+/// process ID. Each name is paired with the counter that times its section.
 const SLOWED_SECTIONS: [(&str, Counter); 3] = [
     ("slow-drive-lock-", Counter::DriveLock),
     ("slow-serving-exchange-", Counter::ServingExchange),

@@ -12,7 +12,8 @@ const CURE: &str = "Send the token from `adminctl metrics token` or `mc admin pr
                     generate ALIAS` as `Authorization: Bearer TOKEN`, or sign the request with \
                     the root credentials";
 
-/// Further advice, for a page with bucket names and for any other page.
+/// Further advice: `NAMES_BUCKETS` is for a page with bucket names, and `CAN_BE_PUBLIC` is for any
+/// other page.
 const NAMES_BUCKETS: &str =
     "These metrics contain bucket names, so HOLDFAST_METRICS does not make them public.";
 const CAN_BE_PUBLIC: &str = "Or set HOLDFAST_METRICS=public on every node.";

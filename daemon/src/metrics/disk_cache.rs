@@ -1,4 +1,4 @@
-//! A gateway's disk cache. There are no samples without one.
+//! Metrics of a gateway's disk cache. They have no samples if the process has no disk cache.
 
 use holdfast_admin::CacheAgent;
 use holdfast_disk_cache::DiskCacheStats;
@@ -37,7 +37,8 @@ pub(super) fn families(stats: Option<DiskCacheStats>) -> [MetricFamily; 12] {
     ]
 }
 
-/// The requests of `adminctl cache warm`. Public metrics must not name their buckets.
+/// Metrics of the requests of `adminctl cache warm`. They have no bucket label, because public
+/// metrics must not name buckets.
 pub(super) fn of_warming(agent: Option<&CacheAgent>) -> [MetricFamily; 2] {
     let totals = agent.and_then(CacheAgent::request_totals);
     let states = ["ready", "warming", "failed"].map(|state| labels([("state", state)]));

@@ -11,7 +11,8 @@
 //! A scrape reads memory and `/proc`, and queries each drive of the cluster for its status. It may
 //! also read the bucket list, a move's status and the key ring. Each wait is limited, usually to
 //! [`TIMEOUT`]. Objects are counted in the background, every few minutes while MinIO's pages are
-//! being scraped ([`holdfast_services::usage`]). Abandoned uploads are counted there too.
+//! being scraped ([`holdfast_services::usage`]). Abandoned uploads are also counted in the
+//! background.
 
 mod access;
 mod cluster;
@@ -57,8 +58,8 @@ use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessStat
 /// How long a scrape waits for a source. Prometheus allows ten seconds for the whole scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The limit on concurrent scrapes, which allows for a few servers with several jobs each. More are
-/// refused, because anyone can request public metrics.
+/// The limit on concurrent scrapes, which allows for a few Prometheus servers with several jobs
+/// each. Further scrapes are refused, because anyone can request public metrics.
 const SCRAPES_MAX: usize = 32;
 
 /// The parts of a node that its metrics are read from.

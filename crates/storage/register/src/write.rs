@@ -18,11 +18,14 @@
 //!                           in a bucket with versions: seal ----------------> Overtaken
 //! ```
 //!
-//! | Variant | Difference |
-//! |---|---|
-//! | [`UnconditionalWrite::again`] | Finishes first. Replaces a head that is an earlier encoding. |
-//! | [`Machine::withdraw`] | Succeeds only if its own round chose it. Seals it if unchosen. |
-//! | [`UnconditionalWrite::last_writer_wins`] | If refused, reads, and succeeds if overwritten. |
+//! Three methods change this flow:
+//!
+//! - After [`UnconditionalWrite::again`], the write first finishes its earlier attempts. If the
+//!   register's head is an earlier encoding of the same write, the new encoding replaces it.
+//! - After [`Machine::withdraw`], the write succeeds only if one of its own rounds chose it. If it
+//!   was never chosen, it seals its register.
+//! - After [`UnconditionalWrite::last_writer_wins`], a write that drives refuse reads the register,
+//!   and succeeds if another unconditional write has overwritten it.
 
 use holdfast_types::{
     Ballot, Entry, EntryKind, OperationId, VersionId, WriterId,
@@ -166,8 +169,8 @@ impl UnconditionalWrite {
             own_ballots: self.own_ballots,
             overwrite: self.overwrite,
             is_withdrawn: self.is_withdrawn,
-            // The caller limits the number of retries, so each retry gets a new allowance of
-            // ballots.
+            // The caller limits the number of retries, so the count of attempts starts again with
+            // each retry.
             attempt: self.attempt.min(1),
             round: self.round,
             version: self.version,
@@ -233,8 +236,9 @@ impl UnconditionalWrite {
         if has_quorum { Step::Grace } else { Step::Wait }
     }
 
-    /// Applies INV-REG-9. Nothing is settled, because the writer's entry may never have been
-    /// chosen.
+    /// Ends the write with success if the replies show that another unconditional write has
+    /// overwritten it (INV-REG-9). Nothing is settled, because the writer's entry may never have
+    /// been chosen.
     fn succeed_if_overwritten(&mut self, round: &ViewRound) -> Option<Step<WriteOutcome>> {
         let is_overwritten =
             self.overwrite.as_mut()?.is_overwritten(self.drives.quorum, &round.answers);
@@ -346,8 +350,8 @@ impl UnconditionalWrite {
         if have < need && idle {
             return self.fail(Failure::Unknown { need, have });
         }
-        // A withdrawn write waits for all replies. A seal sent earlier would have to restore the
-        // previous value's shard for every drive that has not replied.
+        // A withdrawn write waits for all replies. If it sent its seal before then, the seal would
+        // have to restore the previous value's shard for every drive that has not replied.
         if have < need || (self.is_withdrawn && !idle) {
             self.phase = UnconditionalPhase::Asking { round, ballot };
             return Step::Wait;
@@ -438,8 +442,8 @@ impl UnconditionalWrite {
     }
 
     /// Whether clients may have seen this write ranked below another version. That can happen if
-    /// another coordinator adopted it, because an adoption keeps the order of the attempt that
-    /// lost.
+    /// another coordinator adopted this write, because an adoption keeps the order of the attempt
+    /// that lost.
     ///
     /// The other version may have been deleted since, but this write was still not the latest at
     /// any moment of its request. A tombstone has no rank, so it is never outranked.
@@ -485,8 +489,9 @@ impl UnconditionalWrite {
         }
     }
 
-    /// Continues when this write is the head of its register. It succeeds at once if its own round
-    /// chose it and `A_v` drives hold it. Otherwise it is adopted, or replaced by a newer encoding.
+    /// Continues when this write is the head of its register. The write succeeds at once if it was
+    /// chosen in a round that this machine sent, is settled, and has `A_v` holders. Otherwise it is
+    /// adopted, or replaced by a newer encoding.
     ///
     /// The write keeps its order, even if another coordinator's adoption chose it, because clients
     /// may have seen it at that rank (INV-REG-5).
@@ -503,9 +508,9 @@ impl UnconditionalWrite {
             return self.end(LateReplies::known(&head), Ok(Written { entry: head.entry }));
         }
         if head.entry.operation != self.entry.operation {
-            // The head is an earlier encoding, which cannot get enough holders. Any write that a
-            // client could have seen since would be the head instead, so the new encoding can take
-            // over the same order.
+            // The head is an earlier encoding, which cannot get enough holders. If a client could
+            // have seen a later write, that write would be the head instead. So the new encoding
+            // can take over the earlier one's order.
             return self.send_own(ballot, head.entry.order);
         }
         if !by_us {
@@ -680,7 +685,8 @@ impl Machine for UnconditionalWrite {
 
     fn withdraw(&mut self) {
         self.is_withdrawn = true;
-        // A withdrawn write may be forbidden now, so it must not succeed by being overwritten.
+        // The bucket's current settings may forbid a withdrawn write, so it must not succeed by
+        // being overwritten.
         self.overwrite = None;
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn find_backup(drives: &mut SourceDrives) {
     }
 }
 
-/// When the backup began, and for each drive whether it was copied since.
+/// Returns when the backup began, and for each drive whether it was copied after that time.
 fn copies_of_backup(drives: &SourceDrives) -> Option<(u64, Vec<bool>)> {
     let range = PrefixRange::new(backup_register().encode());
     let register = MergedRegisters::new(drives, &range).next()?;
@@ -35,7 +35,8 @@ fn copies_of_backup(drives: &SourceDrives) -> Option<(u64, Vec<bool>)> {
     let is_of_backup = |entry: &Entry| backup_limit_micros(entry) == Some(limit);
     let started =
         entries().filter(|it| is_of_backup(it)).map(|it| it.ballot.time.micros()).min()?;
-    // Only the registry's set stores the backup's record. The others are dated by their marks.
+    // Only the registry's set stores the backup's record. For the drives of other sets, the times
+    // in their progress marks show whether they were copied after the backup began.
     let is_copy = |drive: &SourceDrive| {
         let own = register.copies.iter().filter(|(holder, _)| std::ptr::eq(*holder, drive));
         let mut held = own.flat_map(|(_, copy)| &copy.record.state.entries);

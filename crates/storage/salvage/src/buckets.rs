@@ -11,7 +11,8 @@ use crate::{
     merge::{MergedRegisters, PrefixRange},
 };
 
-/// Precedes the ID of a bucket whose record is lost. No bucket name has a `+`.
+/// A bucket whose record is lost is named with this prefix and its ID. No real bucket name has a
+/// `+`.
 const UNNAMED: &str = "unnamed+";
 
 /// The buckets that the drives have records of.

@@ -20,14 +20,15 @@ pub(crate) enum Certainty {
     MaybeStale(&'static str),
     /// There is evidence of a delete.
     MaybeDeleted(&'static str),
-    /// The witnesses that may have deleted and purged it are a read quorum, and outnumber its
-    /// holders.
+    /// The witnesses that may have deleted and purged the value are a read quorum, and outnumber
+    /// its holders.
     Outvoted,
     /// The object was created during a backup, after too many of the drives had been copied.
     AfterBackup,
 }
 
-/// The reason for a key whose copies in a backup disagree about a delete.
+/// The reason that the report gives if the drive copies of one backup disagree on whether a key was
+/// deleted.
 pub(crate) const DELETED_BETWEEN: &str = "it was deleted between the copies of the backup";
 
 /// An entry and the set whose drives have its shards.
@@ -50,7 +51,7 @@ struct EntryEvidence {
 }
 
 impl EntryEvidence {
-    /// `None` if the write cannot have been acknowledged.
+    /// Returns how certain the entry is, or `None` if its write cannot have been acknowledged.
     fn certainty(self, quorum: Quorum) -> Option<Certainty> {
         const PURGED: &str = "other drives may have deleted it and purged the tombstone";
         let Self { is_settled, witnesses, holders, purgers } = self;
@@ -103,7 +104,8 @@ pub(crate) fn choose(
         let quorum = drives.sets[&set];
         let is_during_backup =
             drives.backup_started_micros.is_some_and(|it| entry.ballot.time.micros() >= it);
-        // Even if all damaged and missing drives had it, it would have too few shards.
+        // Whether the entry would have too few shards even if all damaged and missing drives held
+        // it.
         let is_short = quorum.n() - (evidence.witnesses - evidence.holders) < entry.body_shards();
         let is_new = register
             .entries()

@@ -55,7 +55,8 @@ pub(crate) fn unknown_ranges(
     Ok(())
 }
 
-/// The keys in unknown ranges for which a log shows a settled write whose entry is on no drive.
+/// The keys for which a drive's log shows a settled write whose entry is on no drive. Only keys in
+/// the ranges that [`unknown_ranges`] reports are returned.
 pub(crate) fn keys_with_lost_writes<'a>(
     drives: &'a SourceDrives,
     range: &PrefixRange,

@@ -29,8 +29,8 @@ const REGISTERS: [&[u8]; 2] = [&[Keyspace::Object as u8], &[Keyspace::Feed as u8
 
 const BEHIND: &str = "it is an old copy, or has lost the end of its log";
 
-/// Reads the progress marks of the cluster's drives from the node's files on one drive. Each
-/// has its time in microseconds since the Unix epoch, or 0.
+/// Reads the progress marks of the cluster's drives from the node's files on one drive. Each mark
+/// is returned with its time in microseconds since the Unix epoch, or with 0 if it has no time.
 pub type ProgressReader = fn(&dyn Disk) -> Vec<(DriveId, DriveProgress, u64)>;
 
 /// Shows how far the search of a damaged drive has come.
@@ -43,9 +43,9 @@ pub(crate) struct SourceDrive {
     pub set: SetIndex,
     /// Whether a record was skipped because its key is malformed, despite a valid checksum.
     pub has_malformed_keys: Cell<bool>,
-    /// Why it may have missed changes. It still supplies entries and shards.
+    /// Why the drive may have missed changes. An outdated drive still supplies entries and shards.
     outdated: Option<&'static str>,
-    /// Whether some drive has seen a later state of it.
+    /// Whether a progress mark on any of the given drives shows a later state of this drive.
     is_behind: bool,
     /// Whether it is behind only because it was copied earlier than others in the same backup.
     pub is_early_copy: bool,
@@ -59,7 +59,8 @@ pub(crate) struct SourceDrives {
     pub all: Vec<SourceDrive>,
     /// The newest layout on any of them.
     pub layout: Option<Layout>,
-    /// The sets that hold objects, as far as they are known, and those of the given drives.
+    /// The quorums of each set that is known to hold objects, and of each set that one of the given
+    /// drives belongs to.
     pub sets: BTreeMap<SetIndex, Quorum>,
     /// Whether the cluster is known to have no other sets.
     pub has_all_sets: bool,
@@ -68,7 +69,8 @@ pub(crate) struct SourceDrives {
 }
 
 impl SourceDrive {
-    /// Whether the drive can confirm that nothing in the range has changed since `position`.
+    /// Whether the drive is not outdated, and its damage cannot hide a change that was made in the
+    /// range at the log position `position` or later.
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
         self.why_outdated().is_none() && self.reader.knows(start, end, position)
     }
@@ -229,8 +231,8 @@ impl SourceDrives {
         }
     }
 
-    /// The quorums of a set whose membership is lost. Whatever its drives do not show is assumed to
-    /// need the largest read quorum.
+    /// The quorums of a set whose membership is lost. If its drives do not show the set's size or
+    /// parity, the value that needs the largest read quorum is assumed.
     fn infer_quorum(&self, set: SetIndex) -> Quorum {
         let size = self.of_set(set).find_map(SourceDrive::set_size).unwrap_or(DRIVES_MAX);
         let known = self.of_set(set).find_map(|drive| drive.reader.identity?.quorum(size));

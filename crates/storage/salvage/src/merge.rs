@@ -1,4 +1,5 @@
-//! Merges the registers of all drives in key order, holding one register of each drive.
+//! Merges the registers of all drives in key order. Only one register of each drive is in memory at
+//! a time.
 
 use std::iter::Peekable;
 

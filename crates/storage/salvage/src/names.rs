@@ -2,7 +2,8 @@
 
 use sha2::{Digest, Sha256};
 
-/// Holds everything but the current objects. No bucket name starts with an underscore.
+/// The directory for all output that is not at `BUCKET/KEY`. No bucket name starts with an
+/// underscore.
 pub(crate) const OWN_DIRECTORY: &str = "_salvage";
 /// The longest file name on Linux.
 const FILE_NAME_BYTES_MAX: usize = 255;

@@ -36,7 +36,8 @@ pub struct SalvageTotals {
     pub bytes: u64,
     /// Current objects that are not at `BUCKET/KEY`.
     pub renamed: u64,
-    /// Versions that were created between the copies of a backup, and are not in it.
+    /// Versions that are not in a backup, because they were created after some of its drives had
+    /// been copied.
     pub after_backup: u64,
     /// Versions with too few intact shards.
     pub lost: u64,
@@ -44,7 +45,7 @@ pub struct SalvageTotals {
     pub without_key: u64,
     /// Versions that may be stale or deleted, and bodies without a record.
     pub uncertain: u64,
-    /// Key ranges and bucket names that the drives do not know.
+    /// Key ranges in which objects may be missing, and buckets whose names are lost.
     pub unknown: u64,
 }
 
@@ -81,7 +82,7 @@ pub(crate) struct SalvageReport<'a> {
 }
 
 impl<'a> SalvageReport<'a> {
-    /// Creates the reports, and writes that of the buckets.
+    /// Creates the report files, and writes the report that lists the buckets.
     pub fn create(
         target: &TargetDirectory,
         buckets: &BucketCatalog<'_>,
@@ -179,7 +180,8 @@ pub(crate) fn metadata_fields(meta: &ObjectMeta) -> Value {
     })
 }
 
-/// Names stay in JSON's quotes, so that a key cannot send control characters to a terminal.
+/// Summarizes a line of the report for the operator. Names keep their JSON quotes and escapes, so
+/// that a key cannot send control characters to a terminal.
 fn summary(line: &Value) -> String {
     let field = |name| line.get(name).map(|value| format!("{name} {value}"));
     let subject: Vec<_> = ["bucket", "key", "from", "to"].into_iter().filter_map(field).collect();

@@ -86,7 +86,8 @@ pub fn salvage(
     write().map_err(|error| target_error(options, &error))
 }
 
-/// Records what the run has selected. `adminctl import` combines the runs of a target by this.
+/// Records what the run has selected. `adminctl import` uses these records to combine several runs
+/// into the same target directory.
 fn record_run(
     target: &TargetDirectory,
     name: &str,
@@ -245,7 +246,8 @@ impl SalvagePass<'_> {
         Ok(())
     }
 
-    /// Writes an entry's plaintext and returns its path. A delete marker has none.
+    /// Writes an entry's plaintext to a file and returns the file's path, or `None` for a delete
+    /// marker.
     fn write_entry(
         &mut self,
         key: &RegisterKey,

@@ -137,8 +137,9 @@ fn across_sets(
     Some(SalvageVersion { key, id, value, others, is_latest: false })
 }
 
-/// The value that an early copy in a backup still has, if `value` is a later tombstone. The backup
-/// is then not a consistent snapshot: a renamed object may be in it under neither name.
+/// The value that an early copy in a backup still has, if `value` is a later tombstone. A backup
+/// with such a delete is not a consistent snapshot: without this value, a renamed object could be
+/// missing under both its old and its new name.
 fn deleted_between_copies(
     drives: &SourceDrives,
     register: &RegisterCopies<'_>,
@@ -169,8 +170,9 @@ fn deleted_between_copies(
     })
 }
 
-/// A drive may have been copied or replaced between an acknowledged write and its Settle, so such
-/// an entry is reported even if the current drives do not have it.
+/// Returns the register's head on a drive that is outdated or damaged. That drive may have been
+/// copied or replaced between an acknowledged write and its Settle, so the entry is reported even
+/// if the current drives do not have it.
 fn unsettled_on_old_drive(register: &RegisterCopies<'_>, key: &PrefixRange) -> Option<ChosenEntry> {
     register.copies.iter().find_map(|(drive, copy)| {
         let entry = copy.record.state.head()?.entry.clone();

@@ -20,7 +20,8 @@ const SAME: [(&str, &str); 4] = [
 const SETTINGS_DIR: [&str; 2] = ["--config-dir", "-C"];
 
 /// The flags that have no effect here, with whether they take a value and the reason. `--config` is
-/// left out so that it is refused on the command line, because its file names the drives.
+/// left out so that it is refused on the command line. It must not be ignored, because the file
+/// that it points to lists the drives.
 const OTHERS: [(&[&str], bool, &str); 6] = [
     (
         &["--quiet", "--json", "--anonymous"],

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     /// A node with its own volumes ignores MinIO's file. A node without them replaces MinIO, and
-    /// uses its settings.
+    /// uses the settings in that file.
     #[test]
     fn a_file_that_was_left_over_has_no_effect() {
         let ours = "MINIO_SITE_REGION=eu\nexport MINIO_DOMAIN=a\nHOLDFAST_VOLUMES=...\n";

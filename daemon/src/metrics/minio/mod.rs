@@ -28,7 +28,8 @@ const BUCKETS_MAX: usize = 10_000;
 const WITHIN: &str = "Requests by time to first byte, in seconds.";
 
 /// The samples of a histogram in MinIO's form: cumulative counts in a plain family, without a sum.
-/// Queries match `le` as text, so only MinIO's bounds are served, with its three decimals.
+/// Queries match `le` as text, so only MinIO's bounds are served, and they are written with three
+/// decimals as in MinIO.
 fn within<const N: usize>(
     of: &Labels,
     seconds_max: &[f64],

@@ -1,5 +1,5 @@
 //! Selects the parts that form a completed object. The client names them by number, and each number
-//! stands for the part on the drives that have frozen the upload.
+//! is looked up on the drives that have frozen the upload.
 //!
 //! The errors `InvalidPart` and `InvalidPartOrder` of S3's `CompleteMultipartUpload` arise here.
 
@@ -106,7 +106,7 @@ pub fn choose<'a, N, P>(
 }
 
 /// Returns `current` if it is the object that the completion `operation` wrote. The result is final
-/// only if `current` is the value of a sealed key.
+/// only if `current` is the key's value after a seal, when no older write can still appear.
 #[must_use]
 pub fn written_by(current: Option<Candidate>, operation: OperationId) -> Option<Candidate> {
     current.filter(|found| found.entry.operation == operation && found.entry.kind == EntryKind::Put)

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! The stored form begins with the phase, so that a drive can check a guard by comparing a prefix.
-//! A client's part is accepted only under `Open`, and the object only under its own `Completing`.
+//! A drive accepts a client's part only in the phase `Open`. It accepts the object only in the
+//! phase `Completing`, and only from the operation that this phase names.
 //!
 //! ```text
 //! 1 | ...                      Open

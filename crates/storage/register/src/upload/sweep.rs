@@ -194,7 +194,7 @@ fn on_object(
     })
 }
 
-/// Whether a part's value is `operation`, and every drive holds its shard.
+/// Whether `operation` wrote the part's current value, and every drive holds a shard of that value.
 #[must_use]
 pub fn is_everywhere(drives: u8, judgement: &Judgement, operation: OperationId) -> bool {
     matches!(judgement, Judgement::Found(found)
