@@ -1,10 +1,10 @@
 //! A count over the whole store that runs on demand and is cached. A slow count continues after the
 //! response, and a later request gets its result.
 //!
-//! | caller | result |
-//! |---|---|
-//! | [`CachedCount::look`]: an operator | cached for [`AGE_SHARE`] times as long as it took |
-//! | [`CachedCount::follow`]: Prometheus | the last one at once; renewed after [`FOLLOWED_AGE`] |
+//! - [`CachedCount::look`] is for operators. It reuses a result for [`AGE_SHARE`] times as long as
+//!   the count took. After that, it starts a new count and waits up to [`WAIT`] for it.
+//! - [`CachedCount::follow`] is for Prometheus. It returns the last result at once, and waits only
+//!   if there is none yet. It starts no new count until the result is [`FOLLOWED_AGE`] old.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ const WAIT: Duration = Duration::from_secs(2);
 /// a store's work.
 const AGE_SHARE: u64 = 20;
 
-/// A count is valid for at least this long for scrapes.
+/// [`CachedCount::follow`] starts no new count until the last result is at least this old.
 const FOLLOWED_AGE: Duration = Duration::from_secs(300);
 
 /// Counts once; `None` when that fails.
@@ -76,7 +76,7 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
     }
 
     /// Returns the count in progress, starting one if necessary. Returns `None` while the last
-    /// count is still valid, which is for at least `micros`.
+    /// result is still valid. A result stays valid for at least `micros` after its count has ended.
     fn begin_unless_within(&self, micros: u64) -> Option<CountInProgress> {
         let mut state = self.state.lock();
         let valid_micros = micros.max(AGE_SHARE * state.took);

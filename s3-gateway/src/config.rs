@@ -60,7 +60,8 @@ pub struct EncryptionConfig {
     /// The cluster's default.
     pub default: DefaultEncryption,
     /// Whether the default is ignored while the cluster level is too low, instead of failing every
-    /// write. That suits a setting which the previous release ignored.
+    /// write. This is meant for a default that comes from a setting which the previous release
+    /// ignored.
     pub waits_for_level: bool,
 }
 

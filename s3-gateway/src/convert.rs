@@ -50,8 +50,8 @@ pub(crate) fn checksum_type(composite: bool) -> ChecksumType {
     ChecksumType::from_static(name)
 }
 
-/// The value for s3s's field of `algorithm`, if `checksum` has that algorithm or is carried in that
-/// field (see [`extra_checksums`]).
+/// The value to put in the field that s3s has for `algorithm`. It is `None` unless `checksum` has
+/// that algorithm, or has an algorithm that borrows that field (see [`extra_checksums`]).
 pub(crate) fn value_of(checksum: &Checksum, algorithm: &str) -> Option<String> {
     if checksum.algorithm == algorithm {
         return Some(checksum.value.clone());

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::body::integrity_headers::header_name;
 
-/// The algorithm whose field the others use.
+/// The algorithm whose field in s3s also carries the checksums of [`OTHERS`].
 const PLACE: Algorithm = Algorithm::Sha256;
 
 /// Algorithms without a field of their own.

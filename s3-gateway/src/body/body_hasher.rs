@@ -1,10 +1,11 @@
 //! Computes the MD5 and one additional checksum of a body while the engine reads it.
 //!
-//! The MD5 of a single body runs at 0.7 GB/s. On the request's own task, it would limit the speed
-//! of every PUT and be half of its work. So only short bodies are hashed inline, which is cheaper
-//! than waking another thread. Longer ones are hashed together with other bodies in
-//! [`crate::body::hash_pool`], while the engine encodes and sends their bytes. If the checksum is
-//! slower than the pool's MD5, the body is instead hashed in batches on a blocking thread.
+//! The MD5 of a single body runs at 0.7 GB/s. If it ran on the request's own task, it would limit
+//! the speed of every PUT and account for half of the PUT's work. So only short bodies are hashed
+//! inline, which is cheaper than waking another thread. Longer ones are hashed together with other
+//! bodies in [`crate::body::hash_pool`], while the engine encodes and sends their bytes. If the
+//! checksum is slower than the pool's MD5, the body is instead hashed in batches on a blocking
+//! thread.
 
 use std::{
     future::Future,

@@ -233,8 +233,8 @@ static POOL: LazyLock<HashPool> = LazyLock::new(|| {
     HashPool::for_machine(processors, Digester::at_once())
 });
 
-/// The value of [`HashPool::workers_max`], which [`HashPool::shape`] may exceed. It is at most half
-/// of the processors, rounded up, so that the rest are left for requests.
+/// Computes [`HashPool::workers_max`]: at most half of the processors, rounded up, so that the rest
+/// are left for requests. [`HashPool::shape`] may allow more workers than this.
 fn workers(processors: usize, lanes: usize) -> usize {
     assert!(lanes > 0, "a worker hashes something");
     (processors * LANES_A_PROCESSOR).div_ceil(lanes).min(processors.div_ceil(2))
@@ -418,8 +418,9 @@ impl HashWorker {
     }
 
     /// Fills the free lanes. Returns false if the worker must end, because too few bodies have
-    /// bytes and none is pressed. It is then uncounted under the lock that [`HashPool::note`]
-    /// takes, so that `note` never relies on a worker that is ending.
+    /// bytes and none is pressed. In that case, the worker is subtracted from
+    /// [`HashQueue::workers`] under the lock that [`HashPool::note`] takes, so that `note` never
+    /// relies on a worker that is ending.
     ///
     /// Pressed bodies come first, followed by those with the most bytes. Pressed bodies are not
     /// ranked by size, because one that has ended has few bytes and would wait the longest.

@@ -172,8 +172,8 @@ fn checksum(headers: &HeaderMap) -> S3Result<Option<(Algorithm, ChecksumSource)>
     }
 }
 
-/// For a request without a checksum: whether the client declared one, and no Content-MD5 protects
-/// the body instead.
+/// Whether the client declared a checksum algorithm and sent no Content-MD5 that could protect the
+/// body instead. It is called only for requests that carry no checksum.
 fn is_lost(headers: &HeaderMap) -> bool {
     let said = text(headers, "x-amz-sdk-checksum-algorithm").is_some_and(|name| !name.is_empty());
     said && !headers.contains_key("content-md5")

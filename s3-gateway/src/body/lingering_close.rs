@@ -49,7 +49,7 @@ pub struct BodyInProgress {
 
 /// A request body that is drained in the background if it is dropped before its end.
 pub(crate) struct LingeringBody {
-    /// `None` when it has ended.
+    /// The rest of the body; `None` once the body has ended or failed.
     inner: Option<StreamingBlob>,
     places: Arc<Semaphore>,
     /// Whether the client is sending the body. A client that waits for `100 Continue`, and gets a

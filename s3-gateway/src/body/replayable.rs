@@ -26,7 +26,7 @@ pub(crate) struct ReplayableBody {
 
 #[derive(Default)]
 struct BodyRecording {
-    /// `None` once it has ended.
+    /// The body that is being recorded; `None` once it has ended or failed.
     source: Option<UploadBody>,
     /// The bytes read so far. They are copied, because each chunk may keep a much larger buffer of
     /// its connection alive.

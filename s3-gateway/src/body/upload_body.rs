@@ -23,8 +23,9 @@ use crate::{
     error::rejected,
 };
 
-/// Pieces shorter than this are copied. Otherwise each would keep a whole buffer of its connection
-/// alive while it waits for the rest of its stripe, though only its own length is charged.
+/// Pieces shorter than this are copied. Otherwise each piece would keep a whole buffer of its
+/// connection alive while the engine waits for the rest of the stripe, although only the piece's
+/// length counts against the memory limit.
 const COPIED_PIECE_BYTES: usize = 4 << 10;
 
 /// The engine's view of a request body. INV-GATE-1: the stream ends without an error only when

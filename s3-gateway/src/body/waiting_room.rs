@@ -1,9 +1,10 @@
 //! Limits the number of bodies that are being read before their requests are authorized.
 //!
-//! A new body always gets a slot. If the room is full, another body is evicted and its request
-//! fails. The victim belongs to a client with the most slots, and is the one among those bodies
-//! that has received no data for the longest time. Well-behaved clients send such bodies at once,
-//! so a client that withholds its bodies cannot lock them out.
+//! Each such body takes a place in a *waiting room*, and a new body always gets one. If the room is
+//! full, another body is evicted and its request fails. The victim belongs to a client with the
+//! most places, and is the one among those bodies that has received no data for the longest time.
+//! Well-behaved clients send their bodies at once, so they cannot be locked out by a client that
+//! withholds its bodies.
 
 use std::{
     cmp::Reverse,
@@ -19,23 +20,23 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The slots, and the bodies that occupy them.
+/// The limited places, and the bodies that occupy them.
 pub(crate) struct WaitingRoom {
     places_max: usize,
     present: Mutex<HashMap<u64, Arc<WaitingBody>>>,
-    /// A logical clock, which orders entries and arrivals of data.
+    /// A logical clock, which ticks when a body enters the room or receives data.
     next: AtomicU64,
 }
 
 struct WaitingBody {
-    /// The key by which slots are counted.
+    /// The client that sends the body. Places are counted for each client.
     client: Arc<str>,
     /// The logical time at which the body last received data.
     heard: AtomicU64,
     leave: Notify,
 }
 
-/// A slot in the room, which is released on drop.
+/// A place in the room, which is released on drop.
 pub(crate) struct RoomPermit<'r> {
     room: &'r WaitingRoom,
     number: u64,
@@ -47,7 +48,7 @@ impl WaitingRoom {
         Self { places_max, present: Mutex::default(), next: AtomicU64::new(0) }
     }
 
-    /// Takes a slot for a body of `client`, and evicts a body if the room is full.
+    /// Takes a place for a body of `client`, and evicts a body if the room is full.
     pub(crate) fn enter(&self, client: Arc<str>) -> RoomPermit<'_> {
         let number = self.next.fetch_add(1, Relaxed);
         let guest =
@@ -103,7 +104,7 @@ impl Drop for RoomPermit<'_> {
 mod tests {
     use super::*;
 
-    /// A new body always gets a slot. The client with the most slots loses the body that has
+    /// A new body always gets a place. The client with the most places loses the body that has
     /// received no data for the longest time.
     #[tokio::test]
     async fn who_was_silent_for_longest_makes_room() {

@@ -83,8 +83,8 @@ const NUMBERS: &[(&str, &str)] = &[
     ("invalid query: max-uploads:", "Provided max-uploads not an integer or within integer range"),
 ];
 
-/// The prefix of the text of `StoreError::AccessDenied`. The reason after it becomes the detail,
-/// because AWS's message has none.
+/// The prefix of the text of `StoreError::AccessDenied`. The reason after the prefix becomes the
+/// detail, because AWS's message gives no reason.
 const DENIED: &str = "access denied:";
 
 /// AWS's message for a header whose feature is not implemented.

@@ -118,7 +118,7 @@ fn parsed_tags(text: &str) -> Option<EtagCondition> {
     }
 }
 
-/// Microseconds since the epoch.
+/// The date in the header `name`, in microseconds since 1970; `None` if it is missing or invalid.
 fn date(original: &OriginalHeaders<'_>, name: &str) -> Option<u64> {
     original.get(name).and_then(parsed_date)
 }

@@ -32,8 +32,8 @@ const NANOS_MAX: u64 = 4_102_444_800_000_000_000;
 /// MinIO's replication sends this header with every request except parts and completions.
 pub(crate) const STATUS: &str = "x-amz-replication-status";
 
-/// The replica's [`Replica::source`] in decimal. The name avoids `x-amz-` because older releases
-/// refuse unknown headers with that prefix.
+/// The header that carries [`Replica::source`] in decimal. The name avoids `x-amz-` because older
+/// releases refuse unknown headers with that prefix.
 pub(crate) const SOURCE: &str = "x-holdfast-source";
 
 /// Whether a replica write is a trial, which only checks that the write would be allowed.
@@ -77,7 +77,7 @@ pub(crate) fn described(
     })
 }
 
-/// When the attributes were last changed.
+/// Parses the times at which the version's tags, ACL, retention and legal hold were last changed.
 pub(crate) fn times(headers: &HeaderMap) -> S3Result<AttributeTimes> {
     let micros = |name| nanos(headers, name).map(|nanos| nanos.unwrap_or(0) / 1000);
     Ok(AttributeTimes {

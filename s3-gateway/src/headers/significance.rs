@@ -1,11 +1,11 @@
 //! Decides from its name whether an unknown header, query parameter, form field or XML element may
 //! change the meaning of a write (INV-GATE-3).
 //!
-//! S3 and its relatives name new features with the words of the old ones. A name is *significant*
-//! if one of its words begins with one of [`STEMS`]. A write is refused if it has a significant
-//! name that its operation does not evaluate. Other names are ignored.
+//! S3 and compatible stores tend to name new features with words that older features already use. A
+//! name is *significant* if one of its words begins with one of [`STEMS`]. A write is refused if it
+//! has a significant name that its operation does not evaluate. Other names are ignored.
 
-/// The beginnings of significant words, by the harm of ignoring them.
+/// The beginnings of significant words, grouped by the harm that ignoring such a name would do.
 const STEMS: [&[&str]; 8] = [
     // Data would be stored without the requested encryption.
     &["cipher", "decrypt", "encrypt", "kms", "sse"],
@@ -25,7 +25,8 @@ const STEMS: [&[&str]; 8] = [
     &["delete", "expire", "force", "ttl", "zone"],
 ];
 
-/// These count inside a word too, because a header's name loses the case that separates its words.
+/// Strings that make a name significant even in the middle of a word. Header names arrive in lower
+/// case, so the word boundaries of a `CamelCase` name are lost.
 const FRAGMENTS: [&str; 5] = ["encrypt", "legalhold", "objectacl", "objectlock", "retention"];
 
 /// Whether a name in `kebab-case`, `snake_case` or `CamelCase` is significant. All of MinIO's

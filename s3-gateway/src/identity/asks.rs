@@ -44,8 +44,8 @@ impl RequiredAction {
         Self { version, ..Self::new(action, bucket, key) }
     }
 
-    /// A hypothetical listing of `prefix`. A caller who may run it may also learn whether such a
-    /// key exists.
+    /// A hypothetical listing of `prefix`. A caller who may run that listing may also learn whether
+    /// an object with `prefix` as its key exists.
     pub(crate) fn list(bucket: &str, prefix: &str) -> Self {
         let prefix = Some(prefix.to_owned());
         Self { prefix, ..Self::new("s3:ListBucket", bucket, "") }

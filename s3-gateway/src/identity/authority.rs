@@ -85,7 +85,7 @@ impl RequestAuthorizer {
     }
 
     /// The user who sends the request; `None` for root and its access keys, anonymous requests and
-    /// the other site.
+    /// the other site of a primary and standby pair.
     pub(crate) async fn user(&self) -> Result<Option<String>, StoreError> {
         if matches!(self.caller, Caller::Root | Caller::Anonymous | Caller::Site { .. }) {
             return Ok(None);
@@ -116,7 +116,8 @@ impl RequestAuthorizer {
         Ok(verdict.is_allowed())
     }
 
-    /// Records a decision and its reason for listeners.
+    /// Records a decision and its reason, if a listener such as the audit log is following
+    /// requests.
     pub(crate) fn tell(&self, asked: &RequiredAction, is_allowed: bool, why: &dyn fmt::Display) {
         if !self.witness.listens() {
             return;
@@ -217,8 +218,9 @@ impl RequestAuthorizer {
         self.enforce_decision(asked, &verdict)
     }
 
-    /// Evaluates one action under these settings without recording the decision. If that needed an
-    /// object that does not exist, also returns the error from reading the object.
+    /// Evaluates one action under these settings without recording the decision. If the evaluation
+    /// had to read an object and found that it does not exist, also returns the error from reading
+    /// the object.
     pub(crate) async fn explain(
         &self,
         asked: &RequiredAction,
@@ -367,8 +369,9 @@ impl RequestAuthorizer {
         verdict
     }
 
-    /// Whether an action is allowed according to a user directory that the caller already has, for
-    /// checks of many buckets. Object tags and object ACLs are not considered.
+    /// Whether an action is allowed according to `directory`. This lets a request check many
+    /// buckets with a user directory that it has fetched once. Object tags and object ACLs are not
+    /// considered.
     pub(crate) fn is_allowed_by_directory(
         &self,
         directory: &Directory,
@@ -394,7 +397,8 @@ impl RequestAuthorizer {
             }
             Caller::Root => Sender::root(self.authorizer.users.root()),
             Caller::Site { .. } => return Some(access::authorize(asked)),
-            // It has the objects of all buckets, under names that no policy protects.
+            // A rescue bucket holds objects from any bucket, under names that the policies of those
+            // buckets do not protect.
             _ if rules.is_local && asked.bucket.starts_with(RESCUE_BUCKET_PREFIX) => {
                 let why = DecisionReason::Text("only root can access a rescue bucket".to_owned());
                 return Some(AccessVerdict::new(Effect::Denied, why));

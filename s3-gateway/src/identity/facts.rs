@@ -37,14 +37,14 @@ pub(crate) struct RequestFacts {
     /// The other end of the connection, or the client behind it ([`crate::proxies`]).
     pub(crate) client: Option<IpAddr>,
     pub(crate) is_tls: bool,
-    /// Whether a part of this process has sent it.
+    /// Whether the request comes from this process itself ([`InternalCaller`]).
     pub(crate) is_internal: bool,
-    /// Seconds since 1970.
+    /// The time of the request, in seconds since 1970.
     now: i64,
-    /// The cluster's region. Clients may sign for any.
+    /// The cluster's region. It may differ from the region in the signature, which can be any.
     region: Arc<str>,
     signature: SignatureFacts,
-    /// Known once the request is routed.
+    /// The name of the operation, which is known once the request is routed.
     operation: OnceLock<&'static str>,
     lifetime: Option<Lifetime>,
     /// The limit on policy evaluation steps, which all decisions and copies of these facts share.
@@ -62,7 +62,7 @@ pub(crate) struct SignatureFacts {
     pub(crate) kind: Option<&'static str>,
     /// `AWS4-HMAC-SHA256`, or `AWS`.
     pub(crate) version: Option<&'static str>,
-    /// Seconds since 1970.
+    /// When the request was signed, in seconds since 1970.
     pub(crate) signed_at: Option<i64>,
     /// Whether this is a presigned URL or a Version 2 signature that does not cover the body.
     pub(crate) omits_payload: bool,
@@ -75,7 +75,8 @@ pub(crate) enum Lifetime {
     AccessKey(u64),
 }
 
-/// Keys whose value is a query parameter, and whether only listings have them.
+/// The condition keys whose value is a query parameter. Each row has the key, the parameter's name,
+/// and whether the key applies only to listings.
 const PARAMETERS: [(&str, &str, bool); 4] = [
     ("s3:prefix", "prefix", true),
     ("s3:delimiter", "delimiter", true),
@@ -149,7 +150,8 @@ impl RequestFacts {
         Self { headers, tags: OnceLock::new(), ..self.clone() }
     }
 
-    /// The same request, for one operation that its body asks for.
+    /// A copy of these facts with the operation `name`, for a request whose body says which
+    /// operation to run.
     pub(crate) fn for_operation(&self, name: &'static str, lifetime: Option<Lifetime>) -> Self {
         Self { operation: name.into(), lifetime, ..self.clone() }
     }
@@ -210,7 +212,7 @@ impl RequestFacts {
     /// The names and values in the request's `x-amz-tagging` header.
     fn tags(&self) -> &[(String, String)] {
         self.tags.get_or_init(|| {
-            // Other writes ignore the header, so it must not satisfy a policy's condition.
+            // The header must not satisfy a policy's condition in a write that ignores the header.
             let operation = self.routed_operation();
             let mut writes = ["Abort", "CreateBucket", "Delete", "Put"].into_iter();
             let is_ignored = writes.any(|kind| operation.starts_with(kind))

@@ -22,8 +22,8 @@ use crate::{
 };
 
 impl Authorizer {
-    /// Records the sender of a request, for listeners and for the per-user sharing of upload
-    /// capacity.
+    /// Records the sender of a request, for listeners such as the audit log, and so that upload
+    /// capacity can be shared between users.
     pub(crate) async fn introduce(
         &self,
         activity: &RequestActivity,

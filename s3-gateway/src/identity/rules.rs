@@ -65,10 +65,11 @@ pub(crate) struct BucketRules {
     pub(crate) is_owner_enforced: bool,
     pub(crate) block: PublicAccessBlock,
     pub(crate) cors: CorsRules,
-    /// Empty for root.
+    /// The name of the user who owns the bucket; empty if root owns it.
     pub(crate) owner: String,
     pub(crate) owner_since: Option<u64>,
-    /// Why a setting cannot be parsed. If this is set, only root and the other site have access.
+    /// Why a setting cannot be parsed. If this is set, only root and the other site of a primary
+    /// and standby pair have access.
     pub(crate) flaw: Option<String>,
     /// Whether the bucket is left out of the replication between two sites.
     pub(crate) is_local: bool,

@@ -14,13 +14,14 @@ use parking_lot::Mutex;
 /// Failures are forgotten this long after a client's first one.
 const WINDOW_MICROS: u64 = 60_000_000;
 
-/// Failures of one client with one access key in a window.
+/// The most failures that one client may have with one access key within [`WINDOW_MICROS`].
 const PER_KEY_MAX: usize = 5;
 
-/// Failures of one client in a window. Many users may share the address of a proxy.
+/// The most failures that one client may have with all access keys together within
+/// [`WINDOW_MICROS`]. It is higher because many users may share the address of a proxy.
 const PER_CLIENT_MAX: usize = 30;
 
-/// Clients with failures that are tracked at a time.
+/// The most clients whose failures are tracked at a time.
 const CLIENTS_MAX: usize = 16_384;
 
 struct FailureWindow {

@@ -106,7 +106,7 @@ mod tests {
             (3750, false),
             (104, true),
             (105, true),
-            // The cluster was down for a week. Then a node whose clock is behind checks.
+            // The cluster was down for a week. The next check is by a node whose clock is behind.
             (112, false),
             (111, false),
             (113, true),

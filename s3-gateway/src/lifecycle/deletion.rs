@@ -25,8 +25,8 @@ use super::{
 };
 use crate::{activity::Activity, identity::rules::names, inventory::UploadPages};
 
-/// The job argument with the time at which the rules are evaluated. The calendar has confirmed that
-/// time.
+/// The job argument with the time at which the rules are evaluated. That time has passed the clock
+/// check in [`super::calendar`].
 pub(super) const DUE_AT: &str = "due_at_micros";
 
 /// The counters of a job.
@@ -57,7 +57,7 @@ impl ExpiryKind {
         }
     }
 
-    /// The subject of log lines.
+    /// The name by which log lines and audit records refer to the job.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Rules => "lifecycle rules",

@@ -17,7 +17,8 @@ use crate::{
 /// The end of the year 9999 in microseconds since 1970. Headers cannot show later dates.
 const DATES_END: u64 = 253_402_300_800_000_000;
 
-/// Computes those headers, and caches the parsed rules of each bucket.
+/// Computes `x-amz-expiration` and the `x-amz-abort-*` headers, and caches the parsed rules of each
+/// bucket.
 pub(crate) struct Expiries {
     day: Duration,
     /// `None` for rules that this release cannot parse. Such rules also delete nothing.

@@ -1,4 +1,4 @@
-//! Finds the rules that may expire an object first, without visiting the others.
+//! Finds the rules that could be the earliest to expire an object, without visiting the others.
 //!
 //! Every GET and PUT reports `x-amz-expiration`, and a bucket may have 1,000 rules. A lookup starts
 //! with a binary search among the rules' prefixes. For each prefix that matches the key, it visits
@@ -12,7 +12,7 @@ use super::rule::{Age, ExpiryRule, VersionFacts};
 /// The rules that expire current versions, by their positions in the configuration.
 #[derive(Debug)]
 pub(super) struct RuleIndex {
-    /// In byte order.
+    /// One node for each distinct prefix of the rules, sorted by the prefix's bytes.
     prefixes: Vec<PrefixNode>,
 }
 
@@ -29,7 +29,8 @@ struct PrefixNode {
 struct TagNode {
     /// Size ranges in ascending order, each up to the start of the next.
     ranges: Vec<SizeRange>,
-    /// By the key and value of one more tag.
+    /// The nodes for filters that require one more tag, indexed by that tag's key and then its
+    /// value.
     children: BTreeMap<String, BTreeMap<String, Self>>,
 }
 

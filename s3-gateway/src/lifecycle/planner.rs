@@ -3,9 +3,10 @@
 //! The listing arrives page by page, and a key may have any number of versions. The planner
 //! therefore holds only the current version and the last one seen.
 //!
-//! An *anchor* is a newer version of the same key that is not being deleted. As long as it exists,
-//! the version to delete has not been current since the listing. The deleting write then reads only
-//! the versions down to the anchor, and skips those in between.
+//! An *anchor* is a newer version of the same key that is not being deleted. If the anchor still
+//! exists, the version to delete cannot have been current since the listing. The deleting write
+//! therefore reads the newer versions only down to the anchor, and skips those between the anchor
+//! and the version to delete.
 
 use bytes::Bytes;
 use holdfast_engine_api::api::ListedVersion;
@@ -22,7 +23,8 @@ pub(super) struct DueDeletion<'s> {
     pub(super) key: Bytes,
     /// The version to delete permanently; `None` to expire the current version.
     pub(super) version: Option<VersionId>,
-    /// The anchor, and the version's neighbours as listed, because the write does not read them.
+    /// The anchor, and what the listing showed of the version's neighbours. A write that has an
+    /// anchor does not read the neighbours again.
     pub(super) anchor: Option<(VersionId, Neighbours)>,
     pub(super) rule: &'s str,
 }
@@ -143,7 +145,8 @@ impl<'s> ExpiryPlanner<'s> {
         self.due.push(DueDeletion { key: last.object.key, version, anchor, rule });
     }
 
-    /// The current version comes last, because it can be removed only when the others are gone.
+    /// Plans the remaining deletions of a key whose versions have all been listed. The current
+    /// version comes last, because it can be removed only when the others are gone.
     fn end_key(&mut self, key: Option<KeyProgress>) {
         let Some(mut key) = key else { return };
         self.decide_last(&mut key, None);

@@ -144,7 +144,8 @@ fn age_of(expiration: WrittenExpiration) -> Option<Age> {
     Some(Age::From(u64::try_from(moment).unwrap_or_default()))
 }
 
-/// A negative number becomes the maximum, so that the rule deletes nothing.
+/// Converts a rule's number of days or versions. A negative number becomes `u32::MAX`, so that the
+/// rule deletes nothing.
 fn count(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -3,7 +3,8 @@
 //! A *round* is one such pass over the buckets. A round also starts soon after the node starts, so
 //! that a machine that runs only a few hours a day still expires objects. Each round assigns a
 //! bucket to a different node, so an offline node delays a bucket's expiration by only one round.
-//! If abandoned uploads expire, their jobs have separate rounds.
+//! If an expiry is configured for abandoned uploads, the jobs that abort them run in separate
+//! rounds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +25,8 @@ use crate::activity::Activity;
 /// everything that is due that day.
 const ROUNDS_A_DAY: u32 = 4;
 
-/// The clock is checked at least this often, because it may be changed.
+/// The scheduler reads the clock at least this often, because the clock may be set to another time
+/// while the scheduler sleeps.
 const CHECK_MAX: Duration = Duration::from_secs(60);
 
 /// However short the expiry of uploads is, rounds are at least this far apart.

@@ -33,8 +33,8 @@ const BUCKETS_PAGE_MAX: usize = 10_000;
 /// The longest location constraint that is accepted. Every region's name is shorter.
 const LOCATION_BYTES_MAX: usize = 64;
 
-/// Reserved, because MinIO's clients use paths below `/minio/` for other APIs. A bucket of this
-/// name that an earlier release created remains valid.
+/// A bucket name that is reserved, because MinIO's clients use paths below `/minio/` for other
+/// APIs. A bucket of this name that an earlier release created remains valid.
 const MINIO: &str = "minio";
 
 /// Whether `name` is allowed for a new bucket.
@@ -218,8 +218,8 @@ pub(crate) async fn delete(
     Ok(S3Response::with_status(DeleteBucketOutput {}, http::StatusCode::NO_CONTENT))
 }
 
-/// The continuation token is the last bucket name in plain text, because the caller has already
-/// seen that name.
+/// Serves ListBuckets. The continuation token is the last bucket name in plain text, because the
+/// caller has already seen that name.
 pub(crate) async fn list(
     gateway: &Gateway,
     request: S3Request<ListBucketsInput>,

@@ -174,8 +174,8 @@ async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Resu
     let written = asked.iter().find(|asked| asked.action == "s3:PutObject");
     for (of, action) in [(read, "s3:GetObjectTagging"), (written, "s3:PutObjectTagging")] {
         let Some(of) = of else { return Ok(TagsOfCopy::Denied) };
-        // Refresh the settings first. Unlike the request's own actions, these are not authorized
-        // again if a drive reports newer settings.
+        // Refresh the settings first. Unlike the request's own actions, the two tagging actions are
+        // not authorized again if a drive reports newer settings.
         gateway.store.newest_settings(&of.bucket).await.map_err(s3_error)?;
         if !gateway.is_also_allowed(action, of).await? {
             return Ok(TagsOfCopy::Denied);

@@ -233,7 +233,9 @@ async fn drops_slashes(gateway: &Gateway, bucket: &str) -> S3Result<bool> {
     KeyResolver { store: &*authorizer.store, caller, request }.drops(bucket).await
 }
 
-/// As in MinIO, the response names a key without its dropped slash.
+/// Converts one object of a DeleteObjects request to a key to delete. If the bucket drops leading
+/// slashes, `object.key` is changed too, so that the response names the key without the slash, as
+/// in MinIO.
 fn to_delete(object: &mut ObjectIdentifier, drops_slashes: bool) -> S3Result<api::DeleteKey> {
     if drops_slashes && object.key.starts_with('/') {
         object.key = without_slash(&object.key)?;

@@ -126,12 +126,13 @@ impl<'a> Encrypting<'a> {
         self.after_policy(bucket, sse).await
     }
 
-    /// The key access of a GET or HEAD: its SSE-C key, if any, and whether it needs the checksums.
+    /// What a GET or HEAD supplies for decrypting its object: the request's SSE-C key, if any, and
+    /// whether the request needs the object's checksums.
     pub(crate) async fn read(self, bucket: &str, wants_checksums: bool) -> S3Result<KeyAccess> {
         self.after_policy(bucket, self.headers().for_read(wants_checksums)).await
     }
 
-    /// The key access for the source of a copy.
+    /// Like [`Self::read`], for the source of a copy.
     pub(crate) async fn source(self, bucket: &str) -> S3Result<KeyAccess> {
         let customer_key = self.after_policy(bucket, self.headers().customer_key(&OF_SOURCE));
         Ok(KeyAccess { customer_key: customer_key.await?, wants_checksums: false })

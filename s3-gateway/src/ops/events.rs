@@ -19,7 +19,8 @@ const MARKER_CREATED: &str = "s3:ObjectRemoved:DeleteMarkerCreated";
 #[derive(Clone)]
 pub(crate) struct RequestEvents {
     pub(crate) notifier: Arc<Notifier>,
-    /// `None` for the operations that an admin request calls, which touch no object.
+    /// The S3 request. It is `None` when an admin request calls an S3 operation; those operations
+    /// touch no object.
     pub(super) request: Option<Arc<RequestInfo>>,
 }
 

@@ -36,7 +36,8 @@ impl KeyResolver<'_> {
         if !key.starts_with('/') || !self.drops(bucket).await? {
             return Ok(None);
         }
-        // The source may have the key without the slash too, and their versions must not be mixed.
+        // The replication source may have this key both with and without the slash, and the
+        // versions of those two keys must not be mixed.
         if is_replica_write(headers) {
             let message = format!(
                 "bucket {bucket} drops leading slashes, so it cannot store a replica of this key; \
@@ -92,7 +93,8 @@ impl KeyResolver<'_> {
 
     /// Whether a bucket drops the slash. The result is recorded for [`check_unchanged`].
     pub(crate) async fn drops(self, bucket: &str) -> S3Result<bool> {
-        // The other site copies keys exactly, even before it has copied a change of this setting.
+        // The other site of a primary and standby pair copies keys exactly, even before it has
+        // copied a change of the bucket's leading-slash setting.
         if self.caller.is_site() {
             return Ok(false);
         }
@@ -105,7 +107,8 @@ impl KeyResolver<'_> {
     }
 }
 
-/// Fails if a request's keys were resolved under another value of the setting (INV-BUCKET-5).
+/// Fails if a request's keys were resolved under another value of the bucket's leading-slash
+/// setting (INV-BUCKET-5).
 pub(super) fn check_unchanged(
     request: &RequestInfo,
     bucket: &str,
@@ -119,8 +122,9 @@ pub(super) fn check_unchanged(
     Ok(())
 }
 
-/// The key that MinIO uses for one with a leading slash. It also merges repeated slashes. `..` is
-/// never resolved, because it would leave the prefix to which a form's policy limits the key.
+/// Removes the leading slash of `key` and merges repeated slashes, as MinIO does. A `..` segment is
+/// refused instead of resolved, because resolving it could move the key out of the prefix that a
+/// POST form's policy allows.
 pub(super) fn without_slash(key: &str) -> S3Result<String> {
     let segments: Vec<&str> = key.split('/').filter(|segment| !segment.is_empty()).collect();
     if segments.is_empty() || segments.iter().any(|segment| matches!(*segment, "." | "..")) {

@@ -1,8 +1,8 @@
 //! The permissions of the other site of a primary and standby pair.
 //!
-//! That site signs with the pair's *link key*. It may only read and replicate, and only in standby
-//! buckets of its *term*, the number that increases when the primary changes. No policy applies to
-//! it, because policies are among the things that it copies.
+//! That site signs with the pair's *link key*. The site may only read and replicate, and only in
+//! standby buckets of its *term*, the number that increases when the primary changes. No policy
+//! applies to it, because policies are among the things that it copies.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use crate::identity::{
 
 const REVISION_HEADER: &str = "x-holdfast-bucket-revision";
 
-/// The primary sends settings every second, so a request waits long enough for a few of those
-/// rounds.
+/// How many times a request checks whether the primary's bucket settings have arrived. The primary
+/// sends them every second, so the checks together span a few of those rounds.
 const REVISION_POLLS: u32 = 15;
 const REVISION_POLL_EVERY: Duration = Duration::from_millis(200);
 
@@ -87,8 +87,8 @@ pub(crate) fn check_role(
     if has_revision(&authority.facts.headers, settings) { Ok(()) } else { Err(other_revision()) }
 }
 
-/// Waits until a bucket exists and has the revision of the primary's settings that a request names
-/// (INV-SITE-2).
+/// Waits until a bucket exists and has the version of the primary's settings that the request names
+/// in [`REVISION_HEADER`] (INV-SITE-2).
 pub(crate) async fn wait_for_revision(
     store: &dyn ObjectStore,
     bucket: &str,
