@@ -548,8 +548,9 @@ impl Conditional {
         ballot: Ballot,
         current: Option<Candidate>,
     ) -> Step<DecideOutcome> {
-        // The caller may delete a version because newer ones exist. Those must therefore be firm,
-        // so that they survive the loss of a drive as acknowledged writes do.
+        // The caller may delete a version because newer ones exist. Those must therefore be firm
+        // (settled, and stored by `A_v` drives), so that they survive the loss of a drive as
+        // acknowledged writes do.
         if self.subject == Subject::Versions {
             let heads = self.walk(&round, &self.operations()).heads;
             let mut others = heads.into_iter().filter(|head| head.version != self.version);

@@ -52,7 +52,7 @@ struct ClientReader {
     client: HubClient,
     request: FileRequest,
     left: Range<u64>,
-    /// The time of the file's last wrong hash before the response began.
+    /// When a fetch of this file last failed its hash check, as known when the response began.
     rejected_at: Option<u64>,
     chunks: HubChunks,
 }
@@ -143,8 +143,8 @@ impl ClientReader {
                     .await?
             }
         };
-        // Check for a new wrong hash last, so that none goes unnoticed before the new bytes are
-        // sent.
+        // If a fetch has failed its hash check since the response began, the bytes already sent may
+        // be wrong. Check this last, to also notice a failure during the calls above.
         if self.hub.rejected_at(&key).await?.is_some_and(|at| Some(at) != self.rejected_at) {
             return Err(HubError::bad_request("the bytes that were sent may be wrong"));
         }

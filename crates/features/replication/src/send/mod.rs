@@ -6,8 +6,8 @@
 //! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
 //! | `minio_default` | the default retention of a bucket at MinIO |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
-//! | `reused_keys`, `reuse_scan` | the wait of a new object under a key with an unsent delete |
-//! | `early_delete`, `kept_deletes` | the deletes that may pass writes which cannot arrive |
+//! | `reused_keys`, `reuse_scan` | delaying a write to a key that has an unsent delete |
+//! | `early_delete`, `kept_deletes` | which deletes may be sent ahead of stuck writes |
 //! | `spare_copy` | the temporary key that keeps an object while keys swap objects |
 //! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
@@ -153,7 +153,8 @@ impl Replicator {
         link
     }
 
-    /// Sends a change, and counts the outcome. `is_early` is for a delete that passes writes.
+    /// Sends a change, and counts the outcome. `is_early` is set for a delete that is sent ahead of
+    /// earlier writes that are stuck.
     async fn send_change(
         &self,
         destination: &str,
@@ -236,7 +237,8 @@ impl Replicator {
         let is_recent = now < change.time_micros + RACE_MICROS_MAX;
         let link = self.link(destination);
         let has_lasted = if error.is_unreadable() {
-            // Another node may have seen the failure last.
+            // Another node may already have found that the failure is lasting, and marked the
+            // change as unsendable.
             change.obstacle == SendObstacle::Unsendable
                 || link.source_failures.note(change, self.context.clock.monotonic_micros())
         } else {

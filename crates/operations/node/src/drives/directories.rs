@@ -85,10 +85,10 @@ impl DriveDirectories {
     /// ones.
     ///
     /// # Errors
-    /// [`FatalError`] when a node without drives has a directory that can get neither a drive now
-    /// nor a disk later, when two paths are the same directory, or when another process has locked
-    /// all of them. A lock on only some is tolerated, because that process may be unable to exit,
-    /// and the other drives can serve.
+    /// [`FatalError`] when two paths are the same directory, or when another process has locked all
+    /// directories. A lock on only some is tolerated, because that process may be unable to exit,
+    /// and the other drives can serve. A node without drives also fails if a directory cannot be
+    /// used for a drive now, and is not just waiting for its disk to be mounted.
     pub fn prepare(
         storage: Arc<dyn Storage>,
         mut volumes: Vec<String>,
@@ -123,9 +123,10 @@ impl DriveDirectories {
         })
     }
 
-    /// Limits the size of the log segments that a new drive is formatted with to the smallest size
-    /// in `later`. If a drive's first segments were longer than its later ones, a full drive would
-    /// have no space to compact the first ones.
+    /// Limits the log segment size for formatting new drives. `later` has the segment sizes that
+    /// the drives will use once they are open, and the smallest is the limit. If a drive's first
+    /// segments were longer than its later ones, a full drive would have no space to compact the
+    /// first ones.
     pub fn limit_segment_bytes(&mut self, later: impl Iterator<Item = u64>) {
         self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
     }

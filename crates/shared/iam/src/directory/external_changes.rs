@@ -21,7 +21,9 @@ pub(super) fn record(
     }
 }
 
-/// Stores what a provider said, unless the record is newer or belongs to a namesake.
+/// Stores a provider's information about a user, unless the record is newer. A *namesake* is a
+/// different LDAP entry with the same DN. It ends the recorded user's sessions. If that user has
+/// keys or settings, the record is deactivated instead of replaced.
 fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) {
     if directory.external.is_current(name, user) {
         return;
@@ -164,7 +166,8 @@ pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) 
                 Some(sent) if sent.token_micros >= user.token_micros || sent.grants_same(user) => {
                     continue;
                 }
-                // The primary may have seen a later token that changed nothing there.
+                // The primary's record looks older, but the primary may since have seen a token
+                // that left its record unchanged. The local policies may be outdated, so drop them.
                 Some(_) => kept.policies.clear(),
                 None => {}
             }

@@ -129,7 +129,7 @@ impl Moves {
         // Nodes whose clocks are ahead must not resume before the limit.
         let until = now + request.limit.as_micros() as u64 + limits::CLOCK_SKEW_MICROS_MAX;
         let hold_from = |from: u64| request.hold.map_or(0, |hold| from + hold.as_micros() as u64);
-        // 1. New requests wait for a hold, and writes in flight finish.
+        // 1. If a hold was requested, new writes wait until it ends. Writes in flight finish.
         let announce = |record: &mut BackupRecord| {
             if is_new || record.started_micros == 0 {
                 let refusal = if is_new { "" } else { UNRECORDED };
@@ -294,7 +294,8 @@ impl Moves {
 const UNRECORDED: &str = "changes were not recorded for the whole time, because the backup was \
      started by an older release, its start failed, or a pool was added";
 
-/// The state of a backup with these records and this time limit, in a cluster with `losses`.
+/// The state of a backup with these records and this time limit. `losses` is the number of data
+/// losses that operators have accepted so far.
 fn evaluate(records: &[BackupRecord], limit: u64, losses: usize, now: u64) -> BackupView {
     let refusal = |record: &BackupRecord| match record {
         _ if !record.refusal.is_empty() => Some(record.refusal.clone()),

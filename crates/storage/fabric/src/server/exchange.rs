@@ -106,7 +106,7 @@ impl ServedExchange {
         let mut calls: FuturesUnordered<BoxFuture<'static, ReplyPart>> = FuturesUnordered::new();
         let mut drain = self.host.draining();
         let draining = async {
-            // This task keeps the host alive, so only a change of the value ends the wait.
+            // The wait cannot fail, because this task keeps the host, and so the sender, alive.
             let _ = drain.wait_for(|draining| *draining).await;
         };
         tokio::pin!(draining);

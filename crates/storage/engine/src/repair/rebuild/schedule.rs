@@ -1,5 +1,6 @@
 //! [`RebuildCheck`]: decides which drives this node rebuilds in one set, and owns the tasks that do
-//! it. Each task retries until its drives count, and reports every attempt to the worker runner.
+//! it. A rebuild is retried until its drives count towards read quorums. Each task reports every
+//! attempt to the worker runner.
 
 use std::{
     collections::BTreeMap,
@@ -128,8 +129,8 @@ impl RebuildCheck {
             return Ok(());
         }
         if member.rebuilding {
-            // Raising the epoch during a rebuild would invalidate the proof for the node's other
-            // drives.
+            // Recording the finished rebuild raises the set epoch. While the node's other drives
+            // are being rebuilt, that would invalidate their last pass (the proof).
             if self.rebuilding.is_empty() {
                 rebuilds.finish_view(member.drive);
                 rebuilds.membership.note_rebuilt(set, member.drive).await.inspect_err(|error| {
