@@ -29,7 +29,7 @@ const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUNDS_PER_CLEANUP: u64 = 60;
 
 const UNSENT_SETTINGS: &str =
-    "bucket settings, such as a removed policy or ACL, may not have reached the standby: ";
+    "; bucket settings, such as a removed policy or ACL, may not have reached the standby";
 
 /// The worker's name.
 pub const SITE_WORKER: &str = "site";
@@ -81,7 +81,7 @@ impl Worker for SiteWorker {
             && state.role.sends()
             && !Box::pin(sending::have_buckets_arrived(&self.site)).await.unwrap_or(false)
         {
-            problem.insert_str(0, UNSENT_SETTINGS);
+            problem.push_str(UNSENT_SETTINGS);
         }
         let view = self.site.status().await?;
         if view.role == ClusterRole::None || (view.role != state.role && !problem.is_empty()) {
