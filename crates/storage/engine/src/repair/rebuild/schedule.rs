@@ -133,9 +133,10 @@ impl RebuildCheck {
             // are being rebuilt, that would invalidate their last pass (the proof).
             if self.rebuilding.is_empty() {
                 rebuilds.finish_view(member.drive);
-                rebuilds.membership.note_rebuilt(set, member.drive).await.inspect_err(|error| {
- tracing::warn!(drive = %member.drive, %error, "cannot record a finished rebuild");
- })?;
+                let drive = member.drive;
+                rebuilds.membership.note_rebuilt(set, drive).await.inspect_err(|error| {
+                    tracing::warn!(%drive, %error, "cannot record a finished rebuild");
+                })?;
             }
         } else if !self.filling.contains_key(&member.drive) {
             if unfilled > 0 && set.drives.n() > 1 {
