@@ -103,7 +103,7 @@ fn the_record_has_stable_hashes_and_no_secret() {
     assert_eq!(stored["current"]["content"], "18c9b3388473cd2c917662a0d41a81b2");
 }
 
-/// Returns whether the start would create ann, and the policies that it would leave her with none.
+/// Returns whether the start would create the user `ann`, and which policies it would attach.
 fn start_with(history: &mut ProvisionHistory, text: &str) -> (bool, Vec<String>) {
     let file = StartupFile::new("a.yaml", &parse(text), Some("a".to_owned()));
     assert!(history.is_change(&file));

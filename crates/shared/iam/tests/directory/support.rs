@@ -75,8 +75,8 @@ pub fn strings(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
-/// Alice can read pictures, and everything through her group. Bob is disabled. Both have access
-/// keys, and so has root.
+/// The user `alice` can read pictures through a policy, and everything through a group. The user
+/// `bob` is disabled. Both users and root have access keys.
 pub fn cluster() -> Directory {
     let mut directory = Directory::new(&[ROOT]);
     let ending = NewKey { expires_micros: NOW + SECOND, ..key(Parent::Root, "ending", None) };
