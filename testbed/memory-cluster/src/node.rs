@@ -56,7 +56,7 @@ struct Cell {
 pub struct Fuse {
     answered: AtomicUsize,
     unheard: AtomicUsize,
-    mends: bool,
+    recovers: bool,
 }
 
 /// What becomes of a request.
@@ -68,11 +68,12 @@ enum Fate {
 }
 
 impl Fuse {
-    /// One that answers `answered` requests to drives, does `unheard` more, and then `mends` or serves no more.
+    /// Replies to `answered` requests to drives, and executes `unheard` more without a reply. Later
+    /// requests fail, unless `recovers` is set.
     #[must_use]
-    pub fn new(answered: usize, unheard: usize, mends: bool) -> Arc<Self> {
+    pub fn new(answered: usize, unheard: usize, recovers: bool) -> Arc<Self> {
         let (answered, unheard) = (AtomicUsize::new(answered), AtomicUsize::new(unheard));
-        Arc::new(Self { answered, unheard, mends })
+        Arc::new(Self { answered, unheard, recovers })
     }
 
     fn next(&self) -> Fate {
@@ -85,7 +86,7 @@ impl Fuse {
         if one_less(&self.unheard) {
             return Fate::Unheard;
         }
-        if self.mends { Fate::Answered } else { Fate::Cut }
+        if self.recovers { Fate::Answered } else { Fate::Cut }
     }
 
     /// Whether it came to the end of what it answers at first.

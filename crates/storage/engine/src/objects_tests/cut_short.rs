@@ -19,13 +19,13 @@ const ASKS_AGAIN: (Duration, u32) = (Duration::from_secs(20), 4);
 const SWEPT: Duration = Duration::from_secs(10);
 
 /// A fault of the nodes `lost`. They reply to `answered` requests, and execute `unheard` more
-/// without a reply. They then stay offline, or recover if `mends` is set.
+/// without a reply. They then stay offline, or recover if `recovers` is set.
 #[derive(Clone, Copy, Debug)]
 struct Trouble {
     lost: &'static [usize],
     answered: usize,
     unheard: usize,
-    mends: bool,
+    recovers: bool,
 }
 
 /// Completes an upload of one part under a fault. Returns whether the fault occurred, and the
@@ -39,7 +39,7 @@ async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>)
     engine.store.buckets.create("b", "").await.expect("a fresh cluster takes a bucket");
     let upload = create(&engine, "k").await;
     let named = vec![part(&engine, &upload, 1, pattern(1, 64)).await.expect("it is open")];
-    let fuse = Fuse::new(trouble.answered, trouble.unheard, trouble.mends);
+    let fuse = Fuse::new(trouble.answered, trouble.unheard, trouble.recovers);
     trouble.lost.iter().for_each(|node| cluster.nodes[*node].set_fuse(Some(fuse.clone())));
     let reported = engine.store.complete_upload(completion(&upload, named.clone())).await;
     tokio::time::sleep(SWEPT).await;
@@ -87,7 +87,7 @@ async fn a_completion_cut_short_tells_no_lie() {
     for lost in [&[0, 1, 2, 3][..], &[1, 2, 3], &[2, 3]] {
         let mut undecided = 0;
         for (answered, unheard) in (0..).flat_map(|count| [(count, 0), (count, 1)]) {
-            let trouble = Trouble { lost, answered, unheard, mends: false };
+            let trouble = Trouble { lost, answered, unheard, recovers: false };
             let (was_met, reported) = complete_in(trouble).await;
             assert!(reported.is_ok() || is_undecided(&reported), "{trouble:?}: {reported:?}");
             undecided += u32::from(reported.is_err());
@@ -105,11 +105,11 @@ async fn a_completion_cut_short_tells_no_lie() {
 /// because it has written nothing.
 #[tokio::test(start_paused = true)]
 async fn a_completion_outlives_what_may_go_wrong() {
-    for (lost, unheard, mends) in [(&[3][..], 0, false), (&[0, 1, 2, 3], 2, true)] {
+    for (lost, unheard, recovers) in [(&[3][..], 0, false), (&[0, 1, 2, 3], 2, true)] {
         for answered in 0.. {
-            let trouble = Trouble { lost, answered, unheard, mends };
+            let trouble = Trouble { lost, answered, unheard, recovers };
             let (was_met, reported) = complete_in(trouble).await;
-            let only_looked = mends && matches!(reported, Err(StoreError::BelowQuorum { .. }));
+            let only_looked = recovers && matches!(reported, Err(StoreError::BelowQuorum { .. }));
             assert!(reported.is_ok() || only_looked, "{trouble:?}: {reported:?}");
             if !was_met {
                 break;
