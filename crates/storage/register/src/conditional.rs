@@ -247,11 +247,11 @@ impl Conditional {
     }
 
     /// The version that the next Prepare must reach, if replies end too early for the condition.
-    fn deeper(&self, round: &ViewRound, ignored: &[OperationId]) -> Option<VersionId> {
+    fn needed_version(&self, round: &ViewRound, ignored: &[OperationId]) -> Option<VersionId> {
         if matches!(self.subject, Subject::Register | Subject::Behind(_)) {
             return None;
         }
-        self.walk(round, ignored).deeper(&round.answers)
+        self.walk(round, ignored).needed_version(&round.answers)
     }
 
     fn end(&mut self, tail: LateReplies, outcome: DecideOutcome) -> Step<DecideOutcome> {
@@ -378,7 +378,7 @@ impl Conditional {
                 self.wait(round, ballot, Step::Grace)
             }
             Judgement::Found(head) if is_due(&head) && !self.has_resolved(&head) => {
-                let Some(through) = self.deeper(&round, ignored) else {
+                let Some(through) = self.needed_version(&round, ignored) else {
                     return self.adopt(round, ballot, head, AfterAdoption::Resolved);
                 };
                 self.through = through;
@@ -439,7 +439,7 @@ impl Conditional {
                     return self.confirm(round, ballot, head.clone(), index, by_us);
                 }
                 (_, OperationEffect::Took(_)) if holds => {
-                    return self.took(round, ballot, index, by_us);
+                    return self.on_effective(round, ballot, index, by_us);
                 }
                 (_, OperationEffect::Unknown) if is_unchanged => {}
                 (_, OperationEffect::Took(_) | OperationEffect::Unknown) => unknown = true,
@@ -489,7 +489,7 @@ impl Conditional {
     /// Continues after an attempt is known to have been chosen, although it is not the current
     /// value of the condition's subject. Before the write succeeds, its register's head needs `A_v`
     /// holders.
-    fn took(
+    fn on_effective(
         &mut self,
         round: ViewRound,
         ballot: Ballot,

@@ -181,7 +181,7 @@ impl VersionWalk {
     }
 
     /// The version that the next request must reach, if a reply ended too early for this walk.
-    pub(crate) fn deeper(&self, answers: &[Answer]) -> Option<VersionId> {
+    pub(crate) fn needed_version(&self, answers: &[Answer]) -> Option<VersionId> {
         if views(answers).all(|view| view.covers(self.reach)) {
             return None;
         }

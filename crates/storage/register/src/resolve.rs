@@ -131,7 +131,7 @@ impl Resolve {
                 if may_wait {
                     return self.wait(round, ballot, Step::Grace);
                 }
-                match self.deeper(&round) {
+                match self.needed_version(&round) {
                     Some(through) => {
                         self.extent = KeyExtent::through(through);
                         self.ask_ballot(ballot)
@@ -152,10 +152,10 @@ impl Resolve {
 
     /// The version that the next Prepare must reach, if some replies end before the key's latest
     /// version.
-    fn deeper(&self, round: &ViewRound) -> Option<VersionId> {
+    fn needed_version(&self, round: &ViewRound) -> Option<VersionId> {
         let Target::Latest = self.target else { return None };
         let walk = VersionWalk::new(Basis::Prepare, self.drives.quorum, &round.answers, &[], None);
-        walk.deeper(&round.answers)
+        walk.needed_version(&round.answers)
     }
 
     /// Whether a settled head must be adopted anyway.
@@ -239,8 +239,10 @@ impl Resolve {
                             return self.end(adopting.given_up(), Ok(Some(head)));
                         }
                         Fallback::Send(commands) => {
-                            return self
-                                .go_on(adopting, Step::Send { round: self.round, commands });
+                            return self.continue_adoption(
+                                adopting,
+                                Step::Send { round: self.round, commands },
+                            );
                         }
                         Fallback::None => {}
                     }
@@ -251,12 +253,16 @@ impl Resolve {
                 };
                 self.end(adopting.given_up(), Err(failure))
             }
-            AdoptionProgress::Wait => self.go_on(adopting, Step::Wait),
-            AdoptionProgress::Grace => self.go_on(adopting, Step::Grace),
+            AdoptionProgress::Wait => self.continue_adoption(adopting, Step::Wait),
+            AdoptionProgress::Grace => self.continue_adoption(adopting, Step::Grace),
         }
     }
 
-    fn go_on(&mut self, adopting: Adopting, step: Step<ResolveOutcome>) -> Step<ResolveOutcome> {
+    fn continue_adoption(
+        &mut self,
+        adopting: Adopting,
+        step: Step<ResolveOutcome>,
+    ) -> Step<ResolveOutcome> {
         self.phase = ResolvePhase::Adopting(adopting);
         step
     }

@@ -381,7 +381,7 @@ impl UnconditionalWrite {
         match effect {
             OperationEffect::None if self.destination.is_ranked() => self.seal(round, ballot),
             OperationEffect::None => self.send_own(ballot, ballot),
-            OperationEffect::Took(_) => self.took(round, ballot, by_us),
+            OperationEffect::Took(_) => self.on_effective(round, ballot, by_us),
             OperationEffect::Unknown if idle => self.fail_undetermined(&round),
             OperationEffect::Unknown => {
                 self.phase = UnconditionalPhase::Asking { round, ballot };
@@ -454,7 +454,12 @@ impl UnconditionalWrite {
 
     /// Continues after the write is known to have been chosen. Before it succeeds, the register's
     /// current head needs `A_v` holders.
-    fn took(&mut self, round: ViewRound, ballot: Ballot, by_us: bool) -> Step<WriteOutcome> {
+    fn on_effective(
+        &mut self,
+        round: ViewRound,
+        ballot: Ballot,
+        by_us: bool,
+    ) -> Step<WriteOutcome> {
         let quorum = self.drives.quorum;
         match judge(Basis::Prepare, quorum, &round.answers, self.version) {
             Judgement::Found(head) if self.is_mine(head.entry.operation) => {
@@ -604,12 +609,16 @@ impl UnconditionalWrite {
             AdoptionProgress::Short(TooFew { need, have }) => {
                 self.end(adopting.given_up(), Err(Failure::Unknown { need, have }))
             }
-            AdoptionProgress::Wait => self.go_on(adopting, Step::Wait),
-            AdoptionProgress::Grace => self.go_on(adopting, Step::Grace),
+            AdoptionProgress::Wait => self.continue_adoption(adopting, Step::Wait),
+            AdoptionProgress::Grace => self.continue_adoption(adopting, Step::Grace),
         }
     }
 
-    fn go_on(&mut self, adopting: Adopting, step: Step<WriteOutcome>) -> Step<WriteOutcome> {
+    fn continue_adoption(
+        &mut self,
+        adopting: Adopting,
+        step: Step<WriteOutcome>,
+    ) -> Step<WriteOutcome> {
         self.phase = UnconditionalPhase::Adopting(adopting);
         step
     }

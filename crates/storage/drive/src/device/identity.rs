@@ -118,7 +118,7 @@ impl Identity {
             other => other?,
         };
         let unreadable = |cause| DriveFault::unreadable(disk.name(), "the identity", cause);
-        let found = Self::decode(&bytes).or_else(|cause| match Self::copy_on(disk) {
+        let found = Self::decode(&bytes).or_else(|cause| match Self::load_copy(disk) {
             Some(copy) if !is_of_another_version(&bytes, &copy.0.encode(copy.1)) => Ok(copy),
             _ => Err(cause),
         });
@@ -140,7 +140,7 @@ impl Identity {
     }
 
     /// The content of the copy, or `None` if it cannot be read or decoded.
-    fn copy_on(disk: &dyn Disk) -> Option<(Self, ClusterLevel)> {
+    fn load_copy(disk: &dyn Disk) -> Option<(Self, ClusterLevel)> {
         let bytes = read_file(disk, IDENTITY_COPY, IDENTITY_BYTES).ok()?;
         Self::decode(&bytes).ok()
     }

@@ -40,7 +40,7 @@ pub fn open_files_max() -> usize {
 /// The currently open files of one kind on a drive.
 pub(crate) struct OpenFiles {
     disk: Arc<dyn Disk>,
-    most: usize,
+    open_max: usize,
     inner: Mutex<OpenFilesState>,
 }
 
@@ -48,10 +48,10 @@ pub(crate) struct OpenFiles {
 struct OpenFilesState {
     open: HashMap<Arc<str>, Arc<Open>>,
     /// The names in `open`, each once, in the order in which they are considered for closing.
-    line: VecDeque<Arc<str>>,
+    eviction_queue: VecDeque<Arc<str>>,
     /// Counts the calls of `close_file`. If it changed while a file was being opened, the name may
     /// refer to another file by now.
-    let_go: u64,
+    close_count: u64,
 }
 
 /// An open file.
@@ -71,11 +71,11 @@ impl Open {
 }
 
 impl OpenFiles {
-    /// A cache that keeps at most `most` files of `disk` open. Files with unsynced changes may
+    /// A cache that keeps at most `open_max` files of `disk` open. Files with unsynced changes may
     /// exceed that.
     #[must_use]
-    pub fn new(disk: Arc<dyn Disk>, most: usize) -> Arc<Self> {
-        Arc::new(Self { disk, most: most.max(1), inner: Mutex::default() })
+    pub fn new(disk: Arc<dyn Disk>, open_max: usize) -> Arc<Self> {
+        Arc::new(Self { disk, open_max: open_max.max(1), inner: Mutex::default() })
     }
 
     /// A handle for `path`. A missing file is noticed only when the handle is used.
@@ -88,10 +88,14 @@ impl OpenFiles {
     /// The file must not be in use.
     pub(crate) fn close_file(&self, path: &str) {
         let mut inner = self.inner.lock();
-        inner.let_go += 1;
+        inner.close_count += 1;
         let closed = inner.open.remove(path);
-        inner.line.retain(|name| **name != *path);
-        debug_assert_eq!(inner.line.len(), inner.open.len(), "a closed file leaves the line");
+        inner.eviction_queue.retain(|name| **name != *path);
+        debug_assert_eq!(
+            inner.eviction_queue.len(),
+            inner.open.len(),
+            "a closed file leaves the queue"
+        );
         drop(inner);
         // Outside the lock, because closing may wait for the device.
         drop(closed);
@@ -101,23 +105,23 @@ impl OpenFiles {
     /// the lock, so that the file cannot be closed before the change is counted.
     fn open(&self, path: &Arc<str>, access: Access, changes: u64) -> Result<Arc<Open>, DiskError> {
         loop {
-            let let_go = {
+            let close_count = {
                 let inner = self.inner.lock();
                 if let Some(open) = inner.open.get(path) {
                     open.changes.fetch_add(changes, Ordering::AcqRel);
                     open.was_used.store(true, Ordering::Relaxed);
                     return Ok(open.clone());
                 }
-                inner.let_go
+                inner.close_count
             };
             let file = self.open_now(path, access)?;
             let mut closed = Vec::new();
             let mut inner = self.inner.lock();
-            if inner.let_go != let_go || inner.open.contains_key(path) {
+            if inner.close_count != close_count || inner.open.contains_key(path) {
                 // The name may refer to another file by now, or another thread has opened it first.
                 continue;
             }
-            inner.close_some(self.most - 1, &mut closed);
+            inner.close_some(self.open_max - 1, &mut closed);
             let open = Arc::new(Open {
                 file,
                 was_used: AtomicBool::new(true),
@@ -125,8 +129,12 @@ impl OpenFiles {
                 synced: AtomicU64::new(0),
             });
             inner.open.insert(path.clone(), open.clone());
-            inner.line.push_back(path.clone());
-            debug_assert_eq!(inner.line.len(), inner.open.len(), "an open file is in line once");
+            inner.eviction_queue.push_back(path.clone());
+            debug_assert_eq!(
+                inner.eviction_queue.len(),
+                inner.open.len(),
+                "an open file is queued once"
+            );
             return Ok(open);
         }
     }
@@ -157,19 +165,19 @@ impl OpenFiles {
 }
 
 impl OpenFilesState {
-    /// Moves files to `closed` until at most `most` are open. A file that was used since the last
-    /// check gets a second chance, and one with unsynced changes always stays.
-    fn close_some(&mut self, most: usize, closed: &mut Vec<Arc<Open>>) {
-        for _ in 0..2 * self.line.len() {
-            if self.open.len() <= most {
+    /// Moves files to `closed` until at most `open_max` are open. A file that was used since the
+    /// last check gets a second chance, and one with unsynced changes always stays.
+    fn close_some(&mut self, open_max: usize, closed: &mut Vec<Arc<Open>>) {
+        for _ in 0..2 * self.eviction_queue.len() {
+            if self.open.len() <= open_max {
                 return;
             }
-            let Some(path) = self.line.pop_front() else { return };
+            let Some(path) = self.eviction_queue.pop_front() else { return };
             let stays = self.open.get(&path).is_some_and(|open| {
                 open.was_used.swap(false, Ordering::Relaxed) || !open.is_synced()
             });
             if stays {
-                self.line.push_back(path);
+                self.eviction_queue.push_back(path);
             } else {
                 closed.extend(self.open.remove(&path));
             }

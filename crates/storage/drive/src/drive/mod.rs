@@ -135,7 +135,7 @@ impl Drive {
     /// that were queued behind them.
     pub fn on_loaded(&mut self, outcome: LoadOutcome) {
         self.parked.on_loaded(&mut self.parts, outcome);
-        if self.parts.recount.goes_on() && self.parts.core.commits.fenced().is_none() {
+        if self.parts.recount.has_more_work() && self.parts.core.commits.fenced().is_none() {
             self.recount();
         }
     }
@@ -195,7 +195,7 @@ impl Drive {
     /// Writes all pending batches on this thread. Opening and tests use this, and so does a
     /// shutdown, so that no Settle is lost.
     pub fn flush(&mut self) {
-        self.parts.core.log.hurry();
+        self.parts.core.log.mark_urgent();
         while let Some(job) = self.take_batch() {
             let outcome = job.run();
             self.batch_done(outcome);
@@ -240,7 +240,7 @@ impl Drive {
         let Parts { log_segments, space, defragmentation, .. } = &self.parts;
         ReclaimStats {
             segments: log_segments.given_back,
-            volumes: space.volumes_given_back,
+            volumes: space.volumes_deleted,
             shards: defragmentation.moved,
         }
     }

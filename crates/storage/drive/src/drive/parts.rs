@@ -141,7 +141,7 @@ impl Parts {
             DriveRequest::Pin(pin) => pin.decide(core, basis),
             DriveRequest::Scrub(order) => self.scrub.order(core, *order, basis),
             DriveRequest::Verify(verify) => {
-                return Ok(match self.verification.complaint(core, verify, basis)? {
+                return Ok(match self.verification.handle_verify(core, verify, basis)? {
                     ComplaintStatus::Answer(reply) => whole(reply),
                     ComplaintStatus::Suspect(suspect) => DecisionReply::Suspected(suspect),
                 });

@@ -105,7 +105,7 @@ impl Drive {
         let owners = self.parts.scrub.owners.job(&self.parts.core);
         jobs.extend(named(owners, ComponentOutcome::Owners));
         jobs.extend(named(self.scrub_step(), ComponentOutcome::Scrub));
-        self.parts.scrub.keep_book(&mut self.parts.core);
+        self.parts.scrub.save_state(&mut self.parts.core);
     }
 
     /// The next job that cannot wait for a tick. Such a job prepares a new log segment, releases

@@ -94,7 +94,7 @@ impl ReplyCollector {
 
     /// The slot for the reply to the request at `index`.
     pub fn reply(self: &Arc<Self>, index: usize, drive: DriveId) -> ReplySlot {
-        ReplySlot { gather: Some(Arc::clone(self)), index, drive, under_way: None }
+        ReplySlot { gather: Some(Arc::clone(self)), index, drive, share_permit: None }
     }
 
     /// Takes the replies that have arrived since the last call.
@@ -137,9 +137,9 @@ pub struct PendingReplies {
     permits: Option<BatchPermits>,
     until: Instant,
     /// When to next return the replies that have arrived, without waiting for the rest.
-    /// `look_again` is the interval from then to the following check.
-    look_at: Instant,
-    look_again: Duration,
+    /// `check_interval` is the interval from then to the following check.
+    check_at: Instant,
+    check_interval: Duration,
 }
 
 impl PendingReplies {
@@ -153,11 +153,11 @@ impl PendingReplies {
         let waiting: Vec<_> = drives.into_iter().map(Some).collect();
         let (gather, complete) = ReplyCollector::new(waiting.len());
         let has_siblings = waiting.iter().any(|drive| *drive != waiting[0]);
-        let look_at =
+        let check_at =
             if has_siblings { tokio::time::sleep(SIBLINGS_WAIT).deadline() } else { until };
-        let look_again = SIBLINGS_WAIT;
+        let check_interval = SIBLINGS_WAIT;
         let shared = gather.clone();
-        (Self { gather, complete, waiting, permits, until, look_at, look_again }, shared)
+        (Self { gather, complete, waiting, permits, until, check_at, check_interval }, shared)
     }
 
     /// The replies, as the stream that `Node::ask` returns.
@@ -166,19 +166,19 @@ impl PendingReplies {
     }
 
     /// Waits for the next part. Once the last reply has arrived, the part has all remaining
-    /// replies. If a check (see `look_at`) comes first, the part has the replies that have arrived
+    /// replies. If a check (see `check_at`) comes first, the part has the replies that have arrived
     /// by then. At the deadline, the part also has an error for each missing reply.
     async fn next(mut self) -> Option<(AnswerPart, Self)> {
         if self.waiting.iter().all(Option::is_none) {
             return None;
         }
         loop {
-            let wait = self.look_at.min(self.until);
+            let wait = self.check_at.min(self.until);
             let is_over = timeout_at(wait, &mut self.complete).await.is_ok() || wait == self.until;
             // Checks are at 1, 2, 4, ... times `SIBLINGS_WAIT`. A reply that arrives after the
             // first check therefore waits for other drives no longer than it took to arrive.
-            self.look_at += self.look_again;
-            self.look_again *= 2;
+            self.check_at += self.check_interval;
+            self.check_interval *= 2;
             let mut part = self.gather.take();
             part.iter().for_each(|(place, _)| self.waiting[*place] = None);
             if is_over {
@@ -211,7 +211,7 @@ pub struct ReplySlot {
     index: usize,
     drive: DriveId,
     /// The request's permit of the drive's share, which is released with the slot.
-    under_way: Option<SharePermit>,
+    share_permit: Option<SharePermit>,
 }
 
 impl ReplySlot {
@@ -224,7 +224,7 @@ impl ReplySlot {
 
     /// Converts the slot into the callback that drives take. The callback holds `permit`.
     pub(crate) fn completion(mut self, permit: Option<SharePermit>) -> Completion {
-        self.under_way = permit;
+        self.share_permit = permit;
         Box::new(move |result| self.answer(result))
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn disagreement<'a>(
                 if *key != item.key {
                     return Some(key.min(&item.key));
                 }
-                if !says(held, item) {
+                if !matches_item(held, item) {
                     return Some(key);
                 }
             }
@@ -90,7 +90,7 @@ pub(crate) fn disagreement<'a>(
 }
 
 /// Whether a record of the index matches an item of the runs.
-fn says(held: &IndexValue, item: &RunItem) -> bool {
+fn matches_item(held: &IndexValue, item: &RunItem) -> bool {
     let RunContent::Value { bytes: right, .. } = &item.content else { return false };
     let same = match held {
         IndexValue::Value { bytes, .. } => bytes == right,

@@ -171,7 +171,7 @@ impl SegmentInventory {
     pub fn restore(map: &SegmentMap) -> Self {
         let mut inventory = Self { map: map.clone(), count: map.len(), ..Self::default() };
         for (id, used) in map.iter() {
-            inventory.sort_in(id, used, 0);
+            inventory.classify(id, used, 0);
             inventory.dead_bytes += used.dead_bytes();
         }
         inventory
@@ -213,7 +213,7 @@ impl SegmentInventory {
         self.has(id) && self.map.get(id).is_some_and(|used| used.bytes > 0)
     }
 
-    fn sort_in(&mut self, id: u32, used: &SegmentUse, dropped_at: u64) {
+    fn classify(&mut self, id: u32, used: &SegmentUse, dropped_at: u64) {
         if used.live_shards == 0 {
             self.empty.insert(id, dropped_at);
         } else if !self.compacted.contains(&id) {
@@ -262,9 +262,9 @@ impl SegmentInventory {
             // A segment that stays empty keeps the later of the two batches.
             let dropped_at = self.empty.remove(&id).unwrap_or(0);
             self.live.remove(&(self.rank(id, &known), id));
-            return self.sort_in(id, &used, dropped_at.max(batch));
+            return self.classify(id, &used, dropped_at.max(batch));
         }
-        self.sort_in(id, &used, batch);
+        self.classify(id, &used, batch);
     }
 
     /// Records that the log has started to write a segment of `bytes`.
@@ -275,13 +275,13 @@ impl SegmentInventory {
         self.change(id, 0, |used| used.bytes = bytes);
     }
 
-    /// Records that `batch` added (`comes`) or dropped a live shard of `len` bytes in a segment.
-    pub fn count(&mut self, id: u32, len: u64, comes: bool, batch: u64) {
-        if !comes {
+    /// Records that `batch` added (`is_added`) or dropped a live shard of `len` bytes in a segment.
+    pub fn count(&mut self, id: u32, len: u64, is_added: bool, batch: u64) {
+        if !is_added {
             self.end_intact(id);
         }
         self.change(id, batch, |used| {
-            if comes {
+            if is_added {
                 used.live_shards += 1;
                 used.live_bytes += len;
             } else {

@@ -119,7 +119,7 @@ struct ReplayWalk {
     /// The first header of each segment that has one.
     first: BTreeMap<u32, BatchHeader>,
     /// Segments that start with neither zeros nor a batch header of this drive.
-    unclear: BTreeSet<u32>,
+    unrecognized: BTreeSet<u32>,
     at: LogPosition,
     visited: BTreeSet<u32>,
     start: u64,
@@ -139,7 +139,7 @@ impl ReplayWalk {
             there,
             files: BTreeMap::new(),
             first: BTreeMap::new(),
-            unclear: BTreeSet::new(),
+            unrecognized: BTreeSet::new(),
             at: start,
             visited: BTreeSet::new(),
             start: start.batch,
@@ -155,7 +155,7 @@ impl ReplayWalk {
                 }
                 _ if !is_lost && block.iter().all(|byte| *byte == 0) => {}
                 _ => {
-                    walk.unclear.insert(id);
+                    walk.unrecognized.insert(id);
                 }
             }
             walk.files.insert(id, reader);
@@ -211,7 +211,8 @@ impl ReplayWalk {
         if let Some(found) = begins.find(|(_, number)| *number > end.batch) {
             return Ok(Some(found));
         }
-        let mut suspects: BTreeMap<u32, u64> = self.unclear.iter().map(|id| (*id, 0)).collect();
+        let mut suspects: BTreeMap<u32, u64> =
+            self.unrecognized.iter().map(|id| (*id, 0)).collect();
         suspects.insert(end.segment, end.offset);
         for (id, from) in suspects {
             let Some(file) = self.files.get_mut(&id) else { continue };
@@ -230,10 +231,10 @@ impl ReplayWalk {
         // The batch may also be at the start of the next segment, or of a segment whose first
         // header has the batch's number.
         let next = self.files.range(segment + 1..).next().map(|(id, _)| *id);
-        let unclear = next.filter(|id| is_ordered && self.unclear.contains(id));
+        let unrecognized = next.filter(|id| is_ordered && self.unrecognized.contains(id));
         let shown = self.first.iter().filter(|(_, header)| header.number == batch);
         let begins: Vec<_> =
-            unclear.into_iter().chain(shown.map(|(id, _)| *id)).map(|id| (id, 0)).collect();
+            unrecognized.into_iter().chain(shown.map(|(id, _)| *id)).map(|id| (id, 0)).collect();
         for (segment, offset) in std::iter::once((segment, offset)).chain(begins) {
             let Some(file) = self.files.get_mut(&segment) else { continue };
             if file.has_lost && file.len == 0 {

@@ -149,7 +149,7 @@ impl LogWriter {
         let due = self.last.is_some_and(|left| now.saturating_sub(left) >= IDLE_BATCH_MICROS);
         // If the log is full, the next call tries again.
         if due && self.is_idle() && self.open_batch(0, now).is_ok() {
-            self.hurry();
+            self.mark_urgent();
         }
     }
 
@@ -289,7 +289,7 @@ impl LogWriter {
     }
 
     /// Makes the last pending batch due at once, if there is one.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn mark_urgent(&mut self) {
         if let Some(last) = self.pending.back_mut() {
             last.urgent = true;
         }

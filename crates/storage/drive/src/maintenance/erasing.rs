@@ -97,8 +97,8 @@ impl Erasing {
             key.first_chunk().is_some_and(|s| self.scopes.contains_key::<[u8; SCOPE_BYTES]>(s))
         });
         // Request all keys together, so that one I/O job loads them.
-        let looked_at = page.items.iter().flat_map(|(key, value)| looked_at(key, value));
-        core.table.layers.ready(looked_at)?;
+        let needed = page.items.iter().flat_map(|(key, value)| lookup_keys(key, value));
+        core.table.layers.ready(needed)?;
         for (register, value) in page.items {
             if matches!(*value, Value::Register(_)) {
                 core.record(&Record::Erase { register }, false)?;
@@ -130,7 +130,7 @@ fn deleted(table: &Table) -> impl Iterator<Item = BucketId> {
 }
 
 /// The keys that erasing a register looks up: the register, and the locations of its shards.
-fn looked_at(register: &Bytes, value: &Value) -> Vec<Bytes> {
+fn lookup_keys(register: &Bytes, value: &Value) -> Vec<Bytes> {
     let Value::Register(record) = value else { return Vec::new() };
     let operations = record.state.entries.iter().flat_map(|held| held.entry.data_operations());
     let locations = operations.map(|operation| LocationRecord::key(operation).to_vec().into());

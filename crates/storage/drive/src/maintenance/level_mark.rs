@@ -8,8 +8,8 @@ use holdfast_types::ClusterLevel;
 use crate::{error::DriveFault, state::core::Core};
 
 use super::{
+    backoff::RetryBackoff,
     job::{Job, Turn},
-    setback::RetryBackoff,
 };
 
 /// The first and the longest pause before a failed write is retried.
@@ -22,14 +22,14 @@ pub(crate) type MarkOutcome = Result<ClusterLevel, DriveFault>;
 #[derive(Default)]
 pub(crate) struct LevelMark {
     turn: Turn,
-    setback: RetryBackoff,
+    backoff: RetryBackoff,
 }
 
 impl LevelMark {
     /// The job that writes the level, if one is due.
     pub fn job(&self, core: &Core) -> Option<Job<MarkOutcome>> {
         let level = core.options.level.get();
-        if level <= core.level || self.turn.is_taken() || self.setback.holds(core.micros()) {
+        if level <= core.level || self.turn.is_taken() || self.backoff.holds(core.micros()) {
             return None;
         }
         let token = self.turn.token();
@@ -49,7 +49,7 @@ impl LevelMark {
             Ok(level) => core.level = core.level.max(level),
             Err(fault) => {
                 tracing::warn!(drive = %core.id(), "cannot mark the cluster level: {fault}");
-                self.setback.meet(core.micros(), &RETRY_MICROS, fault.to_string());
+                self.backoff.note_failure(core.micros(), &RETRY_MICROS, fault.to_string());
             }
         }
     }

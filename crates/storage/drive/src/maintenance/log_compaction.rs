@@ -92,7 +92,7 @@ impl LogCompaction {
         }
         if let Some(last) = emptying.copies.last() {
             if last.batch > core.commits.durable() {
-                core.log.hurry();
+                core.log.mark_urgent();
                 return None;
             }
             let (files, copies) = (core.log_files.open_files().clone(), emptying.copies.clone());

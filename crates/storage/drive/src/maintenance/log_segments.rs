@@ -25,7 +25,7 @@ const FREED_AT_ONCE: usize = 256;
 #[derive(Default)]
 pub(crate) struct LogSegments {
     /// Whether a job is preparing or deleting a segment.
-    is_coming: bool,
+    has_running_job: bool,
     /// After the device was full, no segment file is created before this time on the monotonic
     /// clock.
     after: u64,
@@ -114,7 +114,7 @@ impl LogSegments {
         // On a full disk, a segment that is shorter than the configured size is accepted too.
         let least = if core.room.is_refused() { 0 } else { wanted };
         let is_enough = core.log.ready(least) >= core.options.segments_spare.max(1);
-        if self.is_coming || is_enough {
+        if self.has_running_job || is_enough {
             return None;
         }
         let segments = &mut core.table.usage.segments;
@@ -123,7 +123,7 @@ impl LogSegments {
             return None;
         }
         let id = core.log.next_number()?;
-        self.is_coming = true;
+        self.has_running_job = true;
         let (disk, files) = (core.disk.clone(), core.log_files.open_files().clone());
         Some(SegmentPreparation { id, wanted, free, disk, files })
     }
@@ -144,13 +144,13 @@ impl LogSegments {
         let free = core.log.ready(0) + segments.free();
         // Segments below the configured size are reused only on a full disk, so few are kept.
         let is_short = segments.shortest_free().is_some_and(|len| len < core.options.segment_bytes);
-        if self.is_coming || free <= if is_short { spare } else { keep } {
+        if self.has_running_job || free <= if is_short { spare } else { keep } {
             return None;
         }
         let free = segments.take_free(0);
         let ready = if free.is_none() { core.log.take_ready() } else { None };
         let (id, bytes) = free.or_else(|| ready.as_ref().map(|ready| (ready.id, ready.bytes)))?;
-        self.is_coming = true;
+        self.has_running_job = true;
         let (disk, files) = (core.disk.clone(), core.log_files.open_files().clone());
         Some(Job::new("give segment back", move || {
             let path = segment_path(id);
@@ -163,8 +163,8 @@ impl LogSegments {
 
     /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, outcome: SegmentOutcome) {
-        assert!(self.is_coming, "one segment comes or goes at a time");
-        self.is_coming = false;
+        assert!(self.has_running_job, "one segment comes or goes at a time");
+        self.has_running_job = false;
         match outcome {
             SegmentOutcome::Made(made) => self.made(core, made),
             SegmentOutcome::Removed(bytes, removed) => {

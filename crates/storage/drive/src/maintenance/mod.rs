@@ -5,6 +5,7 @@
 //! the drive is open, a component never waits for the device. It returns a [`job::Job`] for an I/O
 //! thread, and later gets the job's outcome, usually in its `done` method.
 
+pub(crate) mod backoff;
 pub(crate) mod defragmentation;
 pub(crate) mod erasing;
 pub(crate) mod job;
@@ -15,7 +16,6 @@ pub(crate) mod lsm;
 pub(crate) mod pace;
 pub(crate) mod recount;
 pub(crate) mod scrub;
-pub(crate) mod setback;
 mod shard_copy;
 pub(crate) mod space;
 pub(crate) mod tombstone_survey;

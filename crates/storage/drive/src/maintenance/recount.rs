@@ -80,7 +80,7 @@ pub(crate) struct Recount {
     /// The number of records that the current piece of work may still read.
     left: usize,
     /// Whether the last piece of work stopped at its limit, with more left to do.
-    goes_on: bool,
+    has_more_work: bool,
     pace: Pace,
 }
 
@@ -99,14 +99,14 @@ impl Recount {
         let may =
             is_due && !self.pace.is_ahead(core.micros()) && core.check_write_backlog().is_ok();
         may.then(|| {
-            (self.left, self.goes_on) = (RECORDS_AT_ONCE, false);
+            (self.left, self.has_more_work) = (RECORDS_AT_ONCE, false);
             self.turn.token()
         })
     }
 
     /// Whether the next piece of work can start without waiting for a tick.
-    pub fn goes_on(&self) -> bool {
-        self.goes_on && !self.turn.is_taken()
+    pub fn has_more_work(&self) -> bool {
+        self.has_more_work && !self.turn.is_taken()
     }
 
     /// Continues the current piece of work, which covers up to [`RECORDS_AT_ONCE`] records.
@@ -128,7 +128,7 @@ impl Recount {
             self.left = self.left.saturating_sub(records);
             self.pace.note(core.micros(), records as u64 * RECORD_BYTES, pace::rate(core));
         }
-        self.goes_on = true;
+        self.has_more_work = true;
         Ok(())
     }
 
@@ -226,16 +226,16 @@ impl Recount {
             }
             core.record(&Record::Named { register: register.clone() }, false)?;
             // A retry of this page must not count the register twice.
-            self.walk_on([&register[..], &[0]].concat().into());
+            self.continue_at([&register[..], &[0]].concat().into());
         }
         match page.next.clone() {
-            Some(next) => self.walk_on(next),
+            Some(next) => self.continue_at(next),
             None => self.end_walk(core, erasing)?,
         }
         Ok(Some(page.cost()))
     }
 
-    fn walk_on(&mut self, at: Bytes) {
+    fn continue_at(&mut self, at: Bytes) {
         if let Some(walk) = &mut self.walk {
             walk.at = at;
         }
@@ -330,8 +330,8 @@ fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
         core.record(&Record::References { operation, count }, false)?;
     }
     let looked_at = page.cost();
-    let goes_on = core.table.census.as_mut().is_some_and(|census| census.go_on(page.next));
-    if !goes_on {
+    let has_more_work = core.table.census.as_mut().is_some_and(|census| census.go_on(page.next));
+    if !has_more_work {
         (core.table.census, core.table.are_references_verified) = (None, true);
     }
     Ok(Some(looked_at))

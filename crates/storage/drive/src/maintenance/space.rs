@@ -14,18 +14,18 @@ pub(crate) const SPACE_MICROS: u64 = 1_000_000;
 /// Runs at most one measurement and one job on the volumes at a time.
 #[derive(Default)]
 pub(crate) struct SpaceUpkeep {
-    is_asking: bool,
+    is_measuring: bool,
     /// When the last measurement started, on the monotonic clock.
     asked_at: u64,
     /// The size of all volumes at that time.
     volume_bytes: u64,
     /// Whether a job on the volumes is in progress.
-    volume_coming: bool,
+    has_volume_job: bool,
     /// After a failure, no volume is created and no hole is punched before this time on the
     /// monotonic clock.
     volume_after: u64,
     /// The number of volumes deleted since the drive was opened.
-    pub volumes_given_back: u64,
+    pub volumes_deleted: u64,
 }
 
 /// The outcome of a job.
@@ -43,10 +43,10 @@ impl SpaceUpkeep {
     pub fn ask(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let now = core.micros();
         let is_due = now.saturating_sub(self.asked_at) >= SPACE_MICROS;
-        if self.is_asking || !is_due {
+        if self.is_measuring || !is_due {
             return None;
         }
-        (self.is_asking, self.asked_at) = (true, now);
+        (self.is_measuring, self.asked_at) = (true, now);
         self.volume_bytes = core.volumes.total_bytes();
         let disk = core.disk.clone();
         Some(Job::new("ask for space", move || SpaceOutcome::Space(disk.space())))
@@ -55,7 +55,7 @@ impl SpaceUpkeep {
     /// The next job on the volumes. In order of priority, it punches holes, creates a volume before
     /// it is needed, deletes an empty volume, or deduplicates the block maps.
     pub(crate) fn volume_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
-        if self.volume_coming {
+        if self.has_volume_job {
             return None;
         }
         let volumes = core.volumes.clone();
@@ -64,7 +64,7 @@ impl SpaceUpkeep {
             return Some(job);
         }
         if volumes.wants_more() && !core.is_tight() && !core.shares_disk() && !waits {
-            self.volume_coming = true;
+            self.has_volume_job = true;
             return Some(Job::new("write volume", move || {
                 SpaceOutcome::Volume(volumes.grow_ahead())
             }));
@@ -73,8 +73,8 @@ impl SpaceUpkeep {
         if !volumes.take_out(surplus) {
             return None;
         }
-        self.volume_coming = true;
-        self.volumes_given_back += 1;
+        self.has_volume_job = true;
+        self.volumes_deleted += 1;
         let remove = move || SpaceOutcome::Volume(volumes.remove_file(surplus));
         Some(Job::new("give volume back", remove))
     }
@@ -83,10 +83,10 @@ impl SpaceUpkeep {
     pub(crate) fn release_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let floor =
             core.floor_to_restore().or_else(|| core.volumes.has_assumed_holes().then_some(0))?;
-        if self.volume_coming || core.micros() < self.volume_after {
+        if self.has_volume_job || core.micros() < self.volume_after {
             return None;
         }
-        self.volume_coming = true;
+        self.has_volume_job = true;
         let volumes = core.volumes.clone();
         Some(Job::new("punch holes", move || {
             SpaceOutcome::Released(volumes.release(floor).map(|free| (free, volumes.total_bytes())))
@@ -102,7 +102,7 @@ impl SpaceUpkeep {
             return None;
         }
         let (volumes, recorded) = (core.volumes.clone(), last.volumes.clone());
-        self.volume_coming = true;
+        self.has_volume_job = true;
         Some(Job::new("share maps of volumes", move || {
             volumes.share(&recorded);
             SpaceOutcome::Volume(Ok(()))
@@ -113,8 +113,8 @@ impl SpaceUpkeep {
     pub fn done(&mut self, core: &mut Core, outcome: SpaceOutcome) {
         match outcome {
             SpaceOutcome::Space(space) => {
-                assert!(self.is_asking, "space is told when it was asked for");
-                self.is_asking = false;
+                assert!(self.is_measuring, "space is told when it was asked for");
+                self.is_measuring = false;
                 if space.is_ok() {
                     core.room.measured_volume_bytes = self.volume_bytes;
                 }
@@ -130,8 +130,8 @@ impl SpaceUpkeep {
                 self.done(core, SpaceOutcome::Volume(released.map(drop)));
             }
             SpaceOutcome::Volume(changed) => {
-                assert!(self.volume_coming, "one volume changes at a time");
-                self.volume_coming = false;
+                assert!(self.has_volume_job, "one volume changes at a time");
+                self.has_volume_job = false;
                 if core.check_disk_result(changed).is_none() {
                     self.volume_after = core.micros() + SPACE_MICROS;
                 }

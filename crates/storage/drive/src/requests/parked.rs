@@ -98,7 +98,7 @@ pub(crate) struct Parked<D> {
     /// The lookups that have not been handed to an I/O thread yet.
     jobs: Vec<LoadJob>,
     /// The tasks that wait for a log segment.
-    for_room: VecDeque<u64>,
+    waiting_for_log: VecDeque<u64>,
     /// The tasks that have become the first of their line, and are to be attempted now.
     due: Vec<u64>,
     is_advancing: bool,
@@ -215,7 +215,7 @@ impl<D: Decider> Parked<D> {
             bytes: 0,
             lines: HashMap::new(),
             jobs: Vec::new(),
-            for_room: VecDeque::new(),
+            waiting_for_log: VecDeque::new(),
             due: Vec::new(),
             is_advancing: false,
         }
@@ -330,7 +330,7 @@ impl<D: Decider> Parked<D> {
             _ => {
                 let core = decider.core();
                 core.log_blocked_since = core.log_blocked_since.or(Some(core.micros()));
-                self.for_room.push_back(number);
+                self.waiting_for_log.push_back(number);
             }
         }
         false
@@ -393,13 +393,13 @@ impl<D: Decider> Parked<D> {
     /// Retries the tasks that wait for a log segment, in order. Call this when one has become
     /// available, or could not be prepared.
     pub(crate) fn retry_waiting_for_log(&mut self, decider: &mut D) {
-        for _ in 0..self.for_room.len() {
-            let Some(number) = self.for_room.pop_front() else { break };
+        for _ in 0..self.waiting_for_log.len() {
+            let Some(number) = self.waiting_for_log.pop_front() else { break };
             if let Some(waiting) = self.waiting.remove(&number) {
                 self.resume(decider, number, waiting);
             }
         }
-        decider.core().log_blocked_since.take_if(|_| self.for_room.is_empty());
+        decider.core().log_blocked_since.take_if(|_| self.waiting_for_log.is_empty());
     }
 
     /// Retries a task that the caller has removed from `waiting`, unless its deadline has passed.
@@ -464,8 +464,8 @@ impl<D: Decider> Parked<D> {
         for number in late {
             self.end(decider, number, ErrorClass::TimedOut, LATE);
         }
-        let Self { for_room, waiting, .. } = self;
-        for_room.retain(|number| waiting.contains_key(number));
-        decider.core().log_blocked_since.take_if(|_| for_room.is_empty());
+        let Self { waiting_for_log, waiting, .. } = self;
+        waiting_for_log.retain(|number| waiting.contains_key(number));
+        decider.core().log_blocked_since.take_if(|_| waiting_for_log.is_empty());
     }
 }

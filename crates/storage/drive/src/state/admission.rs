@@ -38,7 +38,7 @@ impl Core {
         write: bool,
         basis: &mut BasisBatch,
     ) -> Result<(), Rejection> {
-        self.meet_epoch(scope.set_epoch, basis)?;
+        self.adopt_newer_epoch(scope.set_epoch, basis)?;
         let known = self.table.buckets.get(&scope.bucket.id).copied();
         basis.add(known.map_or(0, |known| known.basis));
         let stamp = known.map(|known| known.stamp);
@@ -56,7 +56,11 @@ impl Core {
     /// Logs a request's set epoch if it is newer, so that the drive refuses older epochs from now
     /// on. Otherwise, a write that one drive refuses could still be chosen by others
     /// (INV-MEMBER-1).
-    fn meet_epoch(&mut self, asked: SetEpoch, basis: &mut BasisBatch) -> Result<(), Rejection> {
+    fn adopt_newer_epoch(
+        &mut self,
+        asked: SetEpoch,
+        basis: &mut BasisBatch,
+    ) -> Result<(), Rejection> {
         if asked > self.table.facts.set_epoch {
             self.adopt_epoch(asked, bytes::Bytes::new())?;
         }

@@ -249,7 +249,7 @@ impl Leaf {
     #[must_use]
     pub(crate) fn free_around(&self, block: u32, len: u32) -> Range<u32> {
         let first = match &self.form {
-            LeafForm::Bits(words, _) => behind_taken(words, block),
+            LeafForm::Bits(words, _) => after_last_taken(words, block),
             LeafForm::Runs(runs) => {
                 let at = runs.partition_point(|run| run.end() <= block);
                 at.checked_sub(1).map_or(0, |before| runs[before].end())
@@ -351,7 +351,7 @@ fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
 }
 
 /// The block after the last taken block before `block`; 0 if none is taken.
-fn behind_taken(words: &BitmapWords, block: u32) -> u32 {
+fn after_last_taken(words: &BitmapWords, block: u32) -> u32 {
     let mut at = (block / 64) as usize;
     let mut word = words[at] & ((1 << (block % 64)) - 1);
     while word == 0 {

@@ -155,7 +155,7 @@ pub(crate) struct VolumeSet {
     /// See [`VolumeLimits::is_full`].
     full: AtomicBool,
     /// See [`Self::has_refused_upload`].
-    cramped: AtomicBool,
+    upload_refused: AtomicBool,
     /// The sequence number of the last manifest passed to [`Self::is_shared`].
     shared: AtomicU64,
     syncs: Arc<AtomicU64>,
@@ -188,7 +188,7 @@ impl VolumeSet {
             reserve: AtomicU64::new(sizes.reserve),
             document_reserve: AtomicU64::new(sizes.reserve),
             full: AtomicBool::new(false),
-            cramped: AtomicBool::new(false),
+            upload_refused: AtomicBool::new(false),
             shared: AtomicU64::new(0),
             syncs,
         })
@@ -222,7 +222,7 @@ impl VolumeSet {
     /// Frees an extent, at once or when its last reader is done. The caller must ensure that the
     /// record that dropped it is durable (INV-VOL-1).
     pub fn free(&self, extent: Extent) {
-        self.cramped.store(false, Ordering::Relaxed);
+        self.upload_refused.store(false, Ordering::Relaxed);
         let mut inner = self.inner.lock();
         match inner.readers.get_mut(&(extent.volume, extent.block)) {
             Some(readers) => readers.dropped = Some(extent.blocks),
@@ -423,7 +423,7 @@ impl VolumeSet {
             inner.maps.add(id, (bytes / BLOCK_U64) as u32);
             inner.highest = id;
         }
-        self.cramped.store(false, Ordering::Relaxed);
+        self.upload_refused.store(false, Ordering::Relaxed);
         Ok(())
     }
 

@@ -114,16 +114,16 @@ impl Fullness {
         debug_assert_eq!(self.by_percent.len(), self.fills.len(), "its rank goes with it");
     }
 
-    fn count(&mut self, fill: &Fill, comes: bool) {
-        let step = |sum: &mut u64, by: u64| *sum = if comes { *sum + by } else { *sum - by };
+    fn count(&mut self, fill: &Fill, is_added: bool) {
+        let step = |sum: &mut u64, by: u64| *sum = if is_added { *sum + by } else { *sum - by };
         step(&mut self.blocks, fill.blocks.into());
         step(&mut self.free, fill.free().into());
         step(&mut self.open, fill.open());
     }
 
-    fn count_size(&mut self, blocks: u32, comes: bool) {
+    fn count_size(&mut self, blocks: u32, is_added: bool) {
         let count = self.sizes.entry(blocks).or_default();
-        *count = if comes { *count + 1 } else { *count - 1 };
+        *count = if is_added { *count + 1 } else { *count - 1 };
         if *count == 0 {
             self.sizes.remove(&blocks);
         }

@@ -27,7 +27,7 @@ impl VolumeSet {
     /// the error is a lack of space, [`Self::has_refused_upload`] becomes true.
     pub(super) fn refused(&self, error: &DiskError) {
         if error.kind == DiskErrorKind::Full {
-            self.cramped.store(true, Ordering::Relaxed);
+            self.upload_refused.store(true, Ordering::Relaxed);
         }
     }
 
@@ -35,7 +35,7 @@ impl VolumeSet {
     /// may still be free blocks that are too scattered to use.
     #[must_use]
     pub(crate) fn has_refused_upload(&self) -> bool {
-        self.cramped.load(Ordering::Relaxed)
+        self.upload_refused.load(Ordering::Relaxed)
     }
 
     /// How full a volume is; `None` when it is not there.

@@ -146,7 +146,7 @@ impl Moves {
             progress.backup_until_micros = progress.backup_until_micros.max(until);
         };
         let until = edit_progress(&self.buckets, extend).await?.backup_until_micros;
-        self.fence().await?;
+        self.raise_backup_epoch().await?;
         tokio::time::sleep(NOTICE).await;
         self.wait_for_movers().await?;
         // 2. Every write that has not been chosen yet is held or recorded.
@@ -165,7 +165,7 @@ impl Moves {
             }
         };
         self.edit_records(&begin).await?;
-        self.fence().await?;
+        self.raise_backup_epoch().await?;
         Ok(until)
     }
 
@@ -255,9 +255,11 @@ impl Moves {
     }
 
     /// Makes every process read the records again before its next write.
-    async fn fence(&self) -> Result<(), StoreError> {
+    async fn raise_backup_epoch(&self) -> Result<(), StoreError> {
         let sets = self.sets.all();
-        try_join_all(sets.iter().map(|set| retried(move || fence(set)))).await.map(drop)
+        try_join_all(sets.iter().map(|set| retried(move || raise_backup_epoch(set))))
+            .await
+            .map(drop)
     }
 
     /// Whether a backup is in progress.
@@ -316,8 +318,8 @@ fn evaluate(records: &[BackupRecord], limit: u64, losses: usize, now: u64) -> Ba
     }
 }
 
-async fn fence(set: &Set) -> Result<(), StoreError> {
-    SetMembership(set).fence().await
+async fn raise_backup_epoch(set: &Set) -> Result<(), StoreError> {
+    SetMembership(set).raise_backup_epoch().await
 }
 
 /// Runs a step in a set, and again if it lost against another writer.

@@ -115,7 +115,7 @@ impl SetMembership<'_> {
     }
 
     /// Raises the set's epoch for a backup. No write under an earlier one can be chosen afterwards.
-    pub(crate) async fn fence(&self) -> Result<(), StoreError> {
+    pub(crate) async fn raise_backup_epoch(&self) -> Result<(), StoreError> {
         let renewed = |known: &SetLayout| {
             let next = known.renewed();
             Ok(SetLayout { epoch: next.epoch.max(FIRST_BACKUP_EPOCH), ..next })

@@ -84,7 +84,7 @@ impl Drop for RemainingReply {
 struct ReplySender(Option<oneshot::Sender<CallOutcome>>);
 
 impl ReplySender {
-    fn tell(mut self, outcome: CallOutcome) {
+    fn send_outcome(mut self, outcome: CallOutcome) {
         if let Some(caller) = self.0.take() {
             // The caller may have gone.
             let _ = caller.send(outcome);
@@ -150,7 +150,7 @@ impl Drop for ForgetCall<'_> {
     fn drop(&mut self) {
         let answer = self.0.lock().as_mut().and_then(|calls| calls.remove(&self.1));
         if let Some(answer) = answer {
-            answer.tell(Err(CallFault::Lost("the caller has disconnected".to_owned())));
+            answer.send_outcome(Err(CallFault::Lost("the caller has disconnected".to_owned())));
         }
     }
 }
@@ -210,7 +210,7 @@ fn lost() -> CallFault {
 fn lose(pending: &PendingCalls, why: &str) {
     let lost = pending.lock().take();
     for answer in lost.into_iter().flatten().map(|(_, answer)| answer) {
-        answer.tell(Err(CallFault::Lost(why.to_owned())));
+        answer.send_outcome(Err(CallFault::Lost(why.to_owned())));
     }
 }
 
@@ -268,10 +268,10 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
         },
         _ => Err(CallFault::Lost("the response is invalid".to_owned())),
     };
-    // Unlock first. If the caller is gone, `tell` drops the `RemainingReply`, whose destructor
-    // takes this lock.
+    // Unlock first. If the caller is gone, `send_outcome` drops the `RemainingReply`, whose
+    // destructor takes this lock.
     drop(calls);
-    answer.tell(outcome);
+    answer.send_outcome(outcome);
 }
 
 const _: () = assert!(EXCHANGE_MESSAGE_BYTES_MAX > limits::CONTROL_MESSAGE_BYTES_MAX);

@@ -42,14 +42,14 @@ struct RemoteUpload {
     ended: Option<DriveError>,
     /// A single permit, which joined blocks hold until they are written to the socket. Without the
     /// permit, HTTP/2 would queue several such messages, whose memory no limit would account for.
-    joined_turn: Arc<Semaphore>,
-    _place: StreamPermit,
+    joined_permits: Arc<Semaphore>,
+    _stream_permit: StreamPermit,
 }
 
 /// Joined blocks on their way to the socket.
 struct JoinedBlocks {
     blocks: Bytes,
-    _turn: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for JoinedBlocks {
@@ -84,8 +84,8 @@ pub async fn upload(
         queue,
         answer,
         ended: None,
-        joined_turn: Arc::new(Semaphore::new(1)),
-        _place: place,
+        joined_permits: Arc::new(Semaphore::new(1)),
+        _stream_permit: place,
     }))
 }
 
@@ -151,7 +151,7 @@ impl ShardUpload for RemoteUpload {
         }
         let turn = self.wait_for_turn().await?;
         let head = upload_head(targets, blocks.len());
-        let blocks = Bytes::from_owner(JoinedBlocks { blocks, _turn: turn });
+        let blocks = Bytes::from_owner(JoinedBlocks { blocks, _permit: turn });
         self.push(OutgoingFrame::Message(head, blocks)).await
     }
 
@@ -187,7 +187,7 @@ impl RemoteUpload {
 
     /// Waits until the socket has taken the previous joined blocks.
     async fn wait_for_turn(&mut self) -> Result<OwnedSemaphorePermit, DriveError> {
-        let turn = self.joined_turn.clone();
+        let turn = self.joined_permits.clone();
         let waited = tokio::select! {
             biased;
             turn = tokio::time::timeout(STREAM_IDLE, turn.acquire_owned()) => turn.map(Result::ok),
@@ -286,8 +286,8 @@ mod tests {
             queue,
             answer: MessageReader::new(Body::new(Full::new(message_frame(&reply)))),
             ended: None,
-            joined_turn: Arc::new(Semaphore::new(1)),
-            _place: StreamPermit::default(),
+            joined_permits: Arc::new(Semaphore::new(1)),
+            _stream_permit: StreamPermit::default(),
         });
         let node = async move {
             assert!(matches!(outgoing.recv().await, Some(OutgoingFrame::Message(..))));

@@ -211,30 +211,30 @@ impl<E> BucketChange<E> {
             (BucketStep::Reading, BucketReply::Registered(found)) => {
                 rest.on_read(found, now_micros)
             }
-            (BucketStep::Waiting, BucketReply::Waited) => rest.go_on(BucketStep::Reading),
+            (BucketStep::Waiting, BucketReply::Waited) => rest.enter(BucketStep::Reading),
             (BucketStep::Claiming(fresh), reply) => rest.on_claim(fresh, reply, now_micros),
             (BucketStep::Informing(from, to), BucketReply::Installed) => {
-                rest.go_on(BucketStep::Confirming(from, to))
+                rest.enter(BucketStep::Confirming(from, to))
             }
             (
                 BucketStep::Confirming(creating, _),
                 BucketReply::Replaced | BucketReply::Registered(_),
             ) => rest.on_created(creating),
             (BucketStep::Listing(live), BucketReply::Listed { is_empty: true }) => {
-                rest.go_on(BucketStep::Marking(live, next(live, BucketPhase::Deleting, now_micros)))
+                rest.enter(BucketStep::Marking(live, next(live, BucketPhase::Deleting, now_micros)))
             }
             (BucketStep::Listing(_), BucketReply::Listed { is_empty: false }) => {
                 ControlFlow::Break(BucketOutcome::NotEmpty)
             }
             (BucketStep::Listing(_), BucketReply::Outdated)
-            | (BucketStep::Marking(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
+            | (BucketStep::Marking(..), BucketReply::Registered(_)) => rest.retry(now_micros),
             (BucketStep::Marking(_, deleting), BucketReply::Replaced) => {
-                rest.go_on(BucketStep::Spreading(deleting))
+                rest.enter(BucketStep::Spreading(deleting))
             }
             (BucketStep::Setting(_, set), BucketReply::Replaced) => {
-                rest.go_on(BucketStep::Enforcing(set))
+                rest.enter(BucketStep::Enforcing(set))
             }
-            (BucketStep::Setting(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
+            (BucketStep::Setting(..), BucketReply::Registered(_)) => rest.retry(now_micros),
             (BucketStep::Enforcing(set), BucketReply::Installed) => {
                 ControlFlow::Break(BucketOutcome::Configured(set.stamp))
             }
@@ -242,7 +242,7 @@ impl<E> BucketChange<E> {
         }
     }
 
-    fn go_on(self, state: BucketStep<E>) -> BucketFlow<E> {
+    fn enter(self, state: BucketStep<E>) -> BucketFlow<E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
@@ -255,25 +255,25 @@ impl<E> BucketChange<E> {
     ) -> BucketFlow<E> {
         match (state, reply) {
             (BucketStep::Spreading(deleting), BucketReply::Installed) => {
-                self.go_on(BucketStep::Relisting(deleting))
+                self.enter(BucketStep::Relisting(deleting))
             }
             (BucketStep::Relisting(deleting), BucketReply::Listed { is_empty }) => {
                 let phase = if is_empty { BucketPhase::Deleted } else { BucketPhase::Live };
                 let outcome = next(deleting, phase, now_micros);
-                self.go_on(BucketStep::Deciding(deleting, outcome, None))
+                self.enter(BucketStep::Deciding(deleting, outcome, None))
             }
             // Another request has ended the deletion. The reply to the next `Replace` shows how it
             // ended.
             (BucketStep::Relisting(deleting), BucketReply::Outdated) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
-                self.go_on(BucketStep::Deciding(deleting, outcome, None))
+                self.enter(BucketStep::Deciding(deleting, outcome, None))
             }
             (
                 BucketStep::Deciding(_, _, Some(error)),
                 BucketReply::Replaced | BucketReply::Registered(_),
             ) => ControlFlow::Break(BucketOutcome::Failed(error)),
             (BucketStep::Deciding(_, outcome, None), BucketReply::Replaced) => {
-                self.go_on(BucketStep::Closing(outcome))
+                self.enter(BucketStep::Closing(outcome))
             }
             (BucketStep::Deciding(deleting, ..), BucketReply::Registered(met)) => {
                 let id = deleting.stamp.id;
@@ -283,7 +283,7 @@ impl<E> BucketChange<E> {
                 let is_gone = outcome.stamp.phase == BucketPhase::Deleted;
                 self.on_deletion(outcome.stamp.id, is_gone)
             }
-            (state, _) => self.go_on(state),
+            (state, _) => self.enter(state),
         }
     }
 
@@ -292,7 +292,7 @@ impl<E> BucketChange<E> {
             // The bucket may not be empty, so it stays. Drives learn that from the next request.
             BucketStep::Spreading(deleting) | BucketStep::Relisting(deleting) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
-                self.go_on(BucketStep::Deciding(deleting, outcome, Some(error)))
+                self.enter(BucketStep::Deciding(deleting, outcome, Some(error)))
             }
             BucketStep::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
             // Drives already refuse requests of the old epoch, because they know the `Deleting`
@@ -318,20 +318,20 @@ impl<E> BucketChange<E> {
             BucketPhase::Deleting if is_overdue => BucketStep::Spreading(met),
             BucketPhase::Deleting => BucketStep::Waiting,
         };
-        self.go_on(state)
+        self.enter(state)
     }
 
     fn on_settled(self, found: Option<Registration>, now_micros: u64) -> BucketFlow<E> {
         let live = found.filter(|found| found.stamp.phase == BucketPhase::Live);
         match (self.goal, live) {
             (BucketGoal::Settle, _) => ControlFlow::Break(BucketOutcome::Settled(found)),
-            (BucketGoal::Create(_), _) => self.once_more(now_micros),
+            (BucketGoal::Create(_), _) => self.retry(now_micros),
             (BucketGoal::Delete, Some(live)) => {
-                Self { is_settling: false, ..self }.go_on(BucketStep::Listing(live))
+                Self { is_settling: false, ..self }.enter(BucketStep::Listing(live))
             }
             (BucketGoal::Configure(settings), Some(live)) => {
                 let set = live.with_settings(settings).expect("it is live");
-                Self { is_settling: false, ..self }.go_on(BucketStep::Setting(live, set))
+                Self { is_settling: false, ..self }.enter(BucketStep::Setting(live, set))
             }
             (BucketGoal::Delete | BucketGoal::Configure(_), None) => {
                 ControlFlow::Break(BucketOutcome::NoBucket)
@@ -340,7 +340,7 @@ impl<E> BucketChange<E> {
     }
 
     /// Retries after a concurrent change came first.
-    fn once_more(self, now_micros: u64) -> BucketFlow<E> {
+    fn retry(self, now_micros: u64) -> BucketFlow<E> {
         if self.rounds >= ROUNDS_MAX {
             return ControlFlow::Break(BucketOutcome::Contended);
         }
@@ -348,10 +348,10 @@ impl<E> BucketChange<E> {
         match self.goal {
             BucketGoal::Create(id) => {
                 let fresh = Registration::creating(id, now_micros);
-                Self { rounds, is_settling: false, ..self }.go_on(BucketStep::Claiming(fresh))
+                Self { rounds, is_settling: false, ..self }.enter(BucketStep::Claiming(fresh))
             }
             BucketGoal::Delete | BucketGoal::Configure(_) | BucketGoal::Settle => {
-                Self { rounds, is_settling: true, ..self }.go_on(BucketStep::Reading)
+                Self { rounds, is_settling: true, ..self }.enter(BucketStep::Reading)
             }
         }
     }
@@ -365,24 +365,24 @@ impl<E> BucketChange<E> {
         let met = match reply {
             BucketReply::Replaced => fresh,
             BucketReply::Registered(Some(met)) => met,
-            _ => return self.go_on(BucketStep::Claiming(fresh)),
+            _ => return self.enter(BucketStep::Claiming(fresh)),
         };
         match met.stamp.phase {
             // Completing another request's creation is idempotent, so this one need not wait.
             BucketPhase::Creating => {
                 let live = next(met, BucketPhase::Live, now_micros);
-                self.go_on(BucketStep::Informing(met, live))
+                self.enter(BucketStep::Informing(met, live))
             }
             BucketPhase::Live => ControlFlow::Break(BucketOutcome::Exists),
             BucketPhase::Deleting | BucketPhase::Deleted => {
-                Self { is_settling: true, ..self }.go_on(BucketStep::Reading)
+                Self { is_settling: true, ..self }.enter(BucketStep::Reading)
             }
         }
     }
 
     fn on_created(self, creating: Registration) -> BucketFlow<E> {
         match self.goal {
-            _ if self.is_settling => self.go_on(BucketStep::Reading),
+            _ if self.is_settling => self.enter(BucketStep::Reading),
             BucketGoal::Create(id) if creating.stamp.id == id => {
                 ControlFlow::Break(BucketOutcome::Created)
             }
@@ -392,7 +392,7 @@ impl<E> BucketChange<E> {
 
     fn on_deletion(self, id: BucketId, is_gone: bool) -> BucketFlow<E> {
         match is_gone {
-            _ if self.is_settling => self.go_on(BucketStep::Reading),
+            _ if self.is_settling => self.enter(BucketStep::Reading),
             true => ControlFlow::Break(BucketOutcome::Deleted(id)),
             false => ControlFlow::Break(BucketOutcome::NotEmpty),
         }

@@ -151,8 +151,8 @@ impl Conditional {
                 self.end(LateReplies::default(), Err(Failure::Withdrawn))
             }
             AdoptionProgress::Short(TooFew { need, have }) => self.fail(need, have),
-            AdoptionProgress::Wait => self.go_on(adopting, then, Step::Wait),
-            AdoptionProgress::Grace => self.go_on(adopting, then, Step::Grace),
+            AdoptionProgress::Wait => self.continue_adoption(adopting, then, Step::Wait),
+            AdoptionProgress::Grace => self.continue_adoption(adopting, then, Step::Grace),
         }
     }
 
@@ -164,7 +164,7 @@ impl Conditional {
         let is_repeated = self.has_resolved(adopting.candidate());
         match adopting.fall_back(self.drives) {
             Fallback::Thin if !is_repeated => self.adopted(adopting, AfterAdoption::Resolved),
-            Fallback::Send(commands) => self.go_on(
+            Fallback::Send(commands) => self.continue_adoption(
                 adopting,
                 AfterAdoption::Resolved,
                 Step::Send { round: self.round, commands },
@@ -173,7 +173,7 @@ impl Conditional {
         }
     }
 
-    fn go_on(
+    fn continue_adoption(
         &mut self,
         adopting: Adopting,
         then: AfterAdoption,

@@ -235,11 +235,11 @@ impl<T: Clone, E> UploadChange<T, E> {
         match (state, reply) {
             (state, UploadReply::Failed(error)) => rest.on_failure(state, error),
             (UploadStep::Reading, Status(found)) => rest.on_read(found, now_micros),
-            (UploadStep::Waiting, UploadReply::Waited) => rest.go_on(UploadStep::Reading),
+            (UploadStep::Waiting, UploadReply::Waited) => rest.enter(UploadStep::Reading),
             (UploadStep::WritingPart, UploadReply::PartWritten) => {
                 ControlFlow::Break(UploadOutcome::PartWritten)
             }
-            (UploadStep::WritingPart, UploadReply::NotOpen) => rest.go_on(UploadStep::Reading),
+            (UploadStep::WritingPart, UploadReply::NotOpen) => rest.enter(UploadStep::Reading),
             (UploadStep::Freezing, Changed(found) | Status(found)) => rest.on_freeze(found),
             (state @ UploadStep::WritingObject { .. }, reply) => rest.on_object(state, reply),
             (UploadStep::Marking(answer), Changed(_) | Status(_)) => {
@@ -250,14 +250,14 @@ impl<T: Clone, E> UploadChange<T, E> {
             }
             (UploadStep::Aborting, Changed(_)) => ControlFlow::Break(UploadOutcome::Aborted),
             (UploadStep::Aborting, Status(Some(UploadStatus::Completing { .. }))) => {
-                rest.go_on(UploadStep::Reading)
+                rest.enter(UploadStep::Reading)
             }
             (UploadStep::Aborting, Status(_)) => ControlFlow::Break(UploadOutcome::NoUpload),
             (UploadStep::Sealing(operation, after), UploadReply::Sealed(Some(answer))) => {
-                rest.go_on(UploadStep::Finishing(operation, answer, after))
+                rest.enter(UploadStep::Finishing(operation, answer, after))
             }
             (UploadStep::Sealing(operation, after), UploadReply::Sealed(None)) => {
-                rest.go_on(UploadStep::Reopening(operation, after))
+                rest.enter(UploadStep::Reopening(operation, after))
             }
             (UploadStep::Finishing(_, answer, after), Changed(_) | Status(_)) => {
                 rest.on_settled(Some(answer), after)
@@ -265,11 +265,11 @@ impl<T: Clone, E> UploadChange<T, E> {
             (UploadStep::Reopening(_, after), Changed(_) | Status(_)) => {
                 rest.on_settled(None, after)
             }
-            (state, _) => rest.go_on(state),
+            (state, _) => rest.enter(state),
         }
     }
 
-    fn go_on(self, state: UploadStep<T, E>) -> UploadFlow<T, E> {
+    fn enter(self, state: UploadStep<T, E>) -> UploadFlow<T, E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
@@ -294,7 +294,7 @@ impl<T: Clone, E> UploadChange<T, E> {
         let phase = found.as_ref().map(UploadStatus::phase);
         if let Some(UploadStatus::Completing { operation, deadline_micros, .. }) = found {
             let is_overdue = now_micros > deadline_micros;
-            return self.go_on(match is_overdue {
+            return self.enter(match is_overdue {
                 true => UploadStep::Sealing(operation, After::Read),
                 false => UploadStep::Waiting,
             });
@@ -302,66 +302,66 @@ impl<T: Clone, E> UploadChange<T, E> {
         match self.goal {
             UploadGoal::Settle => ControlFlow::Break(UploadOutcome::Settled(phase)),
             UploadGoal::Part if phase == Some(UploadPhase::Open) => {
-                self.go_on(UploadStep::WritingPart)
+                self.enter(UploadStep::WritingPart)
             }
             UploadGoal::Part => ControlFlow::Break(UploadOutcome::NoUpload),
-            UploadGoal::Abort => self.go_on(UploadStep::Aborting),
+            UploadGoal::Abort => self.enter(UploadStep::Aborting),
             UploadGoal::Complete { .. } if self.rounds >= ROUNDS_MAX => {
                 ControlFlow::Break(UploadOutcome::Contended)
             }
             UploadGoal::Complete { .. } => {
-                Self { rounds: self.rounds + 1, ..self }.go_on(UploadStep::Freezing)
+                Self { rounds: self.rounds + 1, ..self }.enter(UploadStep::Freezing)
             }
         }
     }
 
     fn on_freeze(self, found: Option<UploadStatus<T>>) -> UploadFlow<T, E> {
         let UploadGoal::Complete { operation: own, request: asked } = &self.goal else {
-            return self.go_on(UploadStep::Freezing);
+            return self.enter(UploadStep::Freezing);
         };
         match found {
             Some(UploadStatus::Completing { operation, deadline_micros, .. })
                 if operation == *own =>
             {
                 let begun = deadline_micros.saturating_sub(SETTLE_AFTER_MICROS);
-                self.go_on(UploadStep::WritingObject { until_micros: begun + COMPLETE_MICROS })
+                self.enter(UploadStep::WritingObject { until_micros: begun + COMPLETE_MICROS })
             }
-            Some(UploadStatus::Completing { .. }) => self.go_on(UploadStep::Reading),
+            Some(UploadStatus::Completing { .. }) => self.enter(UploadStep::Reading),
             Some(UploadStatus::Completed { request, answer, .. }) if request == *asked => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
             Some(UploadStatus::Completed { .. }) | None => {
                 ControlFlow::Break(UploadOutcome::NoUpload)
             }
-            Some(UploadStatus::Open) => self.go_on(UploadStep::Freezing),
+            Some(UploadStatus::Open) => self.enter(UploadStep::Freezing),
         }
     }
 
     fn on_object(self, writing: UploadStep<T, E>, reply: UploadReply<T, E>) -> UploadFlow<T, E> {
         match reply {
-            UploadReply::ObjectWritten(answer) => self.go_on(UploadStep::Marking(answer)),
+            UploadReply::ObjectWritten(answer) => self.enter(UploadStep::Marking(answer)),
             // Another request treated the completion as overdue, or the drives that froze the
             // upload are unreachable. This does not prove that the upload is gone (INV-UPLOAD-5).
             UploadReply::NotOpen => self.settle_own(After::Refused),
-            UploadReply::Rejected(error) => self.go_on(UploadStep::Rejecting(error)),
+            UploadReply::Rejected(error) => self.enter(UploadStep::Rejecting(error)),
             UploadReply::Outdated(error) => ControlFlow::Break(UploadOutcome::Failed(error)),
-            _ => self.go_on(writing),
+            _ => self.enter(writing),
         }
     }
 
     fn settle_own(self, after: After<E>) -> UploadFlow<T, E> {
         match self.goal {
             UploadGoal::Complete { operation, .. } => {
-                self.go_on(UploadStep::Sealing(operation, after))
+                self.enter(UploadStep::Sealing(operation, after))
             }
-            _ => self.go_on(UploadStep::Reading),
+            _ => self.enter(UploadStep::Reading),
         }
     }
 
     /// Continues after an interrupted completion was ended. `answer` is set if it wrote the object.
     fn on_settled(self, answer: Option<T>, after: After<E>) -> UploadFlow<T, E> {
         match (after, answer) {
-            (After::Read, _) => self.go_on(UploadStep::Reading),
+            (After::Read, _) => self.enter(UploadStep::Reading),
             (_, Some(answer)) => ControlFlow::Break(UploadOutcome::Completed(answer)),
             (After::Refused, None) => ControlFlow::Break(UploadOutcome::Contended),
             (After::Unknown(error), None) => ControlFlow::Break(UploadOutcome::Failed(error)),

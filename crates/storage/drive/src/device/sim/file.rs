@@ -127,7 +127,7 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.disk.enter_change("write", &self.path)?;
+        let (mut state, fault) = self.disk.enter_change("write", &self.path)?;
         let holes = self.allocate(&mut state, blocks_of(offset, bytes.len() as u64))?;
         state.written_holes += holes;
         state.add_to_digest(&[&offset.to_le_bytes(), bytes]);
@@ -141,7 +141,7 @@ impl DiskFile for SimFile {
         for (at, byte) in bytes.iter().enumerate().step_by(BLOCK / 2).filter(|_| is_garbled) {
             inode.write(offset + at as u64, &[byte ^ 1]);
         }
-        mishap.map_or(Ok(()), Err)
+        fault.map_or(Ok(()), Err)
     }
 
     fn write_pieces_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
@@ -149,14 +149,14 @@ impl DiskFile for SimFile {
     }
 
     fn write_zeros(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.disk.enter_change("write zeros", &self.path)?;
+        let (mut state, fault) = self.disk.enter_change("write zeros", &self.path)?;
         self.allocate(&mut state, blocks_of(offset, len))?;
         state.add_to_digest(&[&offset.to_le_bytes(), &len.to_le_bytes()]);
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("write zeros"))?;
         assert!(offset.is_multiple_of(BLOCK_U64) && len.is_multiple_of(BLOCK_U64));
         inode.clear(blocks_of(offset, len));
         inode.len = inode.len.max(offset + len);
-        mishap.map_or(Ok(()), Err)
+        fault.map_or(Ok(()), Err)
     }
 
     fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
@@ -164,16 +164,16 @@ impl DiskFile for SimFile {
     }
 
     fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
-        let (mut state, mishap) = self.disk.enter_change("punch hole", &self.path)?;
+        let (mut state, fault) = self.disk.enter_change("punch hole", &self.path)?;
         if state.lacks_holes {
-            return mishap.map_or(Ok(false), Err);
+            return fault.map_or(Ok(false), Err);
         }
         state.add_to_digest(&[&offset.to_le_bytes(), &len.to_le_bytes()]);
         let inode = state.inodes.get_mut(&self.inode).ok_or_else(|| self.gone("punch hole"))?;
         assert!(offset + len <= inode.len, "a hole is within its file");
         inode.clear(blocks_of(offset, len));
         inode.holes.extend(blocks_of(offset, len));
-        mishap.map_or(Ok(true), Err)
+        fault.map_or(Ok(true), Err)
     }
 
     fn allocated_bytes(&self) -> Result<u64, DiskError> {
@@ -183,8 +183,8 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.disk.enter_change("fdatasync", &self.path)?;
-        if let Some(error) = mishap {
+        let (mut state, fault) = self.disk.enter_change("fdatasync", &self.path)?;
+        if let Some(error) = fault {
             return Err(error);
         }
         if state.cuts_power_at_sync {

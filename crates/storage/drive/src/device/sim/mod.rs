@@ -67,7 +67,7 @@ struct SimState {
     refusals: u64,
     written_holes: u64,
     lacks_holes: bool,
-    mishap: Option<(u64, InjectedFault)>,
+    fault: Option<(u64, InjectedFault)>,
     /// See [`SimDisk::garble`].
     garbled: Option<String>,
     /// See [`SimDisk::keep`].
@@ -176,17 +176,17 @@ impl SimDisk {
         self.shared.state.lock().reads
     }
 
-    /// Injects `mishap` after `calls` more calls that change or sync something; 0 means the next
+    /// Injects `fault` after `calls` more calls that change or sync something; 0 means the next
     /// one.
-    pub fn plan(&self, calls: u64, mishap: InjectedFault) {
+    pub fn plan(&self, calls: u64, fault: InjectedFault) {
         let mut state = self.shared.state.lock();
-        state.mishap = Some((state.calls + calls, mishap));
+        state.fault = Some((state.calls + calls, fault));
     }
 
     /// Cancels any planned fault or power cut.
     pub fn plan_nothing(&self) {
         let mut state = self.shared.state.lock();
-        state.mishap = None;
+        state.fault = None;
         state.cuts_power_at_sync = false;
     }
 
@@ -255,7 +255,7 @@ impl SimDisk {
         state.off = false;
         state.cuts_power_at_sync = false;
         self.shared.resumed.notify_waiters();
-        state.mishap = None;
+        state.fault = None;
     }
 
     /// Corrupts one byte by flipping `bits`.
@@ -330,17 +330,17 @@ impl SimDisk {
         let number = state.calls;
         state.calls += 1;
         state.add_to_digest(&[call.as_bytes(), path.as_bytes()]);
-        let Some((at, mishap)) = state.mishap.filter(|(at, _)| *at == number) else {
+        let Some((at, fault)) = state.fault.filter(|(at, _)| *at == number) else {
             return Ok((state, None));
         };
-        state.mishap = None;
-        let kind = match mishap {
+        state.fault = None;
+        let kind = match fault {
             InjectedFault::Exhausted => DiskErrorKind::Exhausted,
             InjectedFault::Full => DiskErrorKind::Full,
             InjectedFault::Fail | InjectedFault::PowerOff => DiskErrorKind::Failed,
         };
         let error = DiskError::new(kind, call, path, format!("planned mishap at call {at}"));
-        match mishap {
+        match fault {
             InjectedFault::Fail | InjectedFault::Exhausted | InjectedFault::Full => Err(error),
             InjectedFault::PowerOff => {
                 state.off = true;
@@ -396,7 +396,7 @@ impl Disk for SimDisk {
     }
 
     fn create(&self, path: &str, _: Access) -> Result<Arc<dyn DiskFile>, DiskError> {
-        let (mut state, mishap) = self.enter_change("create", path)?;
+        let (mut state, fault) = self.enter_change("create", path)?;
         let directory = directory_of(path);
         if !directory.is_empty() && !state.directories.contains(directory) {
             let message = "no such folder";
@@ -412,11 +412,11 @@ impl Disk for SimDisk {
         state.seen.insert(path.to_owned(), inode);
         state.unsynced.push(NameChange::Create(path.to_owned(), inode));
         drop(state);
-        mishap.map_or_else(|| Ok(self.file(inode, path)), Err)
+        fault.map_or_else(|| Ok(self.file(inode, path)), Err)
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.enter_change("rename", from)?;
+        let (mut state, fault) = self.enter_change("rename", from)?;
         let inode = state.lookup("rename", from)?;
         state
             .check_inode("rename", from, inode)
@@ -425,11 +425,11 @@ impl Disk for SimDisk {
         let change = NameChange::Rename(from.to_owned(), to.to_owned());
         change.apply(&mut state.seen);
         state.unsynced.push(change);
-        mishap.map_or(Ok(()), Err)
+        fault.map_or(Ok(()), Err)
     }
 
     fn remove(&self, path: &str) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.enter_change("remove", path)?;
+        let (mut state, fault) = self.enter_change("remove", path)?;
         let inode = state.lookup("remove", path)?;
         state.check_inode("remove", path, inode)?;
         if state.kept.as_ref().is_some_and(|part| path.contains(part)) {
@@ -448,7 +448,7 @@ impl Disk for SimDisk {
         if !state.media.values().any(|other| *other == inode) {
             state.inodes.remove(&inode);
         }
-        mishap.map_or(Ok(()), Err)
+        fault.map_or(Ok(()), Err)
     }
 
     fn list(&self, directory: &str) -> Result<Vec<String>, DiskError> {
@@ -478,8 +478,8 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.enter_change("sync directory", directory)?;
-        if let Some(error) = mishap {
+        let (mut state, fault) = self.enter_change("sync directory", directory)?;
+        if let Some(error) = fault {
             return Err(error);
         }
         let state = &mut *state;

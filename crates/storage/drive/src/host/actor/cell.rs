@@ -52,7 +52,7 @@ pub struct DriveParts {
     /// Times its threads' calls to the device.
     pub meter: Arc<Meter>,
     /// The thread that drops the drive after a panic. Dropping its index may wait for the device.
-    falling: Option<Thread>,
+    drop_thread: Option<Thread>,
     /// The log's thread. There is only one, so that batches are written in order.
     log: IoPool,
     /// Notifies the supervisor when the drive dies.
@@ -79,7 +79,7 @@ impl DriveParts {
         let meter = Meter::new(clock, delay);
         drive.set_meter_and_pools(Arc::clone(&meter), vec![io.clone(), reads.clone()]);
         drive.defer_replies();
-        Ok(Self { drive: Some(drive), id, io, reads, meter, falling: None, log, report })
+        Ok(Self { drive: Some(drive), id, io, reads, meter, drop_thread: None, log, report })
     }
 
     /// Stops the threads and flushes the log. Blocks, and does so forever if the device hangs.
@@ -90,8 +90,8 @@ impl DriveParts {
         self.reads.close_and_join().await;
         self.log.close_and_join().await;
         // The thread that drops a dead drive catches its own panics.
-        if let Some(falling) = self.falling {
-            falling.join().await;
+        if let Some(drop_thread) = self.drop_thread {
+            drop_thread.join().await;
         }
         self.meter.delay().wait().await;
         if let Some(drive) = self.drive
@@ -422,7 +422,7 @@ impl DriveCell {
             // This drops the replies that wait for the log, which sends errors to their callers.
             let fall = async move { drop(catch_unwind(AssertUnwindSafe(move || drop(drive)))) };
             // If no thread can be started, the future and the drive are dropped right here.
-            parts.falling = Thread::spawn("hf-fall", fall).ok();
+            parts.drop_thread = Thread::spawn("hf-fall", fall).ok();
             (parts.report)(DriveEvent::Died { cause: cause.to_owned() });
         }
     }

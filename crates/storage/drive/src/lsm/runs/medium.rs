@@ -131,12 +131,12 @@ impl Run {
     pub(crate) fn verify_next(&self, block: usize) -> Result<(usize, u64), RunError> {
         let found = self.verify_blocks(block);
         if let Some(error) = found.failed.first() {
-            return Err(self.unsound(&error.to_string()));
+            return Err(self.verification_error(&error.to_string()));
         }
         if found.corrupt.is_empty() {
             Ok((found.next, found.bytes))
         } else {
-            Err(self.unsound(CORRUPT))
+            Err(self.verification_error(CORRUPT))
         }
     }
 
@@ -146,12 +146,12 @@ impl Run {
     /// As [`Self::verify`].
     pub(crate) fn verify_end(&self) -> Result<(), RunError> {
         if !self.is_readable() {
-            return Err(self.unsound("its footer is unreadable"));
+            return Err(self.verification_error("its footer is unreadable"));
         }
         match self.verify_frame() {
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err(self.unsound(CORRUPT)),
-            Err(error) => Err(self.unsound(&error.to_string())),
+            Ok(None) => Err(self.verification_error(CORRUPT)),
+            Err(error) => Err(self.verification_error(&error.to_string())),
         }
     }
 
@@ -205,7 +205,7 @@ impl Run {
         Ok(self.seal.open(RunPart::Block(number as u64), &bytes).is_some().then_some(bytes))
     }
 
-    fn unsound(&self, cause: &str) -> RunError {
+    fn verification_error(&self, cause: &str) -> RunError {
         RunError::Unsound { run: self.meta.id, cause: cause.to_owned() }
     }
 }

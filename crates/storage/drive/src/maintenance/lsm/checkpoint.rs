@@ -31,7 +31,7 @@ use crate::{
 };
 
 use super::{
-    super::{log_compaction::would_free_space, setback::RetryBackoff},
+    super::{backoff::RetryBackoff, log_compaction::would_free_space},
     Job, LsmOutcome,
 };
 
@@ -58,7 +58,7 @@ pub(crate) struct Checkpoints {
     /// A checkpoint that can be written.
     ready: Option<Flush>,
     /// Delays the retry of a failed checkpoint.
-    setback: RetryBackoff,
+    backoff: RetryBackoff,
     /// A memtable that has been written to a run, and whose memory is still to be freed.
     written: Option<Arc<Memtable>>,
 }
@@ -119,7 +119,7 @@ impl Checkpoints {
             self.ready = Some(flush);
         } else {
             self.waiting = Some(flush);
-            core.log.hurry();
+            core.log.mark_urgent();
         }
     }
 
@@ -161,7 +161,7 @@ impl Checkpoints {
 
     /// The job that writes the ready checkpoint, unless a retry must still wait.
     pub fn job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
-        let mut flush = self.ready.take_if(|_| !self.setback.holds(core.micros()))?;
+        let mut flush = self.ready.take_if(|_| !self.backoff.holds(core.micros()))?;
         let store = core.saved.store.clone();
         Some(Job::new(CHECKPOINT_JOB, move || match flush.write(&store) {
             Ok((checkpoint, first)) => LsmOutcome::Flushed(Stored::Yes(checkpoint, first), None),
@@ -171,7 +171,7 @@ impl Checkpoints {
 
     /// Ends the checkpoint after its manifest was stored, and releases the old memtable.
     pub fn done(&mut self, core: &mut Core) {
-        self.setback = RetryBackoff::default();
+        self.backoff = RetryBackoff::default();
         self.written = Some(core.table.layers.flushed());
     }
 
@@ -187,13 +187,13 @@ impl Checkpoints {
 
     /// Queues a failed checkpoint for a retry.
     pub fn failed(&mut self, core: &Core, flush: Flush, failure: &SaveFailure) {
-        self.setback.meet(core.micros(), &STORE_AGAIN_MICROS, failure.to_string());
+        self.backoff.note_failure(core.micros(), &STORE_AGAIN_MICROS, failure.to_string());
         self.ready = Some(flush);
     }
 
     /// The warning for an operator if checkpoints are failing.
     pub fn notice(&self) -> Option<String> {
-        self.setback.notice("writing a checkpoint")
+        self.backoff.notice("writing a checkpoint")
     }
 }
 

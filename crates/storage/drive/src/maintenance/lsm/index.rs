@@ -9,7 +9,7 @@ use super::{Job, LsmOutcome};
 #[derive(Default)]
 pub(crate) struct IndexUpkeep {
     /// Whether the job that opens the index has been started.
-    is_asked: bool,
+    has_started_open: bool,
     /// Whether that job has ended, successfully or not.
     is_opened: bool,
     is_rebuilding: bool,
@@ -31,7 +31,7 @@ impl IndexUpkeep {
     /// The job that opens or rebuilds the index, if one is due.
     pub fn job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
         let store = core.saved.store.clone();
-        if !std::mem::replace(&mut self.is_asked, true) {
+        if !std::mem::replace(&mut self.has_started_open, true) {
             let runs = core.saved.last.runs.iter();
             let reach = runs.map(|run| run.lsn_max).max().unwrap_or_default();
             return Some(Job::new("open index", move || {

@@ -21,7 +21,7 @@ use crate::{
     state::{core::Core, saved::Stored},
 };
 
-use super::{super::setback::RetryBackoff, Job, LsmOutcome};
+use super::{super::backoff::RetryBackoff, Job, LsmOutcome};
 
 /// The first and the longest pause after a failure.
 const RETRY_MICROS: RangeInclusive<u64> = 5_000_000..=600_000_000;
@@ -31,7 +31,7 @@ const RETRY_MICROS: RangeInclusive<u64> = 5_000_000..=600_000_000;
 pub(crate) struct IntactKeys {
     ranges: Vec<CorruptRange>,
     stage: IntactStage,
-    setback: RetryBackoff,
+    backoff: RetryBackoff,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl IntactKeys {
             core.saved.copied = std::mem::take(self).ranges;
         }
         let is_idle = matches!(self.stage, IntactStage::Idle);
-        if !core.keeps_intact_keys() || !is_idle || self.setback.holds(core.micros()) {
+        if !core.keeps_intact_keys() || !is_idle || self.backoff.holds(core.micros()) {
             return None;
         }
         let corruption = core.table.layers.corruption();
@@ -119,11 +119,11 @@ impl IntactKeys {
         tracing::error!(drive = %core.id(), %cause, "cannot copy the intact keys of a corrupt \
              range; this will be retried");
         self.stage = IntactStage::Idle;
-        self.setback.meet(core.micros(), &RETRY_MICROS, cause);
+        self.backoff.note_failure(core.micros(), &RETRY_MICROS, cause);
     }
 
     /// Describes a copy that keeps failing.
     pub(crate) fn notice(&self) -> Option<String> {
-        self.setback.notice("copying the intact keys of a corrupt range")
+        self.backoff.notice("copying the intact keys of a corrupt range")
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 };
 
 use super::{
-    super::{log_compaction::would_free_space, setback::RetryBackoff},
+    super::{backoff::RetryBackoff, log_compaction::would_free_space},
     Job, LsmOutcome,
     checkpoint::STORE_AGAIN_MICROS,
 };
@@ -40,9 +40,9 @@ const MERGE_AGAIN_MICROS: RangeInclusive<u64> = 60_000_000..=3_600_000_000;
 /// The merges of a drive.
 #[derive(Default)]
 pub(crate) struct Merges {
-    under_way: Vec<RunningMerge>,
+    in_progress: Vec<RunningMerge>,
     /// The merges that are waiting for their next step.
-    resting: Vec<Merging>,
+    between_steps: Vec<Merging>,
     /// The finished merges that are waiting for their manifest.
     whole: Vec<Merging>,
     /// The inputs of each failed merge, with its backoff.
@@ -51,7 +51,7 @@ pub(crate) struct Merges {
     unnamed: RetryBackoff,
     /// The state in which planning last found nothing to merge: the change count of the runs, the
     /// manifest's number, the number of runs to rewrite, and the scanned removals.
-    nothing_at: Option<(u64, u64, usize, u64)>,
+    last_empty_plan: Option<(u64, u64, usize, u64)>,
     /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,
     /// Whether one more manifest is due, so that neither retained manifest names the inputs of the
@@ -80,19 +80,19 @@ impl Merges {
 
     /// Whether no merge is in progress.
     pub const fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_progress.is_empty()
     }
 
     /// Whether a run is an input of a merge that is in progress or is waiting for its retry.
     pub fn bars(&self, run: RunId, now: u64) -> bool {
-        let is_merged = self.under_way.iter().any(|merge| merge.inputs.contains(&run));
+        let is_merged = self.in_progress.iter().any(|merge| merge.inputs.contains(&run));
         is_merged || self.failed.iter().any(|(ids, back)| back.holds(now) && ids.contains(&run))
     }
 
     /// Starts a merge if one is worthwhile, and returns the next step of each merge.
     pub fn jobs(&mut self, core: &Core) -> Vec<Job<LsmOutcome>> {
         self.plan(core);
-        let steps = std::mem::take(&mut self.resting).into_iter().map(|mut merging| {
+        let steps = std::mem::take(&mut self.between_steps).into_iter().map(|mut merging| {
             let runs = core.saved.store.runs.clone();
             Job::new("merge runs", move || {
                 LsmOutcome::Merged(match merging.step(&runs.set()) {
@@ -110,10 +110,10 @@ impl Merges {
         let rewrites = runs.set().runs().iter().filter(|run| run.needs_rewrite()).count();
         let scanned = runs.set().removals_scanned() / REMOVALS_MIN;
         let state = (runs.changes(), last.sequence, rewrites, scanned);
-        if self.nothing_at == Some(state) && self.failed.is_empty() {
+        if self.last_empty_plan == Some(state) && self.failed.is_empty() {
             return;
         }
-        let under_way: Vec<u64> = self.under_way.iter().map(|merge| merge.bytes).collect();
+        let in_progress: Vec<u64> = self.in_progress.iter().map(|merge| merge.bytes).collect();
         // Use the corrupt ranges of the last manifest, because a merge may drop a corrupt block
         // only once its range is durable.
         let plan = |protects: fn(&CorruptRange) -> bool| {
@@ -121,7 +121,7 @@ impl Merges {
                 &last.corruption,
                 runs.sizes().fan_in,
                 |run| self.bars(run.meta().id, now) || is_evidence(core, run, protects),
-                |bytes| may_merge_concurrently(&under_way, bytes),
+                |bytes| may_merge_concurrently(&in_progress, bytes),
             )
         };
         // A corrupt range is *filled* once its repair is complete. A merge may include the runs of
@@ -131,7 +131,7 @@ impl Merges {
         let planned = planned.or_else(|| plan(|_| true));
         match planned {
             Some((inputs, reaches_oldest)) => self.begin(core, inputs, reaches_oldest),
-            None => self.nothing_at = Some(state),
+            None => self.last_empty_plan = Some(state),
         }
     }
 
@@ -139,7 +139,7 @@ impl Merges {
     pub fn begin(&mut self, core: &Core, inputs: Vec<Arc<Run>>, reaches_oldest: bool) {
         let is_free = |run: &Arc<Run>| {
             let id = run.meta().id;
-            !self.under_way.iter().any(|merge| merge.inputs.contains(&id))
+            !self.in_progress.iter().any(|merge| merge.inputs.contains(&id))
         };
         assert!(inputs.iter().all(is_free), "a run takes part in one merge");
         let runs = &core.saved.store.runs;
@@ -148,20 +148,20 @@ impl Merges {
         let metas = merging.inputs().iter().map(|run| run.meta());
         let (inputs, bytes) =
             metas.map(|meta| (meta.id, meta.bytes)).unzip::<_, _, Vec<_>, Vec<_>>();
-        self.under_way.push(RunningMerge { id: merging.id(), inputs, bytes: bytes.iter().sum() });
-        self.resting.push(merging);
+        self.in_progress.push(RunningMerge { id: merging.id(), inputs, bytes: bytes.iter().sum() });
+        self.between_steps.push(merging);
     }
 
     fn end(&mut self, id: RunId) -> Vec<RunId> {
-        self.nothing_at = None;
-        let at = self.under_way.iter().position(|merge| merge.id == id);
-        at.map(|at| self.under_way.swap_remove(at).inputs).unwrap_or_default()
+        self.last_empty_plan = None;
+        let at = self.in_progress.iter().position(|merge| merge.id == id);
+        at.map(|at| self.in_progress.swap_remove(at).inputs).unwrap_or_default()
     }
 
     /// Handles the outcome of a step.
     pub fn done(&mut self, core: &mut Core, merged: Merged) {
         let (id, error) = match merged {
-            Merged::More(merging) => return self.resting.push(merging),
+            Merged::More(merging) => return self.between_steps.push(merging),
             Merged::Whole(merging) => return self.whole.push(merging),
             Merged::Failed(id, error) => (id, error),
         };
@@ -185,7 +185,7 @@ impl Merges {
         let known =
             self.failed.iter().position(|(ids, _)| ids.iter().any(|id| inputs.contains(id)));
         let mut back = known.map(|at| self.failed.swap_remove(at).1).unwrap_or_default();
-        back.meet(now, &MERGE_AGAIN_MICROS, cause);
+        back.note_failure(now, &MERGE_AGAIN_MICROS, cause);
         self.failed.push((inputs, back));
     }
 
@@ -220,13 +220,13 @@ impl Merges {
     /// Schedules a retry after a merge's manifest could not be stored. The merge's output is kept,
     /// because the manifest may have reached the disk despite the error.
     pub fn unnamed(&mut self, core: &Core, merging: Merging) {
-        self.unnamed.meet(core.micros(), &STORE_AGAIN_MICROS, String::new());
+        self.unnamed.note_failure(core.micros(), &STORE_AGAIN_MICROS, String::new());
         self.whole.push(merging);
     }
 
     /// Schedules a retry after the last manifest could not be stored again.
     pub(crate) fn retry_manifest_later(&mut self, core: &mut Core) {
-        self.unnamed.meet(core.micros(), &STORE_AGAIN_MICROS, String::new());
+        self.unnamed.note_failure(core.micros(), &STORE_AGAIN_MICROS, String::new());
         core.saved.renew();
     }
 

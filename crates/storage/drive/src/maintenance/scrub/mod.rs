@@ -447,7 +447,7 @@ impl Scrub {
 
     /// Logs the book if it has changed, at most once in [`KEEP_MICROS`]. The record is not urgent,
     /// so it usually shares a batch with others.
-    pub(crate) fn keep_book(&mut self, core: &mut Core) {
+    pub(crate) fn save_state(&mut self, core: &mut Core) {
         let now = core.micros();
         let since = now.saturating_sub(self.kept_at);
         if !self.is_dirty || (self.kept_at > 0 && since < KEEP_MICROS) {

@@ -140,8 +140,8 @@ impl Table {
         let was = std::mem::replace(&mut record.location, location);
         let old =
             LocationRecord { shard: record.shard, location: was, ..LocationRecord::default() };
-        self.usage.goes(&mut self.facts, operation, &old.location, self.batch);
-        self.usage.comes(&mut self.facts, operation, &record.location, self.batch);
+        self.usage.note_removed(&mut self.facts, operation, &old.location, self.batch);
+        self.usage.note_added(&mut self.facts, operation, &record.location, self.batch);
         record.shard = note.shard;
         record.corrupt = false;
         self.layers.put(key, Some(Value::Location(record)), batch, was_absent);
@@ -264,7 +264,7 @@ impl Table {
         }
         let Some(prefix) = after else { return };
         if self.layers.add_unsettled(prefix, register) {
-            self.first_pending.comes(&prefix.lower_bound());
+            self.first_pending.note_added(&prefix.lower_bound());
         } else {
             let key = prefix.key(register);
             self.facts.repairs += u64::from(key[0] == REPAIR_SPACE);
@@ -274,13 +274,13 @@ impl Table {
     }
 
     pub(super) fn put_pending(&mut self, key: Bytes, was_absent: bool) {
-        self.first_pending.comes(&key);
+        self.first_pending.note_added(&key);
         self.layers.put(key, Some(Value::Pending), 0, was_absent);
     }
 
-    fn count_pending(&mut self, key: &[u8], comes: bool) {
+    fn count_pending(&mut self, key: &[u8], is_added: bool) {
         if let Some(tally) = &mut self.usage.tally {
-            tally.item(key, comes);
+            tally.item(key, is_added);
         }
     }
 
@@ -312,7 +312,7 @@ impl Table {
             return Ok(None);
         }
         self.layers.put(key, None, basis, was_absent);
-        self.usage.goes(&mut self.facts, operation, &record.location, self.batch);
+        self.usage.note_removed(&mut self.facts, operation, &record.location, self.batch);
         Ok((!record.location.is_none()).then_some(Dropped { operation, record }))
     }
 
@@ -342,8 +342,8 @@ impl Table {
             let lost = (!record.location.is_none()).then_some(Dropped { operation, record });
             return Ok(lost.into_iter().collect());
         }
-        self.usage.goes(&mut self.facts, operation, old, self.batch);
-        self.usage.comes(&mut self.facts, operation, &new, self.batch);
+        self.usage.note_removed(&mut self.facts, operation, old, self.batch);
+        self.usage.note_added(&mut self.facts, operation, &new, self.batch);
         let was = LocationRecord {
             shard: record.shard,
             location: old.clone(),
@@ -439,12 +439,12 @@ impl Table {
         Ok(dropped.into_iter().collect())
     }
 
-    /// Reports to a running census that an entry of `register` was added (`comes`) or removed.
-    fn update_census(&mut self, register: &[u8], held: &Held, comes: bool) {
+    /// Reports to a running census that an entry of `register` was added (`is_added`) or removed.
+    fn update_census(&mut self, register: &[u8], held: &Held, is_added: bool) {
         if let Some(census) = &mut self.census {
             held.entry
                 .data_operations()
-                .for_each(|operation| census.name(register, operation, comes));
+                .for_each(|operation| census.name(register, operation, is_added));
         }
     }
 

@@ -91,7 +91,7 @@ impl UsageCounts {
     /// [`BaseError::Waits`] only.
     pub(super) fn prepare(&mut self, layers: &Layers, register: &Bytes) -> Result<(), BaseError> {
         self.prepared = None;
-        if self.has_rivals(register) {
+        if self.depends_on_other_versions(register) {
             match self.latest.beside(layers, register) {
                 Ok(rival) => self.prepared = Some((register.clone(), rival)),
                 Err(LatestLookupError::Base(waits @ BaseError::Waits(_))) => return Err(waits),
@@ -194,7 +194,7 @@ impl UsageCounts {
     }
 
     /// Whether other versions of a register's key matter to its count.
-    fn has_rivals(&self, register: &[u8]) -> bool {
+    fn depends_on_other_versions(&self, register: &[u8]) -> bool {
         let has_versions = |bucket| self.buckets.get(&bucket).is_some_and(|one| one.has_versions);
         bucket_of(register).is_some_and(|id| !version_of(register).is_null() || has_versions(id))
             && self.is_counted(key_of(register))

@@ -105,15 +105,15 @@ impl CensusWalk {
         }
     }
 
-    /// Adds (`comes`) or removes a reference from `register` to `operation`. Ignores registers that
-    /// the scan has not reached, and operations outside the stretch.
-    pub fn name(&mut self, register: &[u8], operation: OperationId, comes: bool) {
+    /// Adds (`is_added`) or removes a reference from `register` to `operation`. Ignores registers
+    /// that the scan has not reached, and operations outside the stretch.
+    pub fn name(&mut self, register: &[u8], operation: OperationId, is_added: bool) {
         let is_inside = (self.first..=self.last).contains(&operation.0);
         if !is_inside || register >= &self.at[..] {
             return;
         }
         let count = self.names.entry(operation).or_default();
-        *count = if comes { *count + 1 } else { count.saturating_sub(1) };
+        *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
         if *count == 0 {
             self.names.remove(&operation);
         }
@@ -182,8 +182,8 @@ mod tests {
         census.name(&[1, 5], operation, true);
         assert_eq!(census.count(operation), 0, "it is asked when the walk comes by");
         census.take(&Page::default(), Bytes::from_static(&[2]));
-        for comes in [true, true, false] {
-            census.name(&[1, 5], operation, comes);
+        for is_added in [true, true, false] {
+            census.name(&[1, 5], operation, is_added);
         }
         assert_eq!(census.count(operation), 1);
         census.name(&[1, 6], operation, false);

@@ -26,7 +26,7 @@ impl FirstPending {
     }
 
     /// Notes a new pending item at or after `key`, which may be below the known start.
-    pub(crate) fn comes(&mut self, key: &[u8]) {
+    pub(crate) fn note_added(&mut self, key: &[u8]) {
         let first = key.first().and_then(|space| self.0.get_mut(space));
         if let Some(first) = first.filter(|first| key < &first[..]) {
             *first = Bytes::copy_from_slice(key);
@@ -46,9 +46,9 @@ mod tests {
         let mut first = FirstPending::default();
         assert_eq!(first.of(UNSETTLED_SPACE)[..], [UNSETTLED_SPACE]);
         first.none_below(UNSETTLED_SPACE, key(5));
-        first.comes(&key(7));
+        first.note_added(&key(7));
         assert_eq!(first.of(UNSETTLED_SPACE), key(5));
-        first.comes(&key(3));
+        first.note_added(&key(3));
         assert_eq!(first.of(UNSETTLED_SPACE), key(3));
         assert_eq!(first.of(REPAIR_SPACE)[..], [REPAIR_SPACE], "each kind is for itself");
     }

@@ -126,33 +126,33 @@ impl TallyWalk {
         }
     }
 
-    /// Counts a pending item that is added (`comes`) or removed. Only repair records have a
+    /// Counts a pending item that is added (`is_added`) or removed. Only repair records have a
     /// counter.
-    pub(crate) fn item(&mut self, key: &[u8], comes: bool) {
+    pub(crate) fn item(&mut self, key: &[u8], is_added: bool) {
         if self.is_behind(key) && key[0] == REPAIR_SPACE {
-            step(&mut self.counted.repairs, 1, comes);
+            step(&mut self.counted.repairs, 1, is_added);
         }
     }
 
-    /// Counts a shard location that is added (`comes`) or removed.
-    pub(crate) fn location(&mut self, key: &[u8], location: &ShardLocation, comes: bool) {
+    /// Counts a shard location that is added (`is_added`) or removed.
+    pub(crate) fn location(&mut self, key: &[u8], location: &ShardLocation, is_added: bool) {
         if !self.is_behind(key) || location.is_none() {
             return;
         }
-        step(&mut self.counted.shards, 1, comes);
-        step(&mut self.counted.used_bytes, location.len(), comes);
+        step(&mut self.counted.shards, 1, is_added);
+        step(&mut self.counted.used_bytes, location.len(), is_added);
         match location {
             ShardLocation::None => {}
             ShardLocation::Inline { segment, len, .. } => {
                 let live = self.segments.entry(*segment).or_default();
-                step(&mut live.0, 1, comes);
-                step(&mut live.1, u64::from(*len), comes);
+                step(&mut live.0, 1, is_added);
+                step(&mut live.1, u64::from(*len), is_added);
             }
             ShardLocation::Extents { extents, .. } => {
                 for extent in extents {
-                    let free = if comes { self.blocks.take(*extent) } else { true };
+                    let free = if is_added { self.blocks.take(*extent) } else { true };
                     debug_assert!(free, "INV-VOL-1: {extent:?} belongs to two shards");
-                    if !comes {
+                    if !is_added {
                         self.blocks.give(*extent);
                     }
                 }
@@ -162,6 +162,6 @@ impl TallyWalk {
 }
 
 /// Adds or subtracts `by`. It saturates at zero, because a wrapped count would be far too high.
-fn step(count: &mut u64, by: u64, comes: bool) {
-    *count = if comes { *count + by } else { count.saturating_sub(by) };
+fn step(count: &mut u64, by: u64, is_added: bool) {
+    *count = if is_added { *count + by } else { count.saturating_sub(by) };
 }

@@ -31,7 +31,7 @@ pub struct ShardSpaceUsage {
 impl ShardSpaceUsage {
     /// Adds a shard location. Its blocks may still seem allocated if corruption kept replay from
     /// releasing them. In that case, `contested` notes their new owner.
-    pub(crate) fn comes(
+    pub(crate) fn note_added(
         &mut self,
         facts: &mut DurableFacts,
         operation: OperationId,
@@ -44,7 +44,7 @@ impl ShardSpaceUsage {
         }
         facts.used_bytes += location.len();
         facts.shards += 1;
-        self.tell(operation, location, true);
+        self.report_location(operation, location, true);
         match location {
             ShardLocation::None => {}
             ShardLocation::Inline { segment, .. } => {
@@ -64,7 +64,7 @@ impl ShardSpaceUsage {
     }
 
     /// Removes a shard location. `batch` is the log batch with the record that removes it.
-    pub(crate) fn goes(
+    pub(crate) fn note_removed(
         &mut self,
         facts: &mut DurableFacts,
         operation: OperationId,
@@ -76,7 +76,7 @@ impl ShardSpaceUsage {
         }
         facts.used_bytes -= location.len();
         facts.shards -= 1;
-        self.tell(operation, location, false);
+        self.report_location(operation, location, false);
         match location {
             ShardLocation::None => {}
             ShardLocation::Inline { segment, .. } => {
@@ -89,11 +89,16 @@ impl ShardSpaceUsage {
     }
 
     /// Reports an added or removed location to the tally and the scrub.
-    fn tell(&mut self, operation: OperationId, location: &ShardLocation, comes: bool) {
+    fn report_location(
+        &mut self,
+        operation: OperationId,
+        location: &ShardLocation,
+        is_added: bool,
+    ) {
         if let Some(tally) = &mut self.tally {
-            tally.location(&LocationRecord::key(operation), location, comes);
+            tally.location(&LocationRecord::key(operation), location, is_added);
         }
-        self.scrub.moved(&LocationRecord::key(operation), location.len(), comes);
+        self.scrub.moved(&LocationRecord::key(operation), location.len(), is_added);
     }
 
     /// Removes a location from the counters, but leaves its blocks allocated, because another shard

@@ -100,12 +100,12 @@ impl ScrubState {
         self.phase = ScrubPhase::Shards;
     }
 
-    /// Records that the shard location at `key` was added (`comes`) or removed.
-    pub fn moved(&mut self, key: &[u8], bytes: u64, comes: bool) {
+    /// Records that the shard location at `key` was added (`is_added`) or removed.
+    pub fn moved(&mut self, key: &[u8], bytes: u64, is_added: bool) {
         if self.phase != ScrubPhase::Shards || bytes == 0 {
             return;
         }
-        if comes {
+        if is_added {
             self.ledger.location_added(key, bytes);
         } else {
             self.ledger.location_removed(key, bytes);

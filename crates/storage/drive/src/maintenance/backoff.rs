@@ -13,7 +13,7 @@ pub(crate) struct RetryBackoff {
 impl RetryBackoff {
     /// Records a failure. The first delay is the lower end of the range `micros`. It doubles with
     /// each further failure, up to the upper end.
-    pub fn meet(&mut self, now: u64, micros: &RangeInclusive<u64>, cause: String) {
+    pub fn note_failure(&mut self, now: u64, micros: &RangeInclusive<u64>, cause: String) {
         let wait = micros.start().saturating_mul(1 << self.times.min(30));
         self.until = now.saturating_add(wait.min(*micros.end()));
         self.times += 1;
