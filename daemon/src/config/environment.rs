@@ -343,7 +343,8 @@ fn meant(rest: &str) -> Option<&'static str> {
     }
     // For example PASSWORD for ROOT_PASSWORD, ADDR for ADDRESS, and VOLUMES_LIST for VOLUMES.
     let part = |known: &&str| {
-        // NAMESPACE or MOUNT alone is unlikely to be about Vault, or PASSWORD about LDAP.
+        // Do not suggest a Vault setting for a bare NAMESPACE or MOUNT, or an LDAP setting for a
+        // bare PASSWORD.
         let ends = known.ends_with(&format!("_{rest}")) && !known.starts_with("LDAP_");
         let ends = ends && (rest.starts_with("VAULT") || !known.starts_with("KMS_VAULT"));
         rest.len() >= 4 && (ends || known.starts_with(rest))

@@ -14,7 +14,7 @@ const CALL_BOUNDS: std::ops::RangeInclusive<usize> = 6..=24;
 
 const MICROS: f64 = 1e6;
 
-/// All families about drives.
+/// All metric families of this node's drives.
 pub fn families(sources: &MetricSources, seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     let mut all = of_drives(sources, seats);
     all.extend(of_devices(seats));

@@ -310,7 +310,8 @@ fn choose_idle_to_dismiss(present: &HashMap<u64, Arc<ClientConnection>>, count: 
     let mut ranked: Vec<_> = idle
         .into_iter()
         .map(|(since, number, network)| {
-            // The number of connections that its network has left when this one is chosen.
+            // Rank each connection by how many its network would have left after closing it, so
+            // that the networks with the most connections lose theirs first.
             let crowd = crowds.get_mut(&network).expect("it was counted");
             *crowd -= 1;
             (Reverse(*crowd), since, number)

@@ -37,7 +37,8 @@ const SLICE_BYTES: usize = 16 << 10;
 /// A slice consists of whole hash blocks. The remainder of a piece is hashed separately.
 const BLOCK_BYTES: usize = 64;
 
-/// A body enters the queue when this many of its bytes wait. Fewer are not worth a lane.
+/// A body enters the queue once this many of its bytes are waiting. Hashing fewer bytes is not
+/// worth the use of a lane.
 const RIPE_BYTES: usize = 256 << 10;
 
 /// The most unhashed bytes of one body. This limits the memory of one upload.

@@ -174,7 +174,8 @@ where
     let outcome = read(get).await;
     let holds = match &outcome {
         Ok(read) => validator.holds(&read.info.meta),
-        // The stored object may be shorter than the one that the client knows.
+        // The range may be invalid only because the object was replaced by a shorter one, so the
+        // validator must still be checked.
         Err(StoreError::InvalidRange { .. }) => {
             validator.holds(&gateway.store.head_object(whole.clone()).await?.info.meta)
         }

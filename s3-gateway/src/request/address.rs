@@ -158,7 +158,7 @@ fn below<'h>(host: &'h str, domain: &str) -> Option<&'h str> {
 /// gateway's own names, except for a node's name below a domain.
 fn buckets_at_the_front(names: &HostNames, host: &str) -> Vec<String> {
     let is_address = host.starts_with('[') || host.parse::<IpAddr>().is_ok();
-    // A node below a domain may have the name of a bucket.
+    // A node's host name, such as `node1.DOMAIN`, can also be read as `BUCKET.DOMAIN`.
     let below_domain = names.domains.iter().find_map(|domain| below(host, domain));
     if names.hosts.iter().any(|name| name == host) && !names.endpoints.iter().any(|it| it == host) {
         return below_domain

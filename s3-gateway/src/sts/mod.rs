@@ -103,7 +103,7 @@ pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
     let whole =
         whole.ok_or_else(|| invalid("InvalidRequest", "the form is truncated or too long"))?;
     let bytes = whole.to_bytes();
-    // Policies see this header, so an unsigned request must not get it.
+    // Policy conditions can test `x-amz-content-sha256`, so it is added only to signed requests.
     let is_signed = parts.headers.contains_key(http::header::AUTHORIZATION)
         || parts.uri.query().is_some_and(|query| query.contains("X-Amz-Signature"));
     if is_signed && !parts.headers.contains_key("x-amz-content-sha256") {

@@ -54,7 +54,8 @@ pub(crate) async fn responds(client: &PooledClient, destination: &RemoteDestinat
         let response = client.exchange(&call, CallBody::Whole(Bytes::new())).await;
         response.is_ok_and(|it| !it.status().is_server_error()).then_some(()).ok_or(())
     };
-    // The client takes its endpoints in turn. One more request covers a closed pooled connection.
+    // The client rotates through its endpoints, so this probes each of them. The extra request
+    // allows for a pooled connection that the server has closed.
     let probes = (0..=destination.endpoints.len()).map(|_| probe().boxed());
     matches!(tokio::time::timeout(PROBE_TIMEOUT, select_ok(probes)).await, Ok(Ok(_)))
 }

@@ -27,7 +27,8 @@ const CONNECTIONS_MAX: usize = 16;
 /// restart repeats little, and a change of the target takes effect.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// How many times a request waits for `RESPONSE_TIMEOUT`, if the server responds to others.
+/// A request waits up to this many times `RESPONSE_TIMEOUT`, as long as the server responds to
+/// other requests.
 const WAITS_MAX: u32 = 5;
 
 pub(crate) struct WebhookClient {

@@ -100,7 +100,8 @@ impl Jobs {
         self.workers.start_after_pause(JobResumer(self.clone()));
     }
 
-    /// A job that has not started. An empty `bucket` stands for all buckets.
+    /// Creates a *draft*, a job that is neither stored nor started. An empty `bucket` stands for
+    /// all buckets.
     #[must_use]
     pub fn draft(&self, kind: &str, bucket: &str, arguments: &[(&str, &str)]) -> JobView {
         let now = self.clock.wall_micros();

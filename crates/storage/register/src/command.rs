@@ -134,7 +134,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// For an Accept that is not sent, the reply that makes its machine draw another ballot.
+    /// The reply to give a machine in place of sending this Accept. It is a refusal, so the machine
+    /// picks another ballot. Returns `None` for other commands.
     #[must_use]
     pub const fn refusal_of_accept(&self) -> Option<Reply> {
         let Self::Accept { entry, .. } = self else { return None };

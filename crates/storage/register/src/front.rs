@@ -100,7 +100,7 @@ impl KeyView {
         entries_mut(&mut self.registers).map(|held| &mut held.entry).find(|entry| entry.id() == id)
     }
 
-    /// Whether the reply shows all that the drive holds up to this position among the versions.
+    /// Whether the reply is complete from the key's first register through `version`.
     #[must_use]
     pub fn covers(&self, version: VersionId) -> bool {
         !self.more || version <= self.end()

@@ -20,7 +20,8 @@ use crate::decide::DriveContext;
 /// all rechecks are dropped, and their healers rewrite the entries instead.
 const RECHECKS_MAX: usize = 4096;
 
-/// The step of a recheck that an Install belongs to. The healer draws a new id for each recheck.
+/// The step of a recheck that an Install belongs to. The healer generates a new ID for each
+/// recheck.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Recheck {
     /// If the purge floor refuses the entry, the healer will read the register again.

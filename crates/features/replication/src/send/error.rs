@@ -77,7 +77,7 @@ impl SendError {
         error.status_from(ServerRole::Destination)
     }
 
-    /// Whether the change lost a race with another one, which is normal unless it goes on.
+    /// Whether the change lost a race with another one, which is normal unless it keeps happening.
     pub(super) fn is_race(&self) -> bool {
         matches!(self, Self::Outdated | Self::NotAdmitted(_) | Self::NeedsSpare(_))
             || self.has_code(replica::STALE)

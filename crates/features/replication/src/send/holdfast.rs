@@ -48,7 +48,8 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
             if change.kind != ChangeKind::Repair {
                 return Ok(());
             }
-            // A repair's delete may have covered a new write by a node whose clock is behind.
+            // A repair's delete may have overwritten a new write from a node whose clock is behind,
+            // so check that the version is still absent at the source.
             match transfer.read_state().await? {
                 SourceState::Present(_) => Err(SendError::Outdated),
                 _ => Ok(()),

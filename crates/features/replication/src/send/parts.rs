@@ -14,7 +14,8 @@ use super::body::{Md5Digest, md5_in, stored_md5};
 /// The size of parts for an object that has none of its own.
 const PART_BYTES: u64 = 8 << 20;
 
-/// Up to this size, such an object is first tried as one part, which saves hashing it again.
+/// Up to this size, an object without parts is first tried as one part, which saves hashing it
+/// again.
 const ONE_PART_BYTES_MAX: u64 = 128 << 20;
 
 pub(super) struct PlannedPart {

@@ -97,7 +97,8 @@ pub(super) struct ReuseScan {
     /// and writes that cannot be sent.
     pub(super) oldest_write_micros: Option<u64>,
     pub(super) writes: BTreeMap<WriteRank, UnsentWrite>,
-    /// By size, the times of each write that was deleted before it was sent, and of that delete.
+    /// The writes that were deleted before they were sent, by object size. Each pair has the time
+    /// of the write and the time of the delete.
     gaps: BTreeMap<u64, Vec<(u64, u64)>>,
     /// The sizes of the writes whose versions were found to be gone during the scan. The scan may
     /// have missed the writes of their new keys.

@@ -51,7 +51,7 @@ pub(super) async fn observe(
     (role, term): (ClusterRole, u64),
     report: &SiteReport,
 ) -> Result<Arc<SiteState>, StoreError> {
-    // A former primary saves all that differs before it follows this site.
+    // A demoted primary saves all versions that differ before it becomes this site's standby.
     let will_rescue = before.role.sends() && role == ClusterRole::Demoted && term == before.term;
     let record = |history: &mut SiteHistory| {
         history.observe(report);

@@ -270,7 +270,8 @@ impl Verifier {
         let now = self.context.clock.wall_micros();
         let postpone = |ledger: &mut RepairLedger| {
             if let Some(complete) = ledger.get_mut(id).and_then(|it| it.complete_micros.as_mut()) {
-                // It must change even if the clock is behind, for `DeliveredRepairs` to notice.
+                // The time must increase even if the clock is behind, so that `DeliveredRepairs`
+                // notices the change.
                 *complete = now.max(*complete + 1);
             }
         };

@@ -98,7 +98,8 @@ impl DestinationScope {
         }
     }
 
-    /// Whether an earlier rule has asked for a version, given when the destination was added.
+    /// Whether an earlier replication rule required this version to be sent. `added_micros` is the
+    /// time at which the destination was added, and older versions count as existing objects.
     pub(super) fn is_owed(&self, version: &ListedVersion, added_micros: u64) -> bool {
         let is_existing = version.object.meta.modified_micros < added_micros;
         let entry = self.config.destination(&self.id);

@@ -131,7 +131,8 @@ fn read(archive: &[u8]) -> AdminResult<ExportFiles> {
     };
     let mut files = ExportFiles::default();
     let entries = archive::read(archive).map_err(|why| unreadable(why.to_owned()))?;
-    // Any other archive would look like the export of a cluster without users.
+    // Require at least one known file. Otherwise, an unrelated archive would be read as the export
+    // of a cluster without users.
     let known = files.write();
     if !entries.iter().any(|(path, _)| known.iter().any(|(known, _)| known == path)) {
         return Err(unreadable("it has no users or policies in iam-assets/".to_owned()));

@@ -188,7 +188,8 @@ impl Actions {
         for text in &action.texts {
             let service = text.split(':').next().unwrap_or_default().to_ascii_lowercase();
             if service == "iam" && is_negated && !denies {
-                // A user who may do everything but manage users at AWS must not manage them here.
+                // At AWS, an Allow with `iam:` actions in `NotAction` withholds user management.
+                // Here that is done with `admin:` actions, so they are excluded too.
                 actions::matching_actions("admin:*").for_each(|action| found.here.insert(action));
             }
             let has_no_resource = match service.as_str() {

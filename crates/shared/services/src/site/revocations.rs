@@ -165,7 +165,7 @@ impl RevocationLog {
         self.insert(&new).await
     }
 
-    /// Removes entries, but not their later repetitions.
+    /// Removes these entries. If the same revocation was logged again later, the newer entry stays.
     ///
     /// # Errors
     /// When the store does not respond.

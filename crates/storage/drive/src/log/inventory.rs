@@ -221,7 +221,8 @@ impl SegmentInventory {
         }
     }
 
-    /// The live share by which a segment is chosen for compaction.
+    /// The sort key for compaction, which is the segment's share of live bytes. An `intact` segment
+    /// above [`DENSE`] ranks as completely live.
     fn rank(&self, id: u32, used: &SegmentUse) -> u16 {
         match used.share() {
             share if share > DENSE && self.intact.contains(&id) => WHOLE,

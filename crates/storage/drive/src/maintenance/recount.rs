@@ -189,7 +189,8 @@ impl Recount {
         if ranges.any(|range| range.is_of_registers() && range.is_unfilled()) {
             return Ok(None);
         }
-        // Void registers, replay over corrupt blocks and unlocated shards leave extra references.
+        // Reference counts can be too high after registers became void, the log was replayed over
+        // corrupt blocks, or shard locations were lost.
         let needs_census =
             core.table.layers.corruption().of_data().any(|range| !range.is_unfilled());
         if needs_census && !core.table.are_references_verified {

@@ -157,7 +157,8 @@ fn ends_cleanly(disk: &dyn Disk, drive: DriveId, segments: &[u32], end: LogPosit
     if is_unused(&block) {
         return true;
     }
-    // Other bytes are normal only in a recycled segment, where older batches follow.
+    // A used block after the log's end is normal only in a recycled segment, which still has
+    // batches from its previous use.
     let is_damaged_header = block[48..64] == end.chain.to_be_bytes()
         || block[32..40] == end.batch.to_be_bytes()
         || tried(0, &block).1 > 0;

@@ -336,7 +336,7 @@ impl<D: Decider> Parked<D> {
         false
     }
 
-    /// Parks a task that is the first of its key.
+    /// Parks a task ahead of all other parked tasks of its key.
     fn park_first(&mut self, decider: &mut D, waiting: ParkedTask<D>) -> Option<u64> {
         let line = waiting.task.line();
         let number = self.park(decider, waiting)?;

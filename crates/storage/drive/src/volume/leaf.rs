@@ -309,7 +309,7 @@ fn next(words: &BitmapWords, from: u32, kind: u64) -> u32 {
     LEAF_BLOCKS
 }
 
-/// The runs of ones.
+/// The runs of taken blocks in a bitmap.
 fn runs_of(words: &BitmapWords) -> impl Iterator<Item = Range<u32>> + '_ {
     let run_from = |at: u32| {
         let first = next(words, at, TAKEN);

@@ -26,7 +26,7 @@ pub(super) const USEFUL_RUN_BLOCKS: u32 = 64;
 #[derive(Debug)]
 struct Map {
     blocks: u32,
-    /// All its leaves. Holes count as taken.
+    /// The volume's taken blocks. Holes count as taken.
     taken: VolumeBlocks,
     /// Blocks that were returned to the file system.
     holes: VolumeBlocks,

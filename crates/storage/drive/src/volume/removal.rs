@@ -50,7 +50,7 @@ impl VolumeSet {
         self.inner.lock().maps.fullness().open()
     }
 
-    /// Whether another volume is due.
+    /// Whether the volumes are so full that another one should be created.
     #[must_use]
     pub(crate) fn wants_more(&self) -> bool {
         self.inner.lock().maps.fullness().wants_more()

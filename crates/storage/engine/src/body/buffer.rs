@@ -117,7 +117,7 @@ impl Buffer {
         self.0.state.lock().client.is_some()
     }
 
-    /// Returns when the client waits for bytes, or has them all.
+    /// Waits until the client needs more bytes, or has received the whole body.
     pub(super) async fn wanted(&self) {
         while !self.is_wanted() && !self.0.state.lock().is_done() {
             self.0.moved.notified().await;

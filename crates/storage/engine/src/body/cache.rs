@@ -201,7 +201,8 @@ impl CacheState {
                 evicted.extend(self.evict(&oldest));
                 continue;
             }
-            // A stripe that is read all the time must not hide the idle ones behind it.
+            // Move a stripe that is in use to the back, so that it does not block the eviction of
+            // the idle stripes behind it.
             if entry.is_referenced {
                 self.clock.push_back(oldest);
             } else {

@@ -17,7 +17,8 @@ pub(crate) struct HedgeBudget {
 }
 
 impl HedgeBudget {
-    /// Counts ordinary blocks. Without debt, this writes to no shared memory.
+    /// Reduces the debt after `blocks` ordinary blocks were read. If there is no debt, this does
+    /// not write to shared memory.
     pub(super) fn earn(&self, blocks: u64) {
         let repay = |debt: u64| (debt > 0).then(|| debt.saturating_sub(blocks));
         let _ = self.debt.fetch_update(Relaxed, Relaxed, repay);

@@ -146,7 +146,7 @@ impl RestoreSources {
         Ok(sources)
     }
 
-    /// Opens spares from block `stripe` on until there are k sources.
+    /// Opens spare shards, starting at block `stripe`, until k shards are open.
     async fn fill(&mut self, stripe: u64) -> Result<(), StoreError> {
         let body = &*self.body.clone();
         let k = usize::from(body.geometry.data_shards);

@@ -387,7 +387,8 @@ impl StripeReader {
         }
     }
 
-    /// Reads spares instead of `shards`, which become the last spares.
+    /// Switches the sources that read `shards` to spare shards. The replaced shards go to the end
+    /// of the list of spares.
     fn replace_with_spares(&mut self, shards: &Range<u8>) {
         for source in self.ready.iter_mut().filter(|source| shards.contains(&source.shard)) {
             self.spares.push_back(source.shard);

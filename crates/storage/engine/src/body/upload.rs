@@ -319,8 +319,9 @@ impl BodyUpload {
     }
 }
 
-/// Sends one stripe down all lanes at once. `blocks` has a buffer for each group of each lane.
-/// Returns the shards that were lost, and why.
+/// Sends one stripe to all nodes concurrently. `lanes` has one stream for each node, and `blocks`
+/// has one buffer for each group of shards in each stream. Returns the shards that were lost, and
+/// why.
 async fn send(
     drives: &SetDrives,
     route: &Route,

@@ -291,7 +291,7 @@ impl Buckets {
             for (key, candidate) in page.entries {
                 let name = String::from_utf8_lossy(&key.name).into_owned();
                 let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
-                // Settings are the bulk of a record.
+                // Drop the settings, because they take most of a record's memory.
                 let bare = |record| BucketRecord { settings: BTreeMap::new(), ..record };
                 records.extend(record.map(|record| (name, bare(record))));
             }

@@ -61,7 +61,7 @@ pub(crate) async fn probe(drives: &SetDrives) {
     drives.has_refused_drive.store(is_refused, Relaxed);
     for (slot, facts) in replies {
         let event = match facts {
-            // A drive that hangs reports its facts, too. While it is suspect, it is not back.
+            // A hung drive still replies to `Facts`, so a suspect drive does not count as healthy.
             Some(Ok(DriveReply::Facts(facts))) if facts.state == DriveState::Suspect => continue,
             Some(Ok(DriveReply::Facts(facts))) if facts.state.serves() => {
                 drives.restarts.note_open_count(facts.drive, facts.open_count);

@@ -126,7 +126,8 @@ impl Moves {
         is_new: bool,
     ) -> Result<u64, StoreError> {
         let now = self.sets.now_micros();
-        // Nodes whose clocks are ahead must not resume before the limit.
+        // Add the maximum clock skew, so that a node whose clock is ahead does not treat the backup
+        // as expired too early.
         let until = now + request.limit.as_micros() as u64 + limits::CLOCK_SKEW_MICROS_MAX;
         let hold_from = |from: u64| request.hold.map_or(0, |hold| from + hold.as_micros() as u64);
         // 1. If a hold was requested, new writes wait until it ends. Writes in flight finish.

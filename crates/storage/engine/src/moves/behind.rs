@@ -34,7 +34,7 @@ pub(super) fn hand_over(
     }
 }
 
-/// The blocker of a bucket whose record is full.
+/// The message for a bucket whose record has no space for more ranges of keys that are left behind.
 pub(super) fn record_full(may_compress: bool) -> String {
     let remedy = if may_compress {
         "give up the unreadable versions for good with `adminctl pool accept-loss`"

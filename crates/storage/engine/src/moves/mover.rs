@@ -264,7 +264,8 @@ impl<'a> Mover<'a> {
         Ok(ownership.taken_over(self.id).expect("there is a window"))
     }
 
-    /// Copies until little is left for the freeze.
+    /// Copies the window without other nodes. Repeats the pass until one is short enough for a
+    /// freeze, at most [`PASSES_MAX`] times.
     async fn copy_alone(
         &self,
         placed: &SubjectRecord,

@@ -111,7 +111,7 @@ impl MoveSubject {
         };
         match self {
             Self::Bucket { .. } => {
-                // INV-MOVE-6: a key's map only rises.
+                // INV-MOVE-6: a key moves only to a map with a higher number.
                 let firsts = ownership.maps().filter(|map| *map < goal).filter_map(first_of);
                 firsts.min_by_key(|(range, _)| range.start.clone())
             }

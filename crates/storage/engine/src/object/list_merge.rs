@@ -305,7 +305,8 @@ impl<T> Merger<T> {
             return MergeStep::Fetch(fetches);
         }
         if self.query.may_end_early {
-            // No other scan has a name before these fetches.
+            // The other scans have no earlier name left, so the next page can start at the lowest
+            // of these fetches.
             self.page.resume_at = fetches.into_iter().map(|fetch| fetch.start).min();
         } else if self.emitted() == self.query.limit {
             self.page.truncated = true;

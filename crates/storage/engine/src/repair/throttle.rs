@@ -125,7 +125,8 @@ const fn width(most: usize, requests: usize) -> usize {
     if beside > AT_ONCE_MIN || most < AT_ONCE_MIN { beside } else { AT_ONCE_MIN }
 }
 
-/// The share of `capacity` that a body takes, so that `at_once` large ones fit if memory allows.
+/// The amount of `capacity` that restoring a body of `size` bytes reserves. It is chosen so that
+/// `at_once` large bodies can be restored concurrently, if memory allows.
 fn body_cost(capacity: usize, at_once: usize, size: u64) -> usize {
     let kib = size.div_ceil(1024).min(STRIPE_KIB_MAX as u64) as usize;
     let share = capacity / at_once * kib.min(LARGE_BODY_KIB) / LARGE_BODY_KIB;

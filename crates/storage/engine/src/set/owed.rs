@@ -71,7 +71,8 @@ impl Drop for ExpectedEvent<'_> {
     }
 }
 
-/// Announces the event of a write that is about to be sent, if its metadata has a note.
+/// If a write's metadata has a note, counts its event as expected, so that the outbox can wait for
+/// it to join a record. Call this before the write is sent.
 pub(super) fn expect_event<'a>(
     set: &'a Set,
     key: &RegisterKey,

@@ -42,7 +42,8 @@ const DIGEST_KEYS_MIN: usize = 64;
 pub(crate) enum OpenEntryPolicy {
     /// They are resolved.
     Resolve,
-    /// As [`Self::Resolve`], and drives may leave out the keys behind delete markers (INV-LIST-5).
+    /// As [`Self::Resolve`], and drives may leave out the keys whose latest version is a delete
+    /// marker (INV-LIST-5).
     ResolveSkippingMarkers,
     /// They are resolved on behalf of the multipart completion that froze their upload. Only drives
     /// that hold the frozen upload are queried.

@@ -98,7 +98,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         loop {
             let seen = drives.seen(&route);
             match self.under_membership(&route).await {
-                // Nothing was written, and drives came or went meanwhile: retry with those left.
+                // Nothing was written, and the drives' health has changed meanwhile. Retry with the
+                // drives that are up now.
                 Err(StoreError::BelowQuorum { .. })
                     if changes < SET_CHANGES_MAX
                         && drives.seen(&route) != seen

@@ -82,7 +82,7 @@ enum AttemptOutcome {
     Overtaken(Arc<Staged>),
 }
 
-/// An attempt that may have left traces.
+/// An attempt with an unknown outcome: some drives may have accepted its entry.
 struct UnknownAttempt {
     machine: UnconditionalWrite,
     /// The draft in the shape that the attempt used.
@@ -233,8 +233,8 @@ impl<'a> Writing<'a> {
         Ok(AttemptOutcome::Written(version))
     }
 
-    /// Decides whether a failed attempt is retried. `traces` says that an earlier attempt may have
-    /// left traces.
+    /// Decides whether a failed attempt is retried. `traces` says that some drives may have
+    /// accepted an earlier attempt.
     async fn after_failure(
         &mut self,
         mut coordinator: QuorumCoordinator<UnconditionalWrite>,

@@ -46,7 +46,8 @@ struct RemoteUpload {
     _stream_permit: StreamPermit,
 }
 
-/// Joined blocks on their way to the socket.
+/// The blocks of several shards in one buffer. The permit is released when the transport drops the
+/// buffer.
 struct JoinedBlocks {
     blocks: Bytes,
     _permit: OwnedSemaphorePermit,

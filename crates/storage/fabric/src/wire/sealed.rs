@@ -157,7 +157,7 @@ pub trait PartMaker: Send + 'static {
     fn part(&mut self, item: Self::Item) -> Option<FramePart>;
 }
 
-/// A body of frames, fed by a queue. A queue that closes resets the stream.
+/// An HTTP body that sends the parts from a queue as frames. Closing the queue resets the stream.
 pub(crate) struct FrameBody<L: PartMaker> {
     opening: Option<Bytes>,
     queue: mpsc::Receiver<QueuedPart<L::Item>>,

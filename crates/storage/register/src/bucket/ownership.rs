@@ -150,7 +150,7 @@ impl Ownership {
         self.window().filter(|window| window.state == WindowState::Frozen)
     }
 
-    /// Whether both place every key by the same map.
+    /// Whether `self` and `other` assign every key to the same map.
     #[must_use]
     pub fn has_ranges_of(&self, other: &Self) -> bool {
         self.ranges == other.ranges
@@ -213,7 +213,8 @@ impl Ownership {
         self.stepped(WindowState::Frozen, WindowState::Copying)
     }
 
-    /// As [`Self::unfrozen`], because the freeze lasted too long.
+    /// Ends a freeze that lasted too long. Unlike [`Self::unfrozen`], this increments the window's
+    /// `thaws`.
     #[must_use]
     pub fn thawed(&self) -> Option<Self> {
         let mut next = self.unfrozen()?;

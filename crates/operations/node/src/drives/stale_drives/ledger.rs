@@ -112,7 +112,7 @@ impl MarkLedger {
         self.version > before
     }
 
-    /// Compares a mark with the past of its drive, if this node has that drive.
+    /// Compares a mark with the recorded progress of its drive, if this node has that drive.
     pub fn check(&mut self, drive: DriveId, mark: Mark) {
         self.drives.entry(drive).or_default().check(mark);
     }

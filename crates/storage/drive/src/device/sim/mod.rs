@@ -293,14 +293,14 @@ impl SimDisk {
         self.shared.sectors.reset();
     }
 
-    /// Length of a file, without counting as a call.
+    /// The length of a file. This does not count as a call to the disk.
     #[must_use]
     pub fn len_of(&self, path: &str) -> Option<u64> {
         let state = self.shared.state.lock();
         state.seen.get(path).map(|inode| state.inodes[inode].len)
     }
 
-    /// Every file there is, without counting as a call.
+    /// The paths of all files. This does not count as a call to the disk.
     #[must_use]
     pub fn files(&self) -> Vec<String> {
         self.shared.state.lock().seen.keys().cloned().collect()

@@ -318,7 +318,8 @@ impl DriveHandle {
         });
     }
 
-    /// Opens a shard on the thread of the caller. Returns `done` when the drive is not idle.
+    /// Opens a shard on the caller's thread. If the drive is busy, this does nothing and gives the
+    /// callback `done` back to the caller.
     pub(crate) fn try_open_shard(&self, read: &ShardRead, done: ShardDone) -> Option<ShardDone> {
         let is_idle = self.queue.len.load(Ordering::Acquire) == 0;
         let Some(cell) = is_idle.then(|| self.shared.cell.try_lock()).flatten() else {

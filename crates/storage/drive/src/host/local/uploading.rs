@@ -213,7 +213,8 @@ fn are_few(hanging: usize, lost: usize, spare: usize, all: usize, waited: Durati
 
 impl ReceivingDrive {
     /// Queues the blocks that `bytes` complete, and returns whether there were any. A target that
-    /// fails or makes no progress is lost from here on, and the others go on.
+    /// fails or makes no progress is marked as lost, and the upload continues with the other
+    /// targets.
     async fn send(&mut self, mut bytes: Bytes) -> bool {
         let mut has_queued = false;
         while let Ok((lane, assembler)) = &mut self.lane

@@ -41,7 +41,7 @@ pub struct StreamResources {
     pub meter: Arc<Meter>,
     /// Limits the bytes of this drive's streams to its share of the node's stream memory.
     pub bytes: Arc<Semaphore>,
-    /// Tells first reads from repeated ones.
+    /// Distinguishes first reads from repeated ones.
     pub(crate) recent_reads: Arc<RecentReads>,
     /// Reads that missed the page cache on their caller's thread and now wait for the device.
     pub(crate) cache_misses: Arc<std::sync::atomic::AtomicUsize>,

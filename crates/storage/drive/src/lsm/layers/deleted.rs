@@ -316,7 +316,8 @@ impl LiveWalk {
         Self { depth, position, end, deleted_read: 0, skips_markers: false }
     }
 
-    /// Makes a walk over fronts skip the keys behind delete markers too.
+    /// If `skips` is set, the walk also skips keys whose latest version is a settled delete marker.
+    /// This applies only to [`Depth::Fronts`].
     pub(crate) fn skipping_markers(self, skips: bool) -> Self {
         Self { skips_markers: skips && self.depth == Depth::Fronts, ..self }
     }

@@ -112,7 +112,8 @@ impl Page {
         }
     }
 
-    /// Ends the page at `next`, and adds the removed keys of the base before that.
+    /// Ends the page at `next`, and adds the removed keys of the base's page `below`. All of them
+    /// are counted, but only the marks before `next` are kept.
     fn end_at(mut self, next: Option<Bytes>, below: &DecodedPage) -> Self {
         let is_inside = |(key, _): &&(Bytes, usize)| next.as_ref().is_none_or(|next| key < next);
         self.removed += below.removed.count;
@@ -121,7 +122,8 @@ impl Page {
         Self { next, ..self }
     }
 
-    /// Takes the items and cuts in order. A cut has no value, and follows the item of its register.
+    /// Removes `items` and `cuts` from the page, and returns them merged in key order. A cut has
+    /// the value `None`, and comes after the item with the same register.
     pub(crate) fn take_with_cuts(
         &mut self,
     ) -> impl Iterator<Item = (Bytes, Option<Arc<Value>>)> + use<> {
@@ -161,7 +163,7 @@ pub(crate) struct Layers {
     looked_up: RefCell<LookupCache>,
     generation: u64,
     publisher: BasePublisher,
-    /// The value of all pending items.
+    /// The one value that all pending items share, because their keys hold all their information.
     pending: Arc<Value>,
     /// Ranges that contain only settled tombstones.
     pub deleted: DeletedRanges,

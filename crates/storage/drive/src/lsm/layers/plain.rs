@@ -26,7 +26,7 @@ pub(crate) struct PlainScan<'a> {
     pub digest: bool,
 }
 
-/// The wanted registers, or all of the range if there are fewer.
+/// The requested number of registers, or fewer if the range ends first.
 pub(crate) struct PlainPage<'a> {
     pub registers: Vec<(&'a Bytes, PlainValue<'a>)>,
     /// The batch that the reply waits for.

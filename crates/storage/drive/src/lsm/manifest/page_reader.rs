@@ -45,7 +45,7 @@ impl OpeningPage {
         self.at.span().map(|span| span.slots[0])
     }
 
-    /// Whether the bytes of `next` follow its own in the file.
+    /// Whether `next` is stored directly after this page in the file.
     fn adjoins(&self, next: &Self) -> bool {
         let behind = self.slot().and_then(|slot| slot.checked_add(1));
         self.at.bytes as usize == PAGE_BYTES && behind.is_some() && behind == next.slot()

@@ -334,7 +334,8 @@ impl Table {
         if record.location != *old || record.references == 0 {
             let key = LocationRecord::key(operation);
             if record.references == 0 && record.location.is_none() && self.layers.is_hidden(&key) {
-                // The old location must not return if its block is read again (INV-FILL-3).
+                // Record a removal, so that the old location does not reappear if the corrupt block
+                // becomes readable again (INV-FILL-3).
                 self.layers.put(key.to_vec().into(), None, basis, false);
             }
             let record =

@@ -59,7 +59,8 @@ impl DestinationReach {
         failed > reached
     }
 
-    /// Whether this node may send for those that are cut off.
+    /// Whether this node has reached the destination reliably enough to send the records of nodes
+    /// that are cut off.
     pub(super) fn is_steady(&self) -> bool {
         let ProbeEnds { reached, failed } = *self.ends.lock();
         reached > failed.map(|at| at + RECOVERY_MICROS)

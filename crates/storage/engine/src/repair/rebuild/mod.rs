@@ -258,7 +258,7 @@ impl Rebuild {
         let ranges = state.plan.iter().flat_map(RebuildPlan::ranges).collect();
         let (epoch, failures) =
             self.prove(ranges, &mut state.unproven).await.map_err(worker_error)?;
-        // A drive that refuses entries does not keep the others from counting.
+        // Finish the rebuild of the complete drives, even if other drives still lack entries.
         self.conclude(epoch, &failures.slots).await.map_err(worker_error)?;
         failures.check()
     }

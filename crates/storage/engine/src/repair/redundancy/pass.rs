@@ -37,7 +37,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// If nothing in a page was healed, the pass rests this many times as long as the page took.
 const REST_FACTOR: u32 = 4;
 
-/// The longest rest, for a page that waited for a hung drive.
+/// Limits the rest, because a page can take very long if a drive hangs.
 const REST_MAX: Duration = Duration::from_secs(10);
 
 /// An error message is truncated to this many characters, to keep the stored record small.
