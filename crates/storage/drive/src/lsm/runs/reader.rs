@@ -214,7 +214,7 @@ impl Run {
             return Ok(block);
         }
         let body = self.body()?;
-        let at = body.separators.block_at(number).expect("who asks has looked at the fences");
+        let at = body.separators.block_at(number).expect("the number is from a separator");
         let mut bytes = vec![0; at.len as usize];
         let read = match mode {
             ReadMode::Waits => body.file.read_at(at.offset, &mut bytes).map(|()| true),
@@ -248,7 +248,7 @@ impl Run {
         let next = body.separators.key(number + 1);
         self.note(CorruptBlockRange {
             run: self.meta.id,
-            start: body.separators.key(number).expect("who asks has looked at the fences"),
+            start: body.separators.key(number).expect("the number is from a separator"),
             end: Some(next.unwrap_or_else(|| just_after(&self.meta.last))),
             highest: self.meta.highest,
             upto: self.meta.lsn_max,
@@ -302,7 +302,7 @@ fn open_body(
     tracing::warn!(
         drive = %env.drive,
         run = meta.id.0,
-        "the footer or the fences of a sorted run are corrupt; rebuilding them from its blocks"
+        "the footer or separators of a sorted run are corrupt; rebuilding them from its blocks"
     );
     let frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes, store)?;
     let has_corrupt_frame = AtomicBool::new(true);

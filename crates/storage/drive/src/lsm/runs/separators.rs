@@ -211,7 +211,7 @@ impl SeparatorIndex for Separators {
 }
 
 /// The panic message for malformed bytes in memory, which only this module writes.
-const SOUND: &str = "fences in memory are what was pushed";
+const SOUND: &str = "separators in memory are intact";
 
 /// Reads the block's length, the shared length and the rest of the key from memory.
 fn read_kept<'a>(input: &mut Reader<'a>) -> (u32, usize, &'a [u8]) {
@@ -400,7 +400,7 @@ fn take_separator<'a>(
     let shared = shared_bytes(last, key);
     let rises = separators.blocks == 0 || last.get(shared) < key.get(shared);
     if offset != separators.end || !rises {
-        return Err(CodecError::Unknown("fence"));
+        return Err(CodecError::Unknown("separator"));
     }
     separators.push(len, key, shared);
     Ok(key)
@@ -416,7 +416,7 @@ pub(super) fn read_separator<'a>(
     let key = input.blob()?;
     Ballot::decode(input)?;
     if !(CHECKSUM_BYTES as u64..=BLOCK_BYTES_MAX as u64).contains(&len) {
-        return Err(CodecError::Unknown("fence"));
+        return Err(CodecError::Unknown("separator"));
     }
     Ok((BlockAt { offset, len: len as u32 }, key))
 }
