@@ -17,6 +17,9 @@ from model_hub import SETTINGS, HubClient, hub_client, write_files
 from test_disk_cache import MIB, Gateway, put, put_parts
 from test_upgrade import restart
 
+# A gateway pauses 50 times as long as its last lookup of a request's keys took, and at most 300 s.
+until_next_pass = partial(until, seconds=300 + TIMEOUT)
+
 
 @pytest.fixture(scope="module")
 def shared_nodes():
@@ -48,7 +51,9 @@ def wait_ready(nodes, gateway, target, **fields):
     def now():
         return progress(nodes, gateway, target)
 
-    until(f"{target} should be ready", lambda: (fields | {"state": "ready"}).items() <= now().items(), details=now)
+    until_next_pass(
+        f"{target} should be ready", lambda: (fields | {"state": "ready"}).items() <= now().items(), details=now
+    )
 
 
 def refused(nodes, *args):
@@ -199,7 +204,9 @@ def test_a_pin_follows_a_move_to_another_pool(start, folder):
         until("the pool should be added", lambda: states() == ["active", "active"])
         nodes.adminctl("pool", "decommission", 0, "--yes")
         until("the pool should retire", lambda: states() == ["retired", "active"])
-        until("the new bytes should be cached", lambda: gateway.metric("disk_cache_written_bytes_total") >= 2 * 3 * MIB)
+        until_next_pass(
+            "the new bytes should be cached", lambda: gateway.metric("disk_cache_written_bytes_total") >= 2 * 3 * MIB
+        )
         until("the pass should end", lambda: gateway.metric("disk_cache_missing_bytes") == 0)
         assert written < 4 * MIB
         assert is_cached(gateway, "moved", body)
@@ -226,7 +233,7 @@ def test_warm_names_each_gateway_that_lacks_the_data(nodes, start, folder):
     assert fault["remedy"]["kind"] == "hardware"
     assert f"is incomplete on gateway {broken.name}" in pin["what"]
     (folder / "disk").mkdir()
-    until("the problems should end", lambda: problems(nodes) == [])
+    until_next_pass("the problems should end", lambda: problems(nodes) == [])
 
 
 @pytest.mark.long("CI checks the ageing of reports in a unit test")

@@ -244,7 +244,8 @@ def test_a_missing_or_shared_directory_is_reported_and_retried(nodes, start, fol
     assert second.load("shared", body) > MIB
     first.daemon.stop()
     assert second.healthy().load("shared", body) < MIB
-    shutil.rmtree(folder / "disk/cache/holdfast-cache")
+    # It is moved first, because the gateway would recreate its lock file during the deletion.
+    shutil.rmtree((folder / "disk/cache/holdfast-cache").rename(folder / "removed"))
     second.load("shared", body)
     until("it should start again", lambda: second.load("shared", body) < MIB)
 

@@ -51,7 +51,7 @@ def test_plain_http_on_loopback_does_not_count_as_tls(nodes, gateway):
     wait_ready(daemon, port)
     plain = s3_at(nodes, port)
     assert read_model(plain) == BODY
-    assert f"http://127.0.0.1:{port}" in daemon.output()
+    until("it should log its URL", lambda: f"http://127.0.0.1:{port}" in daemon.output(), details=daemon.output)
     with pytest.raises(ClientError, match="SSE-C needs HTTPS"):
         plain.put_object(Bucket="models", Key="c", Body=b"x", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
 

@@ -93,7 +93,7 @@ def test_deletes_reach_a_full_standby_and_a_renamed_object_keeps_a_name(sites):
     proxy.intercept = lambda it: it.method == "PUT" and setattr(it, "refusal", (507, "XMinioStorageFull"))
     s3.put_object(Bucket="data", Key="new", Body=b"alike")
     s3.copy_object(Bucket="data", Key="new-name", CopySource="data/renamed")
-    assert wait_for_command(primary, "the destination is full") == ["site", "remove"]
+    assert wait_for_command(primary, "fails, because the destination is full") == ["site", "remove"]
     for key in ["renamed", *(f"old/{number}" for number in range(4))]:
         s3.delete_object(Bucket="data", Key=key)
     s3.delete_object(Bucket="dropped", Key="key")
@@ -116,7 +116,7 @@ def test_a_full_standby_keeps_every_renamed_object_of_one_size(sites):
     proxy.intercept = lambda it: it.method == "PUT" and setattr(it, "refusal", (507, "XMinioStorageFull"))
     for key in old:
         s3.copy_object(Bucket="data", Key=f"new/{key}", CopySource=f"data/{key}")
-    wait_for_command(primary, "the destination is full")
+    wait_for_command(primary, "fails, because the destination is full")
     proxy.requests.clear()
     for key in [*old, "unused"]:
         s3.delete_object(Bucket="data", Key=key)

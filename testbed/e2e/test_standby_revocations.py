@@ -195,6 +195,8 @@ def test_revocations_name_the_site_that_lacks_them_and_reach_it_later(sites):
         until("a removed administrator should change nothing", lambda site=site: can_read(site, users["victim"]))
         notes = "\n".join(status(site)["notes"])
         assert all(f"author {name}:" in notes for name in ("admin", "detached", "rotated", "root"))
+    # The bucket's tags are sent after the users.
+    wait_caught_up(a)
     a.adminctl("replicate", "verify")
     a.adminctl("user", "enable", "disabled")
     until("the primary should have the last word", lambda: can_read(b, users["disabled"]))
