@@ -135,9 +135,10 @@ def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
     daemon = store.serve()
     store.s3.create_bucket(Bucket="data")
     store.s3.put_object(Bucket="data", Key="key", Body=b"kept", ServerSideEncryption="AES256")
-    store.ask("user", "add", "reader")
     store.adminctl("kms", "export", folder / "ring")
     assert store.ask("drive", "accept", "--dry-run")["sets"] == []
+    # The node usually stops before it has settled this write (INV-REG-10).
+    store.ask("user", "add", "reader")
     daemon.stop()
     for path in folder.glob("drive*/log/*.seg"):
         for found in re.finditer(b'HFUSERS|"wrapped"', path.read_bytes()):

@@ -6,6 +6,7 @@
 //! ```text
 //! start -> Ballot -> Prepare, evaluate the replies
 //!                      |- settled or absent, and nothing to do (see ResolveMode) --> done
+//!                      |- chosen, but corrupt before its Settle (sweeps only) ----> done
 //!                      |- fewer than k_v shards ----------------------------------> Failure::Short
 //!                      `- otherwise adopt: Accept, with restored shards where they are missing
 //!                               |- A_v holders -----------------------------------> done
@@ -216,12 +217,34 @@ impl Resolve {
             if !round.waiting.is_empty() {
                 return self.wait(round, ballot, Step::Wait);
             }
+            if matches!(self.reach, ResolveMode::Sweep(_)) && self.is_corrupt(&round, &head) {
+                let head = Candidate { verdict: Verdict::Settled, ..head };
+                return self.end(LateReplies::known(&head), Ok(Some(head)));
+            }
             return self.fail(Failure::Short { operation: head.entry.operation, need, have });
         }
         let (adopting, commands) = Adopting::begin(self.drives, head, ballot, None);
         self.round.0 += 1;
         self.phase = ResolvePhase::Adopting(adopting);
         Step::Send { round: self.round, commands }
+    }
+
+    /// Whether an open head with too few shards was chosen, and lost them before it was settled
+    /// (INV-REG-10). It may have been acknowledged, so it cannot be given up, and nothing can adopt
+    /// it. Once it is settled, it is listed, quarantined and deleted like any corrupt version. Its
+    /// Settle names fewer than `A_v` holders, so the drives keep the previous value.
+    fn is_corrupt(&self, round: &ViewRound, head: &Candidate) -> bool {
+        let has_accepted = |answer: &&Answer| {
+            let Answer::View(view) = answer else { return false };
+            let register = view.registers.get(&head.version);
+            let held = register.and_then(|it| it.of_operation(head.entry.operation));
+            held.is_some_and(|held| held.entry.ballot == head.entry.ballot)
+        };
+        let quorum = self.drives.quorum;
+        let need = quorum.acknowledged(head.entry.data_shards());
+        head.verdict == Verdict::Open
+            && round.counting() == quorum.n()
+            && round.answers.iter().filter(has_accepted).count() >= usize::from(need)
     }
 
     fn after_adopt(&mut self, mut adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {

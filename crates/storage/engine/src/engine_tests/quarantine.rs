@@ -1,11 +1,17 @@
 //! The quarantine lists versions that cannot be restored, and drops them when that changes.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use holdfast_types::{
     Keyspace, NodeIndex, OperationId, RegisterKey, VersionId, view::QuarantineRow,
 };
 
-use super::{World, register};
-use crate::testing::{bucket_stamp, pattern};
+use super::{World, register, thin::interrupt_put};
+use crate::{
+    Knobs,
+    testing::{Cluster, bucket_stamp, pattern},
+};
 
 /// Loses the shards that `drives` have of a key.
 async fn lose(world: &World, key: &str, drives: &[usize]) {
@@ -31,10 +37,14 @@ async fn heal(world: &World) {
 
 /// Reports every shard as unreadable, as a reader would, so that each drive checks its own.
 async fn read(world: &World, key: &str) {
-    let (key, operation) = (register(key), world.operation(key).await);
+    report_shards(world, key, world.operation(key).await).await;
+}
+
+async fn report_shards(world: &World, key: &str, operation: OperationId) {
+    let key = register(key);
     let set = world.engine.sets().of(&key).drives.clone();
     let route = set.route(&key).unwrap();
-    for shard in 0..4 {
+    for shard in 0..set.n() {
         let version = VersionId::NULL;
         let suspected =
             crate::drives::corruption_reports::UnreadableShard { version, operation, shard };
@@ -78,6 +88,35 @@ async fn what_nobody_can_restore_is_on_record_until_it_is_gone() {
     assert!(world.engine.quarantine.restore(&rows[0].register).await.is_err(), "not on record");
 }
 
+/// INV-REG-10. Regression: a node stopped right after it had acknowledged a write, whose shards
+/// then became corrupt. The version was never quarantined, and its bucket could not be listed.
+#[tokio::test(start_paused = true)]
+async fn a_version_that_is_corrupted_before_it_is_settled_is_quarantined() {
+    for (drives, intact) in [(1, 0), (2, 0), (4, 0), (4, 1)] {
+        let cluster = Cluster::new(1, drives);
+        let engine = cluster.engine(Some(NodeIndex(0)), 1, Knobs::default());
+        let world = World { engine, nodes: cluster.nodes.clone() };
+        world.put("k", &pattern(2, 200_000)).await.unwrap();
+        let operation = interrupt_put(&world, &pattern(3, 200_000), 1).await;
+        for (node, drive) in &world.drives()[intact..] {
+            assert!(node.with_drive(*drive, |drive| drive.lose_shard(operation)));
+        }
+        report_shards(&world, "k", operation).await;
+        tokio::time::sleep(Duration::from_secs(30)).await;
+
+        let rows = on_record(&world).await;
+        let listed: Vec<_> = rows.iter().map(|row| (&*row.key, row.good as usize)).collect();
+        assert_eq!(listed, [("k", intact)], "{drives} drives");
+        assert!(world.get("k").await.is_err(), "the older value must not return");
+        let set = world.engine.sets().of(&register("k"));
+        let page = set.scan(bucket_stamp(), Keyspace::Object, Bytes::new(), None, 10).await;
+        assert_eq!(page.unwrap().entries[0].0, register("k"));
+        world.delete("k").await.unwrap();
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert_eq!(on_record(&world).await, []);
+    }
+}
+
 /// Two of four shards are lost and a third drive is offline. The version is not quarantined,
 /// because that drive may have its shard.
 #[tokio::test(start_paused = true)]
@@ -91,7 +130,7 @@ async fn nothing_is_given_up_while_a_drive_is_silent() {
     heal(&world).await;
     assert_eq!(on_record(&world).await, []);
     world.nodes[1].set_all_down(false);
-    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
     heal(&world).await;
     assert_eq!(on_record(&world).await, []);
     assert!(world.get("k").await.unwrap() == pattern(3, 200_000));

@@ -9,7 +9,9 @@ use holdfast_engine_api::{
     StoreError,
     api::{Conditions, EtagCondition, PutObject},
 };
-use holdfast_types::{Ballot, DriveId, Keyspace, SetIndex, ShardIndex, VersionId, WriterId};
+use holdfast_types::{
+    Ballot, DriveId, Keyspace, OperationId, SetIndex, ShardIndex, VersionId, WriterId,
+};
 use tokio::time::timeout;
 
 use super::{World, healing::is_whole, register};
@@ -33,7 +35,7 @@ enum Observer {
 const OBSERVERS: [Observer; 3] = [Observer::Get, Observer::List, Observer::Condition];
 
 /// Leaves the key `k` as if its writer had died after reaching the first `nodes` nodes.
-pub(super) async fn interrupt_put(world: &World, bytes: &Bytes, nodes: usize) {
+pub(super) async fn interrupt_put(world: &World, bytes: &Bytes, nodes: usize) -> OperationId {
     world.put("twin", bytes).await.unwrap();
     let scope = bucket_stamp();
     let key = register("k");
@@ -63,6 +65,7 @@ pub(super) async fn interrupt_put(world: &World, bytes: &Bytes, nodes: usize) {
         replies.await.remove(0).1.unwrap();
     }
     world.settle().await;
+    operation
 }
 
 async fn observe(world: &World, observer: Observer, bytes: &Bytes) {
