@@ -1,14 +1,7 @@
 //! [`CacheAgent`]: the worker that warms a gateway's disk cache. It also runs on a gateway without
 //! a disk cache, to report that there is none.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_diagnosis::{GatewayCacheView, WarmProgress, WarmState};
 use holdfast_disk_cache::DiskCache;
@@ -39,7 +32,8 @@ pub struct CacheAgent {
     documents: CacheDocuments,
     /// `None` without a disk cache.
     context: Option<Arc<WarmContext>>,
-    has_joined: AtomicBool,
+    /// Cancelled once the gateway is listed.
+    joined: CancellationToken,
     /// By the ID of the request.
     tasks: Mutex<BTreeMap<String, RunningWarm>>,
 }
@@ -69,7 +63,7 @@ impl CacheAgent {
             instance: format!("{:016x}", random.next_u64()),
             documents: CacheDocuments::new(engine.store.clone(), clock.clone()),
             context: cache.map(|cache| WarmContext::new(engine, cache, workers, clock)),
-            has_joined: AtomicBool::new(false),
+            joined: CancellationToken::new(),
             tasks: Mutex::default(),
         });
         workers.start(CacheWorker { agent: agent.clone(), reported: None, healthy_seconds: None });
@@ -78,12 +72,7 @@ impl CacheAgent {
 
     /// Waits briefly until the gateway is listed, so that no `cache warm` overlooks a ready one.
     pub async fn wait_until_listed(&self) {
-        let listed = async {
-            while !self.has_joined.load(Relaxed) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let _ = tokio::time::timeout(CHANGE_TIMEOUT, listed).await;
+        let _ = tokio::time::timeout(CHANGE_TIMEOUT, self.joined.cancelled()).await;
     }
 
     /// Removes the gateway from the list, after its worker was stopped. If that fails, the gateway
@@ -116,7 +105,7 @@ impl CacheAgent {
         let mut gone = self.documents.reports(plan).await?;
         // At its start, a gateway replaces its predecessor. If that is in fact another running
         // gateway of the same name, the other one joins again, and then both are listed.
-        let is_new = !self.has_joined.load(Relaxed);
+        let is_new = !self.joined.is_cancelled();
         gone.retain(|report| {
             now.abs_diff(report.written_seconds) >= GONE_SECONDS
                 || (is_new && report.view.name == self.name)
@@ -213,7 +202,7 @@ impl Worker for CacheWorker {
     }
 
     fn pause(&self) -> Duration {
-        Duration::from_millis(if self.agent.has_joined.load(Relaxed) { 1_000 } else { 200 })
+        Duration::from_millis(if self.agent.joined.is_cancelled() { 1_000 } else { 200 })
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
@@ -225,7 +214,7 @@ impl Worker for CacheWorker {
             Some((slot, _)) => *slot,
             None => agent.join(&plan).await?,
         };
-        agent.has_joined.store(true, Relaxed);
+        agent.joined.cancel();
         let mut view = agent.view(now);
         let healthy = self.healthy_seconds.filter(|_| !view.fault.is_empty()).unwrap_or(now);
         self.healthy_seconds = Some(healthy);
