@@ -68,7 +68,9 @@ pub(crate) async fn run(
         }
         (report, _) => report?,
     };
-    crate::site::warn_of_revocations(&client).await;
+    if !args.dry_run {
+        crate::site::warn_of_revocations(&client).await;
+    }
     let is_ignored = serde_json::from_slice::<ApplyReport>(&report)?.omitted_grants.is_none();
     if let Some(path) = path.filter(|_| is_ignored && args.action() != OmittedAction::Report) {
         let why = "the node took the file, but its release ignores omitted grants; upgrade it";
