@@ -29,7 +29,7 @@ pub(crate) async fn run(
     let report = report(client, names).await?;
     let is_good = !report.has_failed();
     let text = if json {
-        serde_json::to_string_pretty(&report).expect("texts are JSON")
+        serde_json::to_string_pretty(&report).expect("the report serializes to JSON")
     } else {
         report.text()
     };

@@ -46,7 +46,7 @@ pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
         report.checks.push(no_volumes(facts.folders.is_empty()));
     }
     let code = if report.has_failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-    let as_json = || serde_json::to_string_pretty(&report).expect("texts are JSON");
+    let as_json = || serde_json::to_string_pretty(&report).expect("the report serializes to JSON");
     crate::print(&if json { as_json() } else { report.text() }, code)
 }
 

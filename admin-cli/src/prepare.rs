@@ -104,7 +104,8 @@ pub(crate) fn run(asked: &PrepareArgs, json: bool) -> ExitCode {
 fn plan_and_apply(asked: &PrepareArgs, json: bool) -> Result<String, String> {
     let machine = Computer::here();
     let (request, plan) = planned(&machine, asked, &asked.erase)?;
-    let as_json = |plan: &Plan| serde_json::to_string_pretty(plan).expect("texts are JSON");
+    let as_json =
+        |plan: &Plan| serde_json::to_string_pretty(plan).expect("the plan serializes to JSON");
     let open: Vec<&DrivePlan> = plan.jobs.iter().filter(|job| !job.is_done()).collect();
     let is_used = |directory: &&String| directory.starts_with(&asked.mount_prefix);
     if let (Some(other), None) = (request.volumes.first(), request.volumes.iter().find(is_used)) {

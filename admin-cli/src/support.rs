@@ -71,7 +71,7 @@ struct BundleFile {
 pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, ClientError> {
     let now = OffsetDateTime::now_utc();
     let date = now.format(format_description!("[year][month][day]-[hour][minute][second]"));
-    let date = date.expect("the format has nothing that a date lacks");
+    let date = date.expect("the date has every field of the format");
     let out = asked.out.clone();
     let out = out.unwrap_or_else(|| format!("holdfast-support-{date}.tar.gz").into());
     let entries = gather(client).await?;

@@ -89,7 +89,7 @@ pub(crate) async fn run(
     asked: &Trace,
     json: bool,
 ) -> Result<Infallible, ClientError> {
-    let filter = serde_json::to_string(&asked.filter()).expect("filters are plain values");
+    let filter = serde_json::to_string(&asked.filter()).expect("the filter serializes to JSON");
     let query = [("filter", filter.as_str())];
     let feed = client.follow(PATH, &query).await?;
     tokio::select! {
@@ -107,7 +107,7 @@ async fn print_all(
     let notice = |error: String, is_back| {
         let node = client.endpoint().to_owned();
         let notice = RequestStreamNotice { node, error, is_back, missed: 0 };
-        serde_json::to_vec(&notice).expect("notices are plain values")
+        serde_json::to_vec(&notice).expect("the notice serializes to JSON")
     };
     loop {
         let ended = print_lines(&mut feed, json).await?;

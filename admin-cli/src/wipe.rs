@@ -79,8 +79,9 @@ fn confirm_and_wipe(
         }
         drives.extend(drive(path)?);
     }
-    let as_json =
-        |drives: &[WipedDirectory]| serde_json::to_string_pretty(drives).expect("texts are JSON");
+    let as_json = |drives: &[WipedDirectory]| {
+        serde_json::to_string_pretty(drives).expect("the list serializes to JSON")
+    };
     let is_blank = |path: &&str| !drives.iter().any(|drive| volume_of(&drive.path) == *path);
     let mounted = check_mounted(directories.iter().copied().filter(is_blank));
     let Some(first) = drives.first() else {

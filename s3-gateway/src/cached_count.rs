@@ -66,7 +66,7 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
 
     /// The last count, for a caller that polls; `None` until the first one is finished.
     pub(crate) async fn follow(&self) -> Option<Arc<T>> {
-        let age = u64::try_from(FOLLOWED_AGE.as_micros()).expect("minutes fit");
+        let age = u64::try_from(FOLLOWED_AGE.as_micros()).expect("the age fits in a u64");
         let counting = self.begin_unless_within(age);
         let is_first = self.state.lock().last.is_none();
         if let Some(counting) = counting.filter(|_| is_first) {

@@ -171,5 +171,5 @@ pub(super) async fn digest_body(body: MinioBody) -> Result<[u8; 16], CallError> 
 }
 
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    holdfast_blocking::spawn(work).await.expect("the reader of drives does not panic")
+    holdfast_blocking::spawn(work).await.expect("reading the drives does not panic")
 }

@@ -103,7 +103,7 @@ fn is_as_planned(job: &DrivePlan) -> Result<(), String> {
     }
     let path = format!("/dev/{}", job.disk);
     // `O_EXCL` fails if the disk or one of its partitions is in use, even in another container.
-    let exclusive = i32::try_from(OFlags::EXCL.bits()).expect("a flag of open");
+    let exclusive = i32::try_from(OFlags::EXCL.bits()).expect("O_EXCL fits in an i32");
     let file = OpenOptions::new().read(true).write(true).custom_flags(exclusive).open(&path);
     let file = file.map_err(|error| format!("{path} is in use: {error}"))?;
     let is_empty =
@@ -190,7 +190,7 @@ fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> i
     let _ = fs::remove_file(&new);
     write(&new, &edit(&before))?;
     fs::rename(&new, &table)?;
-    let directory = table.parent().expect("a file is in a folder");
+    let directory = table.parent().expect("a file has a parent directory");
     eprintln!("{}: {change}; backup: {}", table.display(), backup.display());
     File::open(directory)?.sync_all()
 }

@@ -96,7 +96,9 @@ impl Refresh {
             let now = look().await?;
             let rates = compare(&before, &now);
             if json {
-                return Ok(serde_json::to_string_pretty(&rates).expect("rates are plain values"));
+                return Ok(
+                    serde_json::to_string_pretty(&rates).expect("the rates serialize to JSON")
+                );
             }
             if is_once {
                 return Ok(text(&rates));

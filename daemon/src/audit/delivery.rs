@@ -79,7 +79,7 @@ impl AuditDelivery {
     async fn send_batches(&mut self) -> Result<(), String> {
         while let Some(batch) = self.batches.last() {
             let rejection = send(&mut *self.receiver, batch, &mut self.retry_after).await?;
-            let mut batch = self.batches.pop().expect("it was just sent");
+            let mut batch = self.batches.pop().expect("a batch was just sent");
             match rejection {
                 None => self.has_accepted = true,
                 Some(_) if batch.len() > 1 => {

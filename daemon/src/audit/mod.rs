@@ -205,7 +205,7 @@ impl Worker for AuditCollector {
 }
 
 fn offer(queues: &[Arc<AuditQueue>], event: &impl Serialize) {
-    let event = document(event).expect("views are plain values");
+    let event = document(event).expect("the view serializes to JSON");
     queues.iter().for_each(|queue| queue.offer(event.clone()));
 }
 

@@ -79,7 +79,7 @@ impl AuditQueue {
             missed,
             ..RequestStreamNotice::default()
         };
-        document(&notice).expect("notices are plain values")
+        document(&notice).expect("the notice serializes to JSON")
     }
 
     /// Marks the end of the documents.

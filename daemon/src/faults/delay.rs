@@ -49,7 +49,7 @@ impl DelayLine {
         if due > Instant::now() {
             ready!(self.timer.insert(Box::pin(sleep_until(due))).as_mut().poll(context));
         }
-        let mut piece = self.pieces.pop_front().expect("the front was just seen").1?;
+        let mut piece = self.pieces.pop_front().expect("the queue is not empty").1?;
         let len = piece.len().min(buffer.remaining());
         buffer.put_slice(&piece[..len]);
         piece.advance(len);

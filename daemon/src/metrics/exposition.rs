@@ -144,7 +144,11 @@ impl MetricFamily {
 
     /// Adds the samples of one histogram.
     pub(crate) fn add_histogram(&mut self, labels: &Labels, times: &Histogram<'_>) {
-        assert_eq!(times.cumulative.len(), times.seconds_max.len() + 1, "the last count is of all");
+        assert_eq!(
+            times.cumulative.len(),
+            times.seconds_max.len() + 1,
+            "a histogram ends with the +Inf bucket"
+        );
         let all = times.cumulative.last().copied().unwrap_or_default();
         let bounds = times.seconds_max.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
         for (bound, count) in bounds.zip(times.cumulative) {

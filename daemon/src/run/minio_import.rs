@@ -60,7 +60,7 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
     }
     Box::pin(check_ldap_users(process, running)).await;
     let state = MinioSourceState::read(drives).await;
-    let record = serde_json::to_vec(&state.as_ref().ok()).expect("it has only plain values");
+    let record = serde_json::to_vec(&state.as_ref().ok()).expect("the value serializes to JSON");
     let recording = store.replace_document(FINISHED_DOCUMENT, absent, record.into());
     recording.await.map_err(store_failure)?;
     match state {
@@ -221,8 +221,8 @@ async fn run_step(process: &Process, step: &str, drives: &str) -> Result<bool, F
         .kill_on_drop(true)
         .spawn()
         .map_err(failure)?;
-    let stdout = log_lines(step, child.stdout.take().expect("it is piped"));
-    let stderr = log_lines(step, child.stderr.take().expect("it is piped"));
+    let stdout = log_lines(step, child.stdout.take().expect("stdout is piped"));
+    let stderr = log_lines(step, child.stderr.take().expect("stderr is piped"));
     let (status, (), ()) = tokio::try_join!(child.wait(), stdout, stderr).map_err(failure)?;
     if !status.success() {
         tracing::warn!("`adminctl import {step}` ended with {status}");

@@ -167,7 +167,7 @@ impl DriveOpener<'_> {
         self.sizes.follow(&document.layout, me);
         self.sizes.include(&startup.directories.paths());
         self.sizes.measure().await;
-        let surveyed = surveyed.expect("looking at folders does not panic");
+        let surveyed = surveyed.expect("accessing the directories does not panic");
         let layout = &document.layout;
         let level = &startup.level.level;
         let drives =
@@ -212,7 +212,7 @@ async fn publish_incarnations(
         known.keep(&directories)
     };
     let kept = holdfast_blocking::spawn(keep).await;
-    if let Err(why) = kept.expect("keeping a file does not panic") {
+    if let Err(why) = kept.expect("saving a file does not panic") {
         tracing::warn!("{why}");
     }
     incarnations::exchange(&startup.incarnations, peers, &own, incarnations::TIMEOUT).await;

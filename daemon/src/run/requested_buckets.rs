@@ -36,5 +36,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce(String) -> T + Send + 'static,
 ) -> T {
     let path = path.to_owned();
-    holdfast_blocking::spawn(move || work(path)).await.expect("looking at folders does not panic")
+    holdfast_blocking::spawn(move || work(path))
+        .await
+        .expect("accessing the directories does not panic")
 }

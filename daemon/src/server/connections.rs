@@ -312,7 +312,7 @@ fn choose_idle_to_dismiss(present: &HashMap<u64, Arc<ClientConnection>>, count: 
         .map(|(since, number, network)| {
             // Rank each connection by how many its network would have left after closing it, so
             // that the networks with the most connections lose theirs first.
-            let crowd = crowds.get_mut(&network).expect("it was counted");
+            let crowd = crowds.get_mut(&network).expect("the connection's network is tracked");
             *crowd -= 1;
             (Reverse(*crowd), since, number)
         })

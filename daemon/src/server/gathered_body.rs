@@ -124,7 +124,7 @@ impl Buf for GatheredPieces {
     }
 
     fn advance(&mut self, mut count: usize) {
-        self.remaining = self.remaining.checked_sub(count).expect("within the pieces");
+        self.remaining = self.remaining.checked_sub(count).expect("`count` bytes remain");
         while count >= self.first.len() {
             count -= self.first.len();
             self.first = self.rest.pop_front().unwrap_or_default();

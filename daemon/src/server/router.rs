@@ -149,7 +149,7 @@ impl RequestRouter {
     /// Opens S3, the metrics and the model hub. This happens once.
     pub fn install(&self, gateway: GatewayService, admin: Arc<Admin>, metrics: Metrics, hub: Hub) {
         assert!(self.hub.set(hub).is_ok(), "the model hub is opened once");
-        assert!(self.admin.set(admin).is_ok(), "the administration is opened once");
+        assert!(self.admin.set(admin).is_ok(), "the admin API is opened once");
         assert!(self.metrics.set(metrics).is_ok(), "the metrics are opened once");
         assert!(self.gateway.set(gateway).is_ok(), "S3 is opened once");
     }
@@ -226,7 +226,7 @@ impl RequestRouter {
         request: Request<Incoming>,
         client: Arc<ClientConnection>,
     ) -> Result<Response<HeldBody>, Infallible> {
-        let mut fabric = self.fabric.clone().expect("it was looked for");
+        let mut fabric = self.fabric.clone().expect("the caller checked that the fabric is set");
         let answer = fabric.call(request).await?;
         if answer.extensions().get::<AuthenticatedPeer>().is_some() {
             client.mark_as_peer();
@@ -306,7 +306,7 @@ impl RequestRouter {
                 unavailable("ServiceUnavailable", "The node is importing from MinIO; see its log.")
             }
             (None, Some(gateway)) if is_hub_path(request.uri().path()) && !is_key(gateway) => {
-                let hub = self.hub.get().expect("it is opened before S3");
+                let hub = self.hub.get().expect("the model hub is opened before S3");
                 return hub.handle(request).await.map(|body| Either::Left(Either::Right(body)));
             }
             (None, Some(gateway)) => {

@@ -98,7 +98,7 @@ fn go_away() -> Vec<u8> {
     let mut payload = vec![0; 4];
     payload.extend(INADEQUATE_SECURITY.to_be_bytes());
     payload.extend(TLS_MARK.as_bytes());
-    let length = u8::try_from(payload.len()).expect("a short reason");
+    let length = u8::try_from(payload.len()).expect("the reason is under 256 bytes");
     let mut frames = SETTINGS.to_vec();
     frames.extend([0, 0, length, 7, 0, 0, 0, 0, 0]);
     frames.extend(payload);

@@ -32,7 +32,7 @@ impl Clock for SystemClock {
 
     fn boottime_micros(&self) -> u64 {
         let since = Duration::try_from(clock_gettime(ClockId::Boottime));
-        let since = since.expect("the kernel counts it from zero on");
+        let since = since.expect("the clock is never negative");
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 }

@@ -236,7 +236,7 @@ impl BucketDocuments<'_> {
         let input = CreateBucketInput { bucket: name.to_owned(), ..Default::default() };
         let asked = self.asking("CreateBucket", name, input)?;
         let authority = asked.extensions.get::<Arc<RequestAuthorizer>>();
-        check_new_bucket(authority.expect("whoever asks has one")).await?;
+        check_new_bucket(authority.expect("every request has an authorizer")).await?;
         self.operations.create_bucket(asked).await.map(drop)
     }
 

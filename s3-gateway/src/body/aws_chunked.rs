@@ -252,7 +252,10 @@ impl AwsChunkedBody {
         let part = self.chunks.split_off(self.whole_chunks());
         let Some(chain) = &mut self.chain else { return Ok(()) };
         let mut chunks = std::mem::replace(&mut self.chunks, part);
-        assert!(chunks.iter().skip(1).all(|chunk| chunk.passed.is_none()), "others passed first");
+        assert!(
+            chunks.iter().skip(1).all(|chunk| chunk.passed.is_none()),
+            "only the first chunk can have been passed on already"
+        );
         let passed = chunks.first_mut().and_then(|chunk| chunk.passed.take());
         let data: Vec<Vec<Bytes>> = chunks.iter_mut().map(Chunk::take).collect();
         let held = &data[usize::from(passed.is_some())..];

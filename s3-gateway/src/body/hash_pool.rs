@@ -237,7 +237,7 @@ static POOL: LazyLock<HashPool> = LazyLock::new(|| {
 /// Computes [`HashPool::workers_max`]: at most half of the processors, rounded up, so that the rest
 /// are left for requests. [`HashPool::shape`] may allow more workers than this.
 fn workers(processors: usize, lanes: usize) -> usize {
-    assert!(lanes > 0, "a worker hashes something");
+    assert!(lanes > 0, "a hash worker has at least one lane");
     (processors * LANES_A_PROCESSOR).div_ceil(lanes).min(processors.div_ceil(2))
 }
 
@@ -355,7 +355,7 @@ impl HashLane {
             if front.len() >= BLOCK_BYTES {
                 return true;
             }
-            self.hashes.as_mut().expect("a lane has its hashes until it is over").update(front);
+            self.hashes.as_mut().expect("a lane keeps its hashers until it ends").update(front);
             self.body.lock().bytes_with_worker -= front.len();
             self.bytes.pop_front();
         }
@@ -369,7 +369,7 @@ impl HashLane {
     /// The hash state, and the next `len` bytes to hash.
     fn slice(&mut self, len: usize) -> (&mut Digester, &[u8]) {
         let bytes = self.bytes.front().map_or(&[][..], Bytes::as_ref);
-        let hashes = self.hashes.as_mut().expect("a lane has its hashes until it is over");
+        let hashes = self.hashes.as_mut().expect("a lane keeps its hashers until it ends");
         (hashes, &bytes[..len])
     }
 

@@ -63,7 +63,7 @@ pub(super) async fn check_clock(
             Document::Absent | Document::Unchanged => (OperationId::NIL, Calendar::default()),
         };
         let seen = kept.seen_at(now, day);
-        let text = serde_json::to_vec(&seen).expect("numbers are JSON");
+        let text = serde_json::to_vec(&seen).expect("numbers serialize to JSON");
         match store.replace_document(DOCUMENT, id, Bytes::from(text)).await {
             Ok(true) => {}
             // Another node may be checking at the same time.

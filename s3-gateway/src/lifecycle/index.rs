@@ -57,7 +57,7 @@ impl RuleIndex {
                 let rules = TagNode::default();
                 index.prefixes.push(PrefixNode { prefix: prefix.clone(), parent, rules });
             }
-            let mut node = &mut index.prefixes.last_mut().expect("it was just added").rules;
+            let mut node = &mut index.prefixes.last_mut().expect("a node was just added").rules;
             for (key, value) in tags {
                 let values = node.children.entry(key.clone()).or_default();
                 node = values.entry(value.clone()).or_default();

@@ -180,7 +180,7 @@ async fn each(
         }
     }
     let mut deleted = deleted.into_iter();
-    let mut next = || deleted.next().expect("one result a key");
+    let mut next = || deleted.next().expect("each key has a result");
     Ok(judged.into_iter().map(|judged| judged.and_then(|()| next())).collect())
 }
 

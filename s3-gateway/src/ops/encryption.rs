@@ -31,7 +31,7 @@ pub(crate) async fn put(
         let name = default.key_id.clone().unwrap_or_else(|| keys.default_key());
         keys.check(key_name(&name)).await.map_err(s3_error)?;
     }
-    let text = serde_json::to_string(&default).expect("it has only strings and flags");
+    let text = serde_json::to_string(&default).expect("the setting serializes to JSON");
     gateway.set(&input.bucket, SETTING, Some(text), &|_| Ok(())).await?;
     Ok(S3Response::new(PutBucketEncryptionOutput::default()))
 }

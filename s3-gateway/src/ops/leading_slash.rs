@@ -85,7 +85,7 @@ impl KeyResolver<'_> {
         let Some((bucket, key)) = path.split_once('/') else { return Ok(()) };
         if key.starts_with('/') && self.drops(bucket).await? {
             let used = format!("{bucket}/{}{version}", without_slash(key)?);
-            let used = HeaderValue::try_from(used).expect("it has only characters of a header");
+            let used = HeaderValue::try_from(used).expect("all characters are valid in a header");
             headers.insert(COPY_SOURCE, used);
         }
         Ok(())

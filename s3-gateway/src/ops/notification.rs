@@ -30,7 +30,7 @@ pub(crate) async fn put(
         let level = gateway.store.require_level(ClusterLevel::EVENTS, "bucket notifications");
         level.await.map_err(s3_error)?;
         check_targets(gateway, &input.bucket, &rules).await?;
-        text = Some(serde_json::to_string(&rules).expect("rules are plain values"));
+        text = Some(serde_json::to_string(&rules).expect("the rules serialize to JSON"));
     }
     gateway.set(&input.bucket, NOTIFICATION, text, &|_| Ok(())).await?;
     Ok(S3Response::new(PutBucketNotificationConfigurationOutput::default()))

@@ -25,7 +25,7 @@ pub(crate) async fn put_block(
         block_policy: asked.block_public_policy.unwrap_or(false),
         restrict_buckets: asked.restrict_public_buckets.unwrap_or(false),
     };
-    let text = serde_json::to_string(&block).expect("four switches are JSON");
+    let text = serde_json::to_string(&block).expect("the setting serializes to JSON");
     gateway.set(&input.bucket, names::PUBLIC_ACCESS_BLOCK, Some(text), &|_| Ok(())).await?;
     Ok(S3Response::new(PutPublicAccessBlockOutput {}))
 }

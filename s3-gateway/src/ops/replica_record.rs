@@ -74,7 +74,7 @@ pub(super) async fn get(
         ..GetObject::default()
     };
     let record = read(gateway, get).await.map_err(s3_error)?;
-    let json = serde_json::to_vec(&record).expect("it has plain values");
+    let json = serde_json::to_vec(&record).expect("the value serializes to JSON");
     let output = GetObjectOutput { body: Some(Body::from(json).into()), ..Default::default() };
     let mut response = S3Response::new(output);
     response.headers.insert(RECORD_HEADER, HeaderValue::from_static("true"));

@@ -41,7 +41,7 @@ pub(crate) async fn put_on_bucket(
 /// Checks a bucket's tags, and returns them as they are stored in its settings.
 pub(super) fn bucket_setting(tagging: Tagging) -> S3Result<String> {
     let tags = checked(pairs(tagging), OF_A_BUCKET_MAX, false)?;
-    Ok(serde_json::to_string(&tags).expect("texts are JSON"))
+    Ok(serde_json::to_string(&tags).expect("the tags serialize to JSON"))
 }
 
 pub(crate) async fn of_bucket(

@@ -28,7 +28,7 @@ impl Splitter {
     /// Adds the next piece. The previous one must be used up, as it is after
     /// [`FormEvent::Starved`].
     pub(super) fn push(&mut self, piece: Bytes) {
-        debug_assert!(self.piece.is_empty(), "one piece after the other");
+        debug_assert!(self.piece.is_empty(), "the previous piece was consumed");
         self.piece = piece;
     }
 

@@ -72,7 +72,7 @@ impl VerifiedRequest {
                 let detail = "the chunks are signed, but the request is not";
                 return Err(denied("AccessDenied", None, &[("Detail", detail)]));
             }
-            payload => self::payload(payload, || unreachable!("refused above")),
+            payload => self::payload(payload, || unreachable!("signed chunks were rejected above")),
         };
         Ok(Self {
             access_key: String::new(),

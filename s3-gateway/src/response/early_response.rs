@@ -73,7 +73,7 @@ pub(crate) async fn respond_in_time(
     let begun = stream::iter([Ok::<_, StdError>(Bytes::from_static(DECLARATION))]);
     let body = StreamBody::new(begun.chain(waiting).map(|bytes| bytes.map(Frame::data)));
     let answer = Response::builder().header(header::CONTENT_TYPE, "application/xml");
-    Err(answer.body(s3s::Body::http_body_unsync(body)).expect("one constant header"))
+    Err(answer.body(s3s::Body::http_body_unsync(body)).expect("the constant header is valid"))
 }
 
 /// The body of `answer` without its XML declaration.

@@ -31,7 +31,7 @@ impl GatewayService {
     /// # Panics
     /// When it is called twice.
     pub fn install_administration(&self, administration: Arc<dyn Administration>) {
-        assert!(self.inner.admin.set(administration).is_ok(), "a gateway has one administration");
+        assert!(self.inner.admin.set(administration).is_ok(), "the admin handler is set only once");
     }
 
     /// An editor that validates bucket settings as this gateway does.

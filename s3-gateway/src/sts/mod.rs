@@ -108,7 +108,7 @@ pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
         || parts.uri.query().is_some_and(|query| query.contains("X-Amz-Signature"));
     if is_signed && !parts.headers.contains_key("x-amz-content-sha256") {
         let hash = hex::encode(Sha256::digest(&bytes));
-        let hash = HeaderValue::from_str(&hash).expect("digits are a value");
+        let hash = HeaderValue::from_str(&hash).expect("hex digits are valid in a header");
         parts.headers.insert("x-amz-content-sha256", hash);
     }
     Ok(bytes.into())

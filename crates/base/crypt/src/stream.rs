@@ -105,7 +105,7 @@ impl Encryptor {
         let mut segment = std::mem::take(&mut self.pending);
         let nonce = self.cipher.nonce(self.index, is_last);
         let done = self.cipher.key.seal_in_place_append_tag(nonce, Aad::empty(), &mut segment);
-        done.expect("AES-GCM takes a segment");
+        done.expect("a segment is within AES-GCM's size limit");
         self.index += 1;
         segment.into()
     }

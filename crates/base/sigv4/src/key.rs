@@ -34,7 +34,7 @@ impl SigningKey {
     #[must_use]
     pub fn string_to_sign(&self, date: &str, canonical: &[u8]) -> String {
         let mut hash = [0; 64];
-        hex::encode_to_slice(Sha256::digest(canonical), &mut hash).expect("two digits a byte");
+        hex::encode_to_slice(Sha256::digest(canonical), &mut hash).expect("the hex digest fits");
         [ALGORITHM, date, &self.scope, str::from_utf8(&hash).expect("digits are ASCII")].join("\n")
     }
 
@@ -48,7 +48,8 @@ impl SigningKey {
     #[must_use]
     pub fn verifies(&self, text: &str, signature: &str) -> bool {
         let mut said = [0; 32];
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.key).expect("any length is a key");
+        let mut mac =
+            Hmac::<Sha256>::new_from_slice(&self.key).expect("HMAC takes keys of any length");
         mac.update(text.as_bytes());
         hex::decode_to_slice(signature, &mut said).is_ok() && mac.verify_slice(&said).is_ok()
     }

@@ -95,8 +95,8 @@ pub fn make(access_key: &str, secret: &str, ends: Option<i64>) -> String {
     let header = TokenHeader { alg: ALGORITHM, typ: "JWT" };
     let exp = ends.map(|ends| ends as f64);
     let claims = Claims { sub: Some(access_key.to_owned()), access_key: None, exp };
-    let header = serde_json::to_vec(&header).expect("it is a plain value");
-    let claims = serde_json::to_vec(&claims).expect("it is a plain value");
+    let header = serde_json::to_vec(&header).expect("the value serializes to JSON");
+    let claims = serde_json::to_vec(&claims).expect("the value serializes to JSON");
     seal(&header, &claims, secret)
 }
 
@@ -109,7 +109,7 @@ fn seal(header: &[u8], claims: &[u8], secret: &str) -> String {
 
 fn mac(secret: &str, text: &str) -> Hmac<Sha512> {
     let mac = Hmac::<Sha512>::new_from_slice(secret.as_bytes());
-    let mut mac = mac.expect("any length is a key");
+    let mut mac = mac.expect("HMAC takes keys of any length");
     mac.update(text.as_bytes());
     mac
 }

@@ -102,7 +102,7 @@ impl ServedCertificate {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider())
             .build()
             .map_err(|error| malformed(error.to_string()))?;
-        let name = ServerName::try_from("any.name").expect("a name");
+        let name = ServerName::try_from("any.name").expect("the constant is a valid DNS name");
         let verdict = verifier.verify_server_cert(own, &[], &name, &[], time);
         let untimely = |state, at: Option<UnixTime>| {
             Err(TlsError::OutsideValidity { path: self.path.clone(), state, at: day(at) })

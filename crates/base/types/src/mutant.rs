@@ -62,7 +62,7 @@ pub fn fuzz_parser(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(
         let _printed = PrintOnPanic { parser, round, bytes: &bytes };
         let taken = peak_allocated_bytes(|| _ = read(&bytes));
         let most = TAKEN_BYTES_MAX + TAKEN_FACTOR * bytes.len();
-        assert!(taken <= most, "it took {taken} bytes for {}", bytes.len());
+        assert!(taken <= most, "the parser allocated {taken} bytes for {}", bytes.len());
     }
 }
 
@@ -106,7 +106,7 @@ impl Mutants {
     /// # Panics
     /// When `samples` is empty.
     pub fn next(&self, samples: &[Vec<u8>]) -> Vec<u8> {
-        assert!(!samples.is_empty(), "mutants are made of samples");
+        assert!(!samples.is_empty(), "mutation needs at least one sample");
         let mut bytes = samples[self.below(samples.len())].clone();
         for _ in 0..=self.random.next_u64() % CHANGES_MAX {
             let other = &samples[self.below(samples.len())];

@@ -99,7 +99,7 @@ pub fn write(files: &[(String, String)]) -> Vec<u8> {
 
 /// Like [`write()`], but for files that come from MinIO: [`is_own`] is false for the result.
 pub fn write_foreign(files: &[(String, String)]) -> Vec<u8> {
-    let second_day = DateTime::from_date_and_time(1980, 1, 2, 0, 0, 0).expect("it is a date");
+    let second_day = DateTime::from_date_and_time(1980, 1, 2, 0, 0, 0).expect("the date is valid");
     write_dated(files, second_day).expect("the paths are unique")
 }
 

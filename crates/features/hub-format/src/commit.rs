@@ -199,7 +199,7 @@ impl CommitList {
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let document = VersionedList { version: self.version(), list: self };
-        serde_json::to_vec(&document).expect("it is a plain value")
+        serde_json::to_vec(&document).expect("the value serializes to JSON")
     }
 
     fn version(&self) -> u32 {

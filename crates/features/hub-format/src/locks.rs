@@ -51,7 +51,11 @@ impl<'a> CommitHold<'a> {
         let keys: BTreeSet<String> = list.keys(repo.repository, commit).collect();
         let prefix = repo.repository.prefix();
         let paths: Vec<&str> = keys.iter().map(|key| &key[prefix.len()..]).collect();
-        repo.put(&hold.key, serde_json::to_vec(&paths).expect("they are strings").into()).await?;
+        repo.put(
+            &hold.key,
+            serde_json::to_vec(&paths).expect("the paths serialize to JSON").into(),
+        )
+        .await?;
         if let Err(error) = hold.wait_for_sweeps().await {
             hold.release().await;
             return Err(error);

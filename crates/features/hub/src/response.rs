@@ -194,5 +194,7 @@ pub(crate) fn json_response(json: String) -> Response<HubBody> {
 pub(crate) fn set_header(response: &mut Response<HubBody>, name: &'static str, value: &str) {
     let printable = |character| if matches!(character, ' '..='~') { character } else { '?' };
     let value: String = value.chars().take(HEADER_CHARACTERS_MAX).map(printable).collect();
-    response.headers_mut().insert(name, HeaderValue::try_from(value).expect("it is printable"));
+    response
+        .headers_mut()
+        .insert(name, HeaderValue::try_from(value).expect("the value is printable"));
 }

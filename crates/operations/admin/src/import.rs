@@ -116,7 +116,8 @@ pub(crate) async fn start(
             checked => checked.map(|()| true)?,
         };
     let mark = format!("{} {source}", admin.clock.wall_micros());
-    let identity = identity.map(|it| serde_json::to_string(&it).expect("it has only plain values"));
+    let identity =
+        identity.map(|it| serde_json::to_string(&it).expect("the value serializes to JSON"));
     let set = |texts: &mut SettingTexts| {
         if !has_mark(bucket, source, texts)? {
             texts.insert(IMPORTING.to_owned(), mark.clone());

@@ -51,7 +51,7 @@ pub(crate) fn typed(content_type: &'static str, body: AdminBody) -> Response<Adm
 
 /// A JSON response.
 pub(crate) fn json(view: &impl Serialize) -> Response<AdminBody> {
-    let bytes = serde_json::to_vec(view).expect("views are plain values");
+    let bytes = serde_json::to_vec(view).expect("the view serializes to JSON");
     typed("application/json", AdminBody::whole(bytes))
 }
 

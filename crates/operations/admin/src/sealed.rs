@@ -63,7 +63,7 @@ impl SealKind {
             return key;
         }
         let params = argon2::Params::new(ARGON_KIB, ARGON_PASSES, ARGON_LANES, Some(key.len()));
-        let params = params.expect("these are within Argon2's bounds");
+        let params = params.expect("the parameters are within Argon2's limits");
         let argon =
             argon2::Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, params);
         argon.hash_password_into(password, salt, &mut key).expect("the salt is long enough");
@@ -100,7 +100,7 @@ impl PieceCipher {
             Cipher::Aes(cipher) => cipher.encrypt(&whole.into(), nothing),
             Cipher::ChaCha(cipher) => cipher.encrypt(&whole.into(), nothing),
         };
-        pieces.first_tag = first_tag.expect("nothing is not too long");
+        pieces.first_tag = first_tag.expect("an empty message is within the cipher's size limit");
         pieces
     }
 
@@ -125,7 +125,7 @@ impl PieceCipher {
             Cipher::Aes(cipher) => cipher.encrypt(&nonce.into(), payload),
             Cipher::ChaCha(cipher) => cipher.encrypt(&nonce.into(), payload),
         };
-        sealed.expect("a piece is not too long")
+        sealed.expect("a piece is within the cipher's size limit")
     }
 
     /// Decrypts a piece. Returns `None` if its authentication fails.
@@ -165,7 +165,7 @@ fn open(password: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let (head, body) = sealed.split_at_checked(HEAD_BYTES)?;
     let (salt, head) = head.split_at(SALT_BYTES);
     let kind = SealKind::ALL.into_iter().find(|kind| *kind as u8 == head[0])?;
-    let nonce = head[1..].try_into().expect("the head has this length");
+    let nonce = head[1..].try_into().expect("the rest of the header is one nonce");
     // A body that is shorter than a tag is rejected before the costly key derivation.
     let count = Some(body.len()).filter(|length| *length >= TAG_BYTES)?;
     let count = count.div_ceil(PIECE_BYTES + TAG_BYTES);
@@ -212,7 +212,7 @@ impl SealedBodies {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> AdminResult<T> {
-        let place = self.0.clone().acquire_owned().await.expect("it is never closed");
+        let place = self.0.clone().acquire_owned().await.expect("the semaphore is never closed");
         // The permit is held until the work ends, even if the client disconnects before that.
         let work = holdfast_blocking::spawn(move || {
             let _place = place;

@@ -131,7 +131,7 @@ fn rename_stored_headers(headers: &mut HeaderMap) {
     for name in STORED {
         if let Some(value) = headers.remove(name) {
             let renamed = HeaderName::try_from(format!("{STORED_PREFIX}{name}"));
-            headers.insert(renamed.expect("two header names joined are one"), value);
+            headers.insert(renamed.expect("two joined header names form a valid name"), value);
         }
     }
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

@@ -78,7 +78,7 @@ impl EncryptedCookie {
         let aad = Aad::from(self.name.as_bytes());
         self.key
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
-            .expect("AES-GCM takes 64 GiB");
+            .expect("a cookie is within AES-GCM's limit of 64 GiB");
         URL_SAFE_NO_PAD.encode([&nonce[..], &sealed[..]].concat())
     }
 

@@ -29,7 +29,7 @@ pub(crate) async fn is_allowed(client: &UserClient, query: &DecisionQuery) -> Co
     }
     let path = "/minio/admin/holdfast/v1/decision";
     let request = StoreRequest::new(Method::POST, path, &[("any", "true")]);
-    let body = serde_json::to_vec(query).expect("a question is JSON");
+    let body = serde_json::to_vec(query).expect("the query serializes to JSON");
     let decision = client.fetch(request, body.into()).await?;
     Ok(serde_json::from_str::<DecisionView>(&decision).is_ok_and(|it| it.is_allowed))
 }

@@ -201,7 +201,7 @@ impl DocumentOwner<Arc<EndedSessions>> for SignOuts {
     }
 
     async fn encode(&self, ended: &Arc<EndedSessions>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**ended).expect("strings and numbers are JSON"))
+        Ok(serde_json::to_vec(&**ended).expect("the entries serialize to JSON"))
     }
 }
 

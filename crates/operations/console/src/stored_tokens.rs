@@ -98,7 +98,7 @@ impl DocumentOwner<TokenEntries> for StoredTokens {
     }
 
     async fn encode(&self, entries: &TokenEntries) -> Result<Vec<u8>, StoreError> {
-        let bytes = serde_json::to_vec(&**entries).expect("strings and numbers are JSON");
+        let bytes = serde_json::to_vec(&**entries).expect("the entries serialize to JSON");
         if bytes.len() > DOCUMENT_BYTES_MAX {
             return Err(StoreError::Overloaded { message: "too many console sessions".to_owned() });
         }

@@ -21,7 +21,7 @@ pub fn with(before: &[u8], lines: &[String]) -> Vec<u8> {
         after.push(b'\n');
     }
     for line in lines {
-        assert!(!line.contains('\n'), "a line of fstab is one line");
+        assert!(!line.contains('\n'), "an fstab entry contains no newline");
         after.extend(line.as_bytes());
         after.push(b'\n');
     }

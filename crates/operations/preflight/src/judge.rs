@@ -103,7 +103,7 @@ fn check(name: &'static str, why: &'static str, fine: String, findings: Vec<Find
     let is_bad = matches!(verdict, CheckVerdict::Warn | CheckVerdict::Fail);
     debug_assert!(
         !is_bad || !cures.is_empty(),
-        "{name} tells what is wrong, and no cure: {texts:?}"
+        "{name} reports a problem without a fix: {texts:?}"
     );
     let found = if verdict == CheckVerdict::Pass { fine } else { texts.join("\n") + &others };
     Check { name, verdict, found, why, cure: cures.join("\n") }

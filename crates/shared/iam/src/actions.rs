@@ -186,7 +186,7 @@ static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
         })
     });
     let mut rows: Vec<Action> = rows.collect();
-    assert!(rows.len() <= ActionSet::SIZE, "a set has no room for {} actions", rows.len());
+    assert!(rows.len() <= ActionSet::SIZE, "an ActionSet cannot hold {} actions", rows.len());
     rows.sort_by(|one, other| one.lower.cmp(&other.lower));
     rows.iter_mut().zip(0..).for_each(|(row, number)| row.number = number);
     rows

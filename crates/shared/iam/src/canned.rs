@@ -93,7 +93,7 @@ static POLICIES: LazyLock<Vec<(&str, Policy)>> = LazyLock::new(|| {
     let read = |(name, text)| {
         let dialect = if name == "ownbuckets" { Dialect::Aws } else { Dialect::Minio };
         let policy = Policy::parse_as(dialect, text, PolicyKind::Identity);
-        (name, policy.expect("tests read each of them"))
+        (name, policy.expect("the built-in policies are valid"))
     };
     TEXTS.into_iter().map(read).collect()
 });

@@ -198,7 +198,7 @@ impl ObjectEvent {
 fn to_json(message: &EventMessage<'_>) -> Vec<u8> {
     // A typical message fits.
     let mut json = Vec::with_capacity(1280);
-    serde_json::to_writer(&mut json, message).expect("events are plain values");
+    serde_json::to_writer(&mut json, message).expect("the event serializes to JSON");
     json
 }
 

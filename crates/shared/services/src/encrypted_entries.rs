@@ -77,7 +77,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync> DocumentOwner<SealedEntries<
     }
 
     async fn encode(&self, stored: &SealedEntries<T>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**stored).expect("plain values"))
+        Ok(serde_json::to_vec(&**stored).expect("the value serializes to JSON"))
     }
 }
 

@@ -386,7 +386,7 @@ impl Users {
             if current.is_some() || kept.is_some() {
                 let all = [current.as_deref(), kept.as_deref(), old.as_deref()];
                 let mut all = all.into_iter().flatten().map(SealingKey::of_secret);
-                let current = all.next().expect("there is one of the first two");
+                let current = all.next().expect("`current` or `kept` is set");
                 return Ok(SealingKeys { current, earlier: all.collect() });
             }
             let mut key = [0; 32];

@@ -275,7 +275,7 @@ pub struct PartSum {
 #[must_use]
 pub fn of_parts(algorithm: Algorithm, composite: bool, parts: &[PartSum]) -> Checksum {
     assert!(algorithm.allows(composite), "uploads are checked when they are created");
-    assert!(!parts.is_empty(), "an object is made of parts");
+    assert!(!parts.is_empty(), "a multipart object has at least one part");
     let value = if composite {
         let mut hasher = Hasher::new(algorithm);
         for part in parts {
@@ -290,7 +290,7 @@ pub fn of_parts(algorithm: Algorithm, composite: bool, parts: &[PartSum]) -> Che
 
 /// The CRC of the concatenation of the parts.
 fn combined(algorithm: Algorithm, parts: &[PartSum]) -> Vec<u8> {
-    let crc = algorithm.crc().expect("only CRCs are of the full object");
+    let crc = algorithm.crc().expect("only CRCs support full-object checksums");
     let join = |sum: Option<u64>, part: &PartSum| {
         let value = crc_value(&part.value);
         Some(sum.map_or(value, |sum| crc_fast::checksum_combine(crc, sum, value, part.size)))

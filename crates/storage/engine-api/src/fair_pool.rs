@@ -96,7 +96,7 @@ impl FairPool {
     /// A pool of `capacity` units. Once `waiting_max` requests wait, a new request is refused if
     /// its user already has one waiting.
     pub fn new(capacity: usize, waiting_max: usize) -> Arc<Self> {
-        assert!(capacity > 0, "a pool has something to grant");
+        assert!(capacity > 0, "a pool's capacity is not zero");
         let ledger = Mutex::new(PoolLedger { free: capacity, ..PoolLedger::default() });
         Arc::new(Self { capacity, waiting_max, ledger })
     }
@@ -125,7 +125,9 @@ impl FairPool {
             RequestPriority::Started => Ok(served.await),
             RequestPriority::New => tokio::time::timeout(limits::ADMISSION_WAIT, served).await,
         };
-        served.map_err(|_| AdmissionRefusal::Late)?.expect("only its grant withdraws a request");
+        served
+            .map_err(|_| AdmissionRefusal::Late)?
+            .expect("a request stays queued while its grant exists");
         grant.ticket = None;
         Ok(grant)
     }
@@ -218,7 +220,7 @@ impl PoolLedger {
     /// Grants requests as long as any fits. A user that was served moves to the back of `turns`.
     fn serve(&mut self) {
         while let Some(turn) = self.next_turn() {
-            let mut queue = self.turns.remove(turn).expect("it was just found");
+            let mut queue = self.turns.remove(turn).expect("the queue was just found");
             let (_, (amount, sender)) = queue.requests.pop_first().expect("no queue is empty");
             self.charge(queue.user, amount);
             // If the request was just cancelled, dropping its `PoolGrant` releases the amount.

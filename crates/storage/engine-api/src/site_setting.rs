@@ -48,7 +48,10 @@ impl SiteSetting {
 
     /// Writes the setting.
     pub fn store(&self, texts: &mut BTreeMap<String, String>) {
-        texts.insert(SITE.to_owned(), serde_json::to_string(self).expect("it has plain values"));
+        texts.insert(
+            SITE.to_owned(),
+            serde_json::to_string(self).expect("the value serializes to JSON"),
+        );
     }
 
     /// Whether clients may change the bucket's objects.

@@ -54,7 +54,7 @@ impl WaitQueue {
         let turn = self.places.clone().acquire_many_owned(count);
         let turn =
             tokio::time::timeout(self.timeout, turn).await.map_err(|_| AdmissionRefusal::Late)?;
-        Ok(turn.expect("a line is never closed"))
+        Ok(turn.expect("the semaphore is never closed"))
     }
 
     /// As [`Self::enter`], but returns `None` instead of waiting.
@@ -93,7 +93,7 @@ impl<'a> CountGuard<'a> {
 impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
         let before = self.count.fetch_sub(1, Ordering::Relaxed);
-        debug_assert!(before > 0, "nobody leaves twice");
+        debug_assert!(before > 0, "each waiter leaves the queue only once");
     }
 }
 

@@ -119,8 +119,8 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Arc<Self> {
         let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level, runner } =
             config;
-        assert_eq!(nodes.len(), layout.nodes.len(), "there is a way to each node of the layout");
-        assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
+        assert_eq!(nodes.len(), layout.nodes.len(), "each node of the layout has a client");
+        assert!(local.is_none_or(|node| node.get() < nodes.len()), "the layout has this node");
         knobs.check();
         let knobs = Arc::new(knobs);
         let keys = Arc::new(KeyRing::new(clock.clone()));

@@ -97,30 +97,36 @@ impl Knobs {
     pub(crate) fn check(&self) {
         assert!(
             self.silent_after <= self.stuck_after,
-            "a node is asked before its drives are given up"
+            "a node must be probed before its drives count as down"
         );
-        assert!(self.stuck_after <= self.call, "drives are given up before the call is");
-        assert!(self.hedge_min <= self.hedge_unknown, "what is known makes nobody more patient");
+        assert!(
+            self.stuck_after <= self.call,
+            "a stuck drive must count as down before the call times out"
+        );
+        assert!(self.hedge_min <= self.hedge_unknown, "hedge_min must not exceed hedge_unknown");
         assert!(
             self.hedge_unknown <= self.silent_after,
-            "spares are asked before nodes are doubted"
+            "spare drives must be queried before a silent node is probed"
         );
         assert!(
             self.settle_every <= Duration::from_micros(limits::SETTLE_MICROS),
-            "readers rely on it"
+            "readers rely on settles being sent within SETTLE_MICROS"
         );
         assert!(
             self.settle_without < self.resolve_after,
-            "nobody resolves what its writer settles"
+            "a writer must settle its entry before the resolver starts on it"
         );
-        assert!(self.young_writer < self.resolve_after, "readers come before the resolver");
-        assert!(self.client_pause < limits::READER_IDLE, "a client pauses before it is given up");
+        assert!(self.young_writer < self.resolve_after, "young_writer must be below resolve_after");
+        assert!(
+            self.client_pause < limits::READER_IDLE,
+            "a client must count as paused before it times out"
+        );
         assert!(
             self.tombstone_age >= Duration::from_micros(limits::TOMBSTONE_MICROS),
             "a tombstone outlives the writes that are older than it"
         );
-        assert!(self.window_registers > 0, "a window has a key");
-        assert!(self.rebuilt_at_once > 0, "a rebuild works on something");
+        assert!(self.window_registers > 0, "window_registers must be at least 1");
+        assert!(self.rebuilt_at_once > 0, "rebuilt_at_once must be at least 1");
         assert!(self.pin_lease < limits::READER_IDLE, "pins are renewed while their client pauses");
     }
 }

@@ -47,7 +47,10 @@ impl<'a> StripeEncoder<'a> {
         groups: &'a [&'a [u8]],
     ) -> Self {
         assert_eq!(salts.len(), usize::from(geometry.total_shards), "each shard has its salt");
-        assert!((1..=geometry.stripe_bytes()).contains(&(body.len() as u64)), "1 stripe at most");
+        assert!(
+            (1..=geometry.stripe_bytes()).contains(&(body.len() as u64)),
+            "the body is 1 byte to 1 stripe long"
+        );
         let payload_len = body.len().div_ceil(geometry.data_shards.into());
         let block_len = payload_len + CHECKSUM_LEN;
         let mut blocks: Vec<Option<BytesMut>> = vec![None; salts.len()];

@@ -114,7 +114,7 @@ fn multiply_some<const M: usize>(
 
 /// Collects the first `M` items into an array.
 fn collect<T, const M: usize>(mut items: impl Iterator<Item = T>) -> [T; M] {
-    std::array::from_fn(|_| items.next().expect("as many rows as were counted"))
+    std::array::from_fn(|_| items.next().expect("the iterator has at least M items"))
 }
 
 /// The best loop that this processor can run.

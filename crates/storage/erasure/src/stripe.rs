@@ -35,7 +35,7 @@ pub fn encode_stripe(geometry: &Geometry, stripe: u64, body: &[u8], salts: &[Sal
 /// When `body` is not as long as the geometry says, or there are not n salts.
 #[must_use]
 pub fn encode_body(geometry: &Geometry, body: &[u8], salts: &[Salt]) -> Vec<Bytes> {
-    assert_eq!(body.len() as u64, geometry.size, "the body is the geometry's");
+    assert_eq!(body.len() as u64, geometry.size, "the body's size matches the geometry");
     let mut shards = buffers(geometry, geometry.shard_len() as usize);
     let stripe_bytes = geometry.stripe_bytes() as usize;
     for (stripe, part) in (0_u64..).zip(body.chunks(stripe_bytes)) {
@@ -114,8 +114,11 @@ fn append_stripe(
     shards: &mut [Vec<u8>],
 ) {
     let (k, n) = (usize::from(geometry.data_shards), usize::from(geometry.total_shards));
-    assert!(salts.len() == n && shards.len() == n, "one salt and one buffer a shard");
-    assert!(body.left >= 1 && body.left as u64 <= geometry.stripe_bytes(), "1 stripe at most");
+    assert!(salts.len() == n && shards.len() == n, "each shard has one salt and one buffer");
+    assert!(
+        body.left >= 1 && body.left as u64 <= geometry.stripe_bytes(),
+        "the body is 1 byte to 1 stripe long"
+    );
     let start = shards[0].len();
     let len = body.left.div_ceil(k);
     let (data, parity) = shards.split_at_mut(k);

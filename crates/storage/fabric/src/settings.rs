@@ -154,7 +154,7 @@ const _: () = assert!(
     // A receiver replenishes a window only after a third of it has been consumed.
     STREAMS_PER_CONNECTION_MAX as u64 * limits::UPLOAD_WINDOW_BYTES as u64 * 3 / 2
         < CONNECTION_WINDOW_BYTES as u64,
-    "streams that nobody takes from leave room for the others of their connection"
+    "stalled streams must not use up their connection's flow control window"
 );
 const _: () = assert!(
     limits::CHUNK_BYTES_LARGE < MESSAGE_BYTES_MAX,
@@ -162,14 +162,14 @@ const _: () = assert!(
 );
 const _: () = assert!(
     FIRST_MESSAGES_MAX * HANDSHAKE_BYTES_MAX <= FIRST_MESSAGE_BYTES_MAX,
-    "handshakes of strangers, who have no sessions, never need the room of others"
+    "the handshakes of all unauthenticated peers must fit in FIRST_MESSAGE_BYTES_MAX"
 );
 const _: () = assert!(
     2 * CONNECT_TIMEOUT.as_micros() < limits::CALL_MICROS as u128,
-    "a call that meets a broken connection can still be carried out on the next one"
+    "a call must have time to reconnect after a broken connection"
 );
 const _: () = assert!(
     KEEP_ALIVE_INTERVAL.as_micros() + KEEP_ALIVE_TIMEOUT.as_micros()
         < limits::STREAM_IDLE_MICROS as u128,
-    "a dead connection is found before its streams are given up"
+    "a dead connection must be detected before its streams time out"
 );

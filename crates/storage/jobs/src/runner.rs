@@ -162,7 +162,7 @@ impl Jobs {
     /// If its kind is not registered.
     #[dyn_async]
     pub async fn run(self: &Arc<Self>, job: JobView) -> Result<(), JobError> {
-        let slot = self.take_slot(&job, usize::MAX).expect("a draft of a registered kind");
+        let slot = self.take_slot(&job, usize::MAX).expect("the job's kind is registered");
         Box::pin(slot.run(job, false)).await
     }
 

@@ -137,7 +137,7 @@ impl PoolChange {
     /// # Errors
     /// [`PlanError`] when the change is not possible. [`PoolPlan::check`] says whether it is safe.
     pub fn plan(&self, layout: &Layout, spaces: &[PoolSpace]) -> Result<PoolPlan, PlanError> {
-        assert_eq!(spaces.len(), layout.pools.len(), "each pool has its space");
+        assert_eq!(spaces.len(), layout.pools.len(), "there is one space entry for each pool");
         let mut map = layout.goal_map();
         match self {
             Self::Add(pool) => add(&mut map, *pool, spaces)?,

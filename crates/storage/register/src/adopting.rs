@@ -77,7 +77,10 @@ impl Adopting {
         ballot: Ballot,
         own: Option<HolderMask>,
     ) -> (Self, Vec<(u8, Command)>) {
-        debug_assert!(own.is_some() || shortage(&head).is_none(), "who adopts has looked");
+        debug_assert!(
+            own.is_some() || shortage(&head).is_none(),
+            "an entry that is short of shards is adopted only with `own` set"
+        );
         let commands = adopt(&head, ballot, drives.up, own.unwrap_or_default());
         let need = drives.quorum.acknowledged(head.entry.data_shards());
         let candidate = Candidate { entry: head.entry.adopted_under(ballot), ..head };

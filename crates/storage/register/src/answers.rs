@@ -61,11 +61,11 @@ impl<T, E> DecisionResults<T, E> {
     /// When `decided` matches no recorded decision.
     pub fn of(self, decided: &Decided) -> Result<T, E> {
         let Decided::Written(entry) = decided else {
-            return self.kept.expect("kept is answered after a decision to keep");
+            return self.kept.expect("a decision to keep was recorded");
         };
         let mut written = self.written.into_iter();
         let of_it = written.rfind(|(shapes, _)| shapes.contains(&entry.operation));
-        Ok(of_it.expect("what was written is one of the decisions").1)
+        Ok(of_it.expect("the written entry matches a recorded decision").1)
     }
 }
 

@@ -144,7 +144,10 @@ impl Conditional {
     ) -> Self {
         let destination = to.into();
         if let Subject::Behind(anchor) = subject {
-            assert!(!anchor.is_null() && anchor < destination.initial(), "the anchor is newer");
+            assert!(
+                !anchor.is_null() && anchor < destination.initial(),
+                "the anchor is not null and is newer than the written version"
+            );
         }
         Self {
             drives,

@@ -35,7 +35,7 @@ fn within<const N: usize>(
     seconds_max: &[f64],
     cumulative: [u64; N],
 ) -> Vec<(Labels, u64)> {
-    assert_eq!(N, seconds_max.len() + 1, "the last count is of all");
+    assert_eq!(N, seconds_max.len() + 1, "a histogram ends with the +Inf bucket");
     let bounds =
         seconds_max.iter().map(|bound| SECONDS_MAX.contains(bound).then(|| format!("{bound:.3}")));
     let labelled = |bound: String| of.iter().cloned().chain(labels([("le", &bound)])).collect();
@@ -103,7 +103,7 @@ async fn of_peers(
     sources: &MetricSources,
     query: &NodeQuery,
 ) -> impl Iterator<Item = MetricFamily> + use<> {
-    let query = serde_json::to_string(query).expect("it is a plain value");
+    let query = serde_json::to_string(query).expect("the value serializes to JSON");
     let peers = sources.peers.now();
     let answers = join_all(peers.iter().map(|peer| of_peer(peer, query.clone())));
     answers.await.into_iter().flatten()

@@ -163,7 +163,7 @@ async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
 }
 
 fn text(query: &NodeQuery) -> String {
-    serde_json::to_string(query).expect("queries are plain values")
+    serde_json::to_string(query).expect("the query serializes to JSON")
 }
 
 #[cfg(test)]

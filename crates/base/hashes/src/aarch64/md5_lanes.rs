@@ -81,7 +81,7 @@ pub(super) fn hash_lanes<const LANES: usize, const GROUPS: usize>(
 #[target_feature(enable = "neon")]
 fn transpose(lanes: &[&[u8]; 4], at: usize, words: &mut [uint32x4_t; 16]) {
     let blocks: [&[u8; BLOCK_BYTES]; 4] =
-        lanes.map(|lane| lane[at..].first_chunk().expect("as long as the call says"));
+        lanes.map(|lane| lane[at..].first_chunk().expect("the lane is long enough"));
     for (quarter, words) in words.as_chunks_mut().0.iter_mut().enumerate() {
         let mut rows = [vdupq_n_u32(0); 4];
         for (row, block) in rows.iter_mut().zip(blocks) {

@@ -11,7 +11,7 @@ mod sha256_pair;
 
 /// MD5 of up to sixteen lanes.
 pub fn md5(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
-    assert!(is_aarch64_feature_detected!("neon"), "it was detected");
+    assert!(is_aarch64_feature_detected!("neon"), "the CPU supports NEON");
     // SAFETY: the assertion found the features that the function is compiled for.
     unsafe {
         if lanes.len() <= 8 {
@@ -29,9 +29,9 @@ pub(crate) fn has_two_of_sha256() -> bool {
 
 /// SHA-256 of exactly two lanes.
 pub(crate) fn sha256_of_two(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
-    assert!(has_two_of_sha256(), "it was detected");
+    assert!(has_two_of_sha256(), "the CPU supports SHA-256 on two lanes");
     let (Ok(chains), Ok(lanes)) = (chains.try_into(), lanes.try_into()) else {
-        panic!("there are two")
+        panic!("the caller passes exactly two lanes")
     };
     // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_pair::two(chains, lanes, blocks) }

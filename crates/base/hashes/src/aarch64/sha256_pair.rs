@@ -26,7 +26,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
             for (word, lane) in words.iter_mut().zip(lanes) {
                 let four: &[u8; 16] = lane[block * BLOCK_BYTES + 16 * quad..]
                     .first_chunk()
-                    .expect("every lane is as long as the call says");
+                    .expect("the lane is long enough");
                 // SAFETY: it is 16 bytes, and the load needs no alignment.
                 *word = vreinterpretq_u32_u8(vrev32q_u8(unsafe { vld1q_u8(four.as_ptr()) }));
             }
@@ -53,7 +53,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
 #[target_feature(enable = "neon,sha2")]
 fn steps([abcd, efgh]: &mut [Quads; 2], words: Quads, number: usize) {
     let cubes: &[u32; 4] =
-        SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("there are 64");
+        SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("SHA-256 has 64 rounds");
     // SAFETY: it is 16 bytes, and the load needs no alignment.
     let cubes = unsafe { vld1q_u32(cubes.as_ptr()) };
     for lane in 0..2 {

@@ -40,7 +40,7 @@ pub fn held(mut word: u32) -> u32 {
 
 /// MD5 of up to eight or sixteen lanes, depending on `width`.
 pub fn md5(width: Width, chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
-    assert!(width <= Width::detect(), "the width was detected");
+    assert!(width <= Width::detect(), "the CPU supports this vector width");
     if width == Width::Sixteen && lanes.len() <= 8 && is_x86_feature_detected!("avx512vl") {
         // SAFETY: the checks above found the features that the function is compiled for.
         unsafe { md5_lanes::eight_avx512(chains, lanes, blocks) }
@@ -62,7 +62,7 @@ pub(crate) fn has_one_of_sha256() -> bool {
 
 /// SHA-256 of one stream with AVX2.
 pub(crate) fn sha256_of_one(chain: &mut Sha256Chain, blocks: &[[u8; BLOCK_BYTES]]) {
-    assert!(has_one_of_sha256(), "it was detected");
+    assert!(has_one_of_sha256(), "the CPU supports SHA-256 on one lane");
     // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_single::compress(chain, blocks) }
 }
@@ -74,9 +74,9 @@ pub(crate) fn has_two_of_sha256() -> bool {
 
 /// SHA-256 of exactly two lanes with SHA extensions.
 pub(crate) fn sha256_of_two(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
-    assert!(has_two_of_sha256(), "it was detected");
+    assert!(has_two_of_sha256(), "the CPU supports SHA-256 on two lanes");
     let (Ok(chains), Ok(lanes)) = (chains.try_into(), lanes.try_into()) else {
-        panic!("there are two")
+        panic!("the caller passes exactly two lanes")
     };
     // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_pair::two(chains, lanes, blocks) }
@@ -89,7 +89,7 @@ pub(crate) fn has_sixteen_of_sha256() -> bool {
 
 /// SHA-256 of up to sixteen lanes with AVX-512.
 pub fn sha256(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
-    assert!(has_sixteen_of_sha256(), "it was detected");
+    assert!(has_sixteen_of_sha256(), "the CPU supports SHA-256 on 16 lanes");
     // SAFETY: the assertion found the features that the function is compiled for.
     unsafe { sha256_sixteen::sixteen(chains, lanes, blocks) }
 }

@@ -31,7 +31,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
         let mut words = [0, 1, 2, 3].map(|quad| {
             let at = block * BLOCK_BYTES + 16 * quad;
             lanes.map(|lane| {
-                let quad: &[u8; 16] = lane[at..].first_chunk().expect("as long as the call says");
+                let quad: &[u8; 16] = lane[at..].first_chunk().expect("the lane is long enough");
                 // SAFETY: it is 16 bytes, and the load needs no alignment.
                 big_endian(unsafe { _mm_loadu_si128(quad.as_ptr().cast()) })
             })
@@ -64,7 +64,7 @@ fn big_endian(words: __m128i) -> __m128i {
 #[target_feature(enable = "sha,sse2")]
 fn steps(state: &mut PairState, words: Quads, number: usize) {
     let cubes: &[u32; 4] =
-        SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("there are 64");
+        SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("SHA-256 has 64 rounds");
     // SAFETY: it is 16 bytes, and the load needs no alignment.
     let cubes = unsafe { _mm_loadu_si128(cubes.as_ptr().cast()) };
     let known = words.map(|words| _mm_add_epi32(words, cubes));

@@ -18,7 +18,7 @@ pub fn octets(lanes: &[&[u8]; 8], at: usize) -> [__m256i; 8] {
     let mut rows = [_mm256_setzero_si256(); 8];
     for (row, lane) in rows.iter_mut().zip(lanes) {
         let half: &[u8; BLOCK_BYTES / 2] =
-            lane[at..].first_chunk().expect("every lane is as long as the call says");
+            lane[at..].first_chunk().expect("the lane is long enough");
         // SAFETY: half a block is 32 bytes, and the load needs no alignment.
         *row = unsafe { _mm256_loadu_si256(half.as_ptr().cast()) };
     }
@@ -48,8 +48,7 @@ pub fn octets(lanes: &[&[u8]; 8], at: usize) -> [__m256i; 8] {
 pub(crate) fn transposed(lanes: &[&[u8]; 16], at: usize) -> [__m512i; 16] {
     let mut rows = [_mm512_setzero_si512(); 16];
     for (row, lane) in rows.iter_mut().zip(lanes) {
-        let block: &[u8; BLOCK_BYTES] =
-            lane[at..].first_chunk().expect("every lane is as long as the call says");
+        let block: &[u8; BLOCK_BYTES] = lane[at..].first_chunk().expect("the lane is long enough");
         // SAFETY: a block is 64 bytes, and the load needs no alignment.
         *row = unsafe { _mm512_loadu_si512(block.as_ptr().cast()) };
     }

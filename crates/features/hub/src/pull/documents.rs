@@ -77,6 +77,6 @@ impl<T: Default + Serialize + DeserializeOwned + Send + Sync> DocumentOwner<Arc<
     }
 
     async fn encode(&self, content: &Arc<T>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**content).expect("it is a plain value"))
+        Ok(serde_json::to_vec(&**content).expect("the value serializes to JSON"))
     }
 }

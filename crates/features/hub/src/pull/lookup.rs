@@ -116,7 +116,7 @@ pub(super) async fn store_refs(hub: &HubNode, repository: &Repository) -> HubRes
     }
     let refs = hub.upstream()?.refs(repository).await;
     let refs = refs.map_err(|error| commits::failed(hub, repository, error.into()))?;
-    let json = Bytes::from(serde_json::to_vec(&refs).expect("it is a plain value"));
+    let json = Bytes::from(serde_json::to_vec(&refs).expect("the value serializes to JSON"));
     let key = refs_key(repository);
     if hub.bucket.repository(repository).read(&key).await?.is_none_or(|it| it.1 != json) {
         hub.bucket.request(Method::PUT, &key, &[], json).await?;

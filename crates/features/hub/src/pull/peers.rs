@@ -91,7 +91,7 @@ impl HubNode {
         if node == self.config.node {
             return (self.execute)(self, call.clone(), is_forced).await;
         }
-        let body = serde_json::to_string(&(call, is_forced)).expect("it is a plain value");
+        let body = serde_json::to_string(&(call, is_forced)).expect("the value serializes to JSON");
         let expires_at = self.bucket.now_seconds() + SIGNATURE_SECONDS;
         let signature = HubToken::issue(&short_hash(&body), &self.peer_secret(), expires_at);
         let request = Request::post(format!("{}{ROOT}{PEER_PATH}", node.trim_end_matches('/')));
@@ -159,7 +159,7 @@ impl HubNode {
                 Response::new(HubBody::new(StreamBody::new(chunks.map_ok(Frame::data).err_into())))
             }
             Err(error) => {
-                let json = serde_json::to_string(&error).expect("it is a plain value");
+                let json = serde_json::to_string(&error).expect("the value serializes to JSON");
                 let mut response = json_response(json);
                 *response.status_mut() = StatusCode::CONFLICT;
                 response

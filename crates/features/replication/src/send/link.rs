@@ -104,7 +104,11 @@ impl DestinationLink {
     pub(super) async fn admit(&self, bytes: u64) -> SemaphorePermit<'_> {
         self.bandwidth.wait_for(ChangeQueue::Small, bytes).await;
         let share = bytes.clamp(SMALL_BYTES_MAX / SMALL_CHANGES_MAX, SMALL_BYTES_MAX);
-        self.server.small_bytes.acquire_many(share as u32).await.expect("it is never closed")
+        self.server
+            .small_bytes
+            .acquire_many(share as u32)
+            .await
+            .expect("the semaphore is never closed")
     }
 
     pub(super) async fn lock_key(&self, name: String) -> SendResult<OwnedMutexGuard<()>> {

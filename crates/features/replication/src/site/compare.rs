@@ -87,7 +87,7 @@ pub(super) async fn describe(site: &LocalSite) -> Result<SiteDescription, StoreE
     let mut records = users.newest().await?.records();
     let (_, stored) = documents::read(site, targets::DOCUMENT).await?;
     for (name, settings) in targets::decrypt_all(stored.as_deref(), users.keys().await?)? {
-        let json = serde_json::to_vec(&settings).expect("texts are JSON");
+        let json = serde_json::to_vec(&settings).expect("the settings serialize to JSON");
         records.push((format!("notification target {name}"), json));
     }
     for name in kms_keys(site).await? {

@@ -378,7 +378,7 @@ pub(super) fn encrypt(
 ) -> Vec<u8> {
     let SiteState { role, term, promoted_micros, .. } = *state;
     let message = LinkMessage { role, term, promoted_micros, content, report };
-    let json = serde_json::to_vec(&message).expect("plain values");
+    let json = serde_json::to_vec(&message).expect("the value serializes to JSON");
     keys.seal_value(context, &json, &mut |nonce| fill(&*site.random, nonce))
 }
 
@@ -394,7 +394,7 @@ pub(super) fn decrypt(
 }
 
 pub(super) fn to_json(content: &impl Serialize) -> Value {
-    serde_json::to_value(content).expect("plain values")
+    serde_json::to_value(content).expect("the value serializes to JSON")
 }
 
 pub(super) fn parse<T: DeserializeOwned>(content: Value) -> Result<T, StoreError> {
@@ -412,5 +412,5 @@ fn unreadable(error: &serde_json::Error) -> StoreError {
 
 /// A digest of bucket names, each with the ID of its settings at the primary.
 pub(super) fn revisions_digest(revisions: &[(&String, String)]) -> String {
-    digest(&serde_json::to_vec(revisions).expect("plain values"))
+    digest(&serde_json::to_vec(revisions).expect("the value serializes to JSON"))
 }

@@ -182,7 +182,7 @@ async fn send(
         Some(404 | 405 | 426 | 501) => unsupported(),
         _ => link::failure(error),
     };
-    let body = serde_json::to_vec(request).expect("plain values");
+    let body = serde_json::to_vec(request).expect("the value serializes to JSON");
     let reply = link::post(&client, "pair", body).await.map_err(explain)?;
     serde_json::from_slice(&reply).map_err(|_| unsupported())
 }

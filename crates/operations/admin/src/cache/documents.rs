@@ -135,7 +135,7 @@ impl CacheDocuments {
         report: &GatewayReport,
     ) -> Result<bool, StoreError> {
         let (version, _) = self.read_slot(slot).await?;
-        let bytes = serde_json::to_vec(report).expect("a report has only plain values");
+        let bytes = serde_json::to_vec(report).expect("the report serializes to JSON");
         self.store.replace_document(&slot_document(slot), version, bytes.into()).await
     }
 
@@ -157,7 +157,7 @@ impl DocumentOwner<Arc<CachePlan>> for CacheDocuments {
     }
 
     async fn encode(&self, plan: &Arc<CachePlan>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**plan).expect("the plan has only plain values"))
+        Ok(serde_json::to_vec(&**plan).expect("the plan serializes to JSON"))
     }
 }
 

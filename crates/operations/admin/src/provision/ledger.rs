@@ -150,7 +150,7 @@ impl ProvisionLedger<'_> {
     }
 
     async fn write(&self, from: OperationId, content: &LedgerContent) -> Result<bool, StoreError> {
-        let json = serde_json::to_vec(content).expect("it has only strings and numbers");
+        let json = serde_json::to_vec(content).expect("the content serializes to JSON");
         let keys = self.0.users.users.keys().await?;
         let sealed = keys.seal_value(DOCUMENT, &json, &mut |nonce| fill(&*self.0.random, nonce));
         self.0.store.replace_document(DOCUMENT, from, sealed.into()).await

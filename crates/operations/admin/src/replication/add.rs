@@ -235,7 +235,11 @@ impl DestinationRequest {
             let entry = BucketDestination { id: id.clone(), bucket, ..Default::default() };
             config.destinations.push(entry);
         }
-        let entry = config.destinations.iter_mut().find(|it| it.id == *id).expect("it was added");
+        let entry = config
+            .destinations
+            .iter_mut()
+            .find(|it| it.id == *id)
+            .expect("the destination was added");
         entry.skips_sse_c = destination.excludes_sse_c;
         if self.mirror {
             let old = entry.mirror.take().unwrap_or_default();

@@ -91,5 +91,5 @@ impl NodeReports for ClusterReports {
 }
 
 fn text_of(query: &NodeQuery) -> String {
-    serde_json::to_string(query).expect("queries are plain values")
+    serde_json::to_string(query).expect("the query serializes to JSON")
 }

@@ -71,7 +71,7 @@ async fn forward_requests(
 }
 
 fn document(view: &impl Serialize) -> Bytes {
-    documents::document(view).expect("views are plain values")
+    documents::document(view).expect("the view serializes to JSON")
 }
 
 /// The slow and failed requests of the last minutes, or only the one with this ID.

@@ -113,7 +113,7 @@ impl LocalStartup {
     ) -> T {
         let directories = self.directories.clone();
         let done = holdfast_blocking::spawn(move || work(&directories)).await;
-        done.expect("looking at folders does not panic")
+        done.expect("accessing the directories does not panic")
     }
 
     fn node_of(&self, document: &LayoutDocument) -> Result<NodeIndex, DriveError> {
@@ -411,7 +411,7 @@ impl StartupNode {
         query: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, String> {
-        let query = serde_json::to_string(query).expect("queries are plain values");
+        let query = serde_json::to_string(query).expect("the query serializes to JSON");
         let first = async {
             let mut report = match self {
                 Self::Me(local) => local.report(&query).map_err(DriveError::into_message)?,

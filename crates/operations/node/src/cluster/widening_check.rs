@@ -54,7 +54,7 @@ impl WideningQuery {
         let reply = async move {
             let reply = holdfast_blocking::spawn(move || self.check(&directories, &sizes)).await;
             let reply = reply.expect("a survey does not panic");
-            Ok(serde_json::to_vec(&reply).expect("replies are plain values").into())
+            Ok(serde_json::to_vec(&reply).expect("the reply serializes to JSON").into())
         };
         futures::stream::once(reply).boxed()
     }

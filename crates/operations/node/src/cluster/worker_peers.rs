@@ -36,7 +36,8 @@ impl WorkerPeers for FabricWorkerPeers {
         let Some(peer) = self.others.now().into_iter().find(|peer| peer.name() == node) else {
             return PeerWorkers::NoReply;
         };
-        let query = serde_json::to_string(&NodeQuery::Workers).expect("a plain value");
+        let query =
+            serde_json::to_string(&NodeQuery::Workers).expect("the query serializes to JSON");
         let parts: Vec<_> = match peer.report(query).await {
             // Dropping a stream before its end would reset it.
             Ok(report) => report.collect().await,

@@ -77,7 +77,7 @@ impl DiskLocations {
         let mut text = String::new();
         for (drive, (count, DiskLocation { within, disk })) in &self.0 {
             writeln!(text, "{MARK} {drive} {count} {disk} {within}")
-                .expect("a string takes everything");
+                .expect("writing to a string does not fail");
         }
         text
     }

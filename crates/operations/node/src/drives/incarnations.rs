@@ -452,7 +452,7 @@ fn text(last: &BTreeMap<DriveId, Incarnation>) -> String {
     for (drive, Incarnation { count, place }) in last {
         let place = place.as_ref().map(|place| format!(" {} {}", place.node, place.path));
         writeln!(text, "{drive} {count}{}", place.unwrap_or_default())
-            .expect("a string takes everything");
+            .expect("writing to a string does not fail");
     }
     text
 }

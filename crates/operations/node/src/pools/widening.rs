@@ -155,7 +155,7 @@ impl WidenCommand<'_> {
         volumes: &PoolVolumes,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
-        let (old, new) = joining.widening().expect("the layout has just got a widening");
+        let (old, new) = joining.widening().expect("a widening was just added to the layout");
         let found = self.check_new_volumes(joining, new, volumes).await?;
         let usable_bytes = usable_bytes(joining, new, volumes, &found).map_err(cannot_widen)?;
         let mut spaces = self.manager.spaces(layout).await;

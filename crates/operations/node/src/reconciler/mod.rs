@@ -503,7 +503,7 @@ impl Reconciler {
     ) -> T {
         let directories = self.directories.clone();
         let done = holdfast_blocking::spawn(move || work(&directories)).await;
-        done.expect("looking at folders does not panic")
+        done.expect("accessing the directories does not panic")
     }
 }
 

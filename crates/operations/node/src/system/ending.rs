@@ -59,7 +59,7 @@ impl ExitRequests {
     pub async fn given(&self) -> ExitReason {
         let mut given = self.given.subscribe();
         let ending = given.wait_for(Option::is_some).await.ok().and_then(|ending| *ending);
-        ending.expect("this holds the other end, and waited for an order")
+        ending.expect("`self` owns the sender, so the wait ends only with an exit reason")
     }
 }
 

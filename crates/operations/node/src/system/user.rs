@@ -85,7 +85,7 @@ impl SystemUser {
                 ),
             )
         })?;
-        assert!(set_thread_uid(Uid::ROOT).is_err(), "there is a way back to root");
+        assert!(set_thread_uid(Uid::ROOT).is_err(), "root privileges must be dropped permanently");
         Ok(())
     }
 }

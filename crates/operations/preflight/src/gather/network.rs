@@ -111,8 +111,9 @@ impl NetworkFacts {
         for some in nodes.chunks(ASKED_MAX) {
             thread::scope(|scope| {
                 let asked: Vec<_> = some.iter().map(|node| scope.spawn(|| look(node))).collect();
-                let joined =
-                    asked.into_iter().map(|one| one.join().expect("looking does not panic"));
+                let joined = asked
+                    .into_iter()
+                    .map(|one| one.join().expect("a network probe does not panic"));
                 peers.extend(joined);
             });
         }

@@ -43,7 +43,7 @@ pub(super) fn new_labels(facts: &MachineFacts) -> NewLabels {
         let label = own.cloned().into_iter().chain(numbered).find(|label| !is_others(label));
         // Two directories may be on the same file system.
         if !new.contains_key(point) {
-            let label = label.expect("numbers do not end");
+            let label = label.expect("an endless range has an unused label");
             taken.insert(label.clone());
             new.insert(point.clone(), label);
         }

@@ -266,7 +266,7 @@ fn clocks(links: &[NodeLink], names: &NodeNames) -> Check {
         Err(finding) => return single(name, why, finding),
     };
     let worst = links.iter().max_by_key(|link| link.clock_ahead_micros.unsigned_abs());
-    let worst = worst.expect("there is one");
+    let worst = worst.expect("a link was measured");
     let seconds = worst.clock_ahead_micros.unsigned_abs() as f64 / 1e6;
     let (one, other) = (&names[&worst.from], &names[&worst.to]);
     let text = format!("{one} and {other} differ most, by {:.1} ms", seconds * 1e3);
@@ -345,7 +345,8 @@ fn bandwidth(links: &[NodeLink], names: &NodeNames) -> Check {
         Err(finding) => return single(name, why, finding),
     };
     let usual = median(links.iter().map(|link| link.bits_per_second));
-    let slowest = links.iter().min_by_key(|link| link.bits_per_second).expect("there is one");
+    let slowest =
+        links.iter().min_by_key(|link| link.bits_per_second).expect("a link was measured");
     let below = percent_below(slowest.bits_per_second, usual);
     let (from, to) = (&names[&slowest.from], &names[&slowest.to]);
     let text = format!(
@@ -372,7 +373,7 @@ fn latency(links: &[NodeLink], names: &NodeNames) -> Check {
         Err(finding) => return single(name, why, finding),
     };
     let usual = median(links.iter().map(|link| link.latency_micros));
-    let longest = links.iter().max_by_key(|link| link.latency_micros).expect("there is one");
+    let longest = links.iter().max_by_key(|link| link.latency_micros).expect("a link was measured");
     let (from, to) = (&names[&longest.from], &names[&longest.to]);
     let text = format!(
         "median {:.2} ms; highest from {to} to {from}, {:.2} ms",

@@ -79,5 +79,5 @@ pub fn quickest<T>(rounds: u32, run: impl Fn() -> T) -> Duration {
         }
         start.elapsed() / rounds
     };
-    (0..200).map(|_| batch()).min().expect("there are some")
+    (0..200).map(|_| batch()).min().expect("a connection exists")
 }

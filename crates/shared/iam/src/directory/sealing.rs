@@ -123,7 +123,7 @@ pub(super) fn seal(
     let mut nonce = [0; NONCE_BYTES];
     random(&mut nonce);
     let payload = Payload { msg: plain, aad: context.as_bytes() };
-    let sealed = key.encrypt(&nonce.into(), payload).expect("AES-GCM takes 64 GiB");
+    let sealed = key.encrypt(&nonce.into(), payload).expect("the payload is under 64 GiB");
     [&nonce[..], &sealed].concat()
 }
 

@@ -135,7 +135,9 @@ impl DestinationRegistry {
     pub async fn insert(&self, destination: &RemoteDestination) -> Result<(), StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
         let sealed = self.seal(self.users.keys().await?, destination);
-        if serde_json::to_vec(&sealed).expect("plain values").len() > DESTINATION_BYTES_MAX {
+        if serde_json::to_vec(&sealed).expect("the value serializes to JSON").len()
+            > DESTINATION_BYTES_MAX
+        {
             let message = format!("the destination exceeds {DESTINATION_BYTES_MAX} bytes");
             return Err(StoreError::InvalidArgument { message });
         }

@@ -191,11 +191,11 @@ pub fn encrypt_all(
     random: &dyn Random,
 ) -> Vec<u8> {
     let sealed = targets.iter().map(|(name, settings)| (name, seal(keys, name, settings, random)));
-    serde_json::to_vec(&sealed.collect::<BTreeMap<_, _>>()).expect("texts are JSON")
+    serde_json::to_vec(&sealed.collect::<BTreeMap<_, _>>()).expect("the targets serialize to JSON")
 }
 
 fn seal(keys: &SealingKeys, name: &str, settings: &TargetSettings, random: &dyn Random) -> String {
-    let json = serde_json::to_vec(settings).expect("texts are JSON");
+    let json = serde_json::to_vec(settings).expect("the settings serialize to JSON");
     let random = &mut |buffer: &mut [u8]| fill(random, buffer);
     hex::encode(keys.seal_value(&format!("{DOCUMENT} {name}"), &json, random))
 }

@@ -159,7 +159,7 @@ impl CredentialRights<'_> {
     fn digest(&self) -> String {
         let identity: BTreeSet<_> = self.identity.iter().map(|it| it.policy.text()).collect();
         let texts = (identity, self.limit.map(|it| it.policy.text()));
-        hex::encode(Sha256::digest(serde_json::to_vec(&texts).expect("texts are JSON")))
+        hex::encode(Sha256::digest(serde_json::to_vec(&texts).expect("strings serialize to JSON")))
     }
 }
 

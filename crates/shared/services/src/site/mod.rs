@@ -351,7 +351,7 @@ impl DocumentOwner<Arc<SiteState>> for SiteDocument {
 
     async fn encode(&self, state: &Arc<SiteState>) -> Result<Vec<u8>, StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
-        Ok(serde_json::to_vec(&**state).expect("plain values"))
+        Ok(serde_json::to_vec(&**state).expect("the value serializes to JSON"))
     }
 }
 

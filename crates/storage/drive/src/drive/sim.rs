@@ -243,7 +243,8 @@ impl SimDrive {
         let mut keys = BTreeMap::<_, KeyState>::new();
         for (register, value) in self.records(start, end) {
             let Value::Register(record) = &*value else { continue };
-            let (key, version) = RegisterKey::decode_register(&register).expect("a register");
+            let (key, version) =
+                RegisterKey::decode_register(&register).expect("the key is a register key");
             keys.entry(key).or_default().registers.insert(version, record.state.clone());
         }
         keys

@@ -148,7 +148,7 @@ impl Rig {
 
     async fn one(&self, drive: DriveId, request: DriveRequest) -> DriveResult {
         let mut answers = self.node.call(DEADLINE, vec![(drive, request)]).await;
-        assert_eq!(answers.len(), 1, "one answer a request");
+        assert_eq!(answers.len(), 1, "each request gets one reply");
         answers.remove(0)
     }
 
@@ -173,14 +173,15 @@ impl Rig {
             batch.push((*drive, self.read(&sample)));
         }
         let answers = self.node.call(DEADLINE, batch).await;
-        assert_eq!(answers.len(), self.drives.len() * 4, "one answer a request");
+        assert_eq!(answers.len(), self.drives.len() * 4, "each request gets one reply");
         for (four, drive) in answers.chunks(4).zip(&self.drives) {
             let [Ok(DriveReply::Facts(facts)), accepted, unknown, Ok(read)] = four else {
                 panic!("answers come in the order of their requests: {four:?}");
             };
             assert_eq!(facts.drive, *drive, "facts of the drive asked");
             assert_eq!(accepted, &Ok(DriveReply::Accepted(ShardStatus::NoData)));
-            let class = unknown.as_ref().map_err(DriveError::class).expect_err("a stranger");
+            let class =
+                unknown.as_ref().map_err(DriveError::class).expect_err("the drive is unknown");
             assert_eq!(class, ErrorClass::Unavailable, "a drive that is not there");
             assert_eq!(entries_of(read), [&sample.entry], "requests to one drive in order");
         }
@@ -414,9 +415,9 @@ impl Rig {
         let drive = self.drives[0];
         let right = self.one(drive, verify(sample.entry.operation)).await;
         let present = Ok(DriveReply::Accepted(ShardStatus::Present));
-        assert_eq!(right, present, "a shard that is right stays, whatever a reader says");
+        assert_eq!(right, present, "verification keeps an intact shard");
         let gone = self.one(drive, verify(OperationId(77))).await;
-        assert_eq!(gone, Ok(DriveReply::Done), "an operation that nothing here names");
+        assert_eq!(gone, Ok(DriveReply::Done), "verifying an unknown operation does nothing");
     }
 
     async fn a_lost_target_disturbs_nobody(&self) {
@@ -442,12 +443,13 @@ impl Rig {
         let handle = UploadHandle { open: u64::MAX, upload: 1 };
         let lost = self.one(drive, self.accept(&sample, 0, ShardSource::Upload(handle))).await;
         let refused = Err(DriveError::Refused { drive, refusal: Refusal::UploadLost });
-        assert_eq!(lost, refused, "a handle of another open");
+        assert_eq!(lost, refused, "a handle from another open of the drive is refused");
         assert!(self.stream(&sample, 0, 0, 1).await.is_err(), "a shard that is not there");
         let read = self.one(drive, self.read(&sample)).await.expect("read");
         assert_eq!(entries_of(&read), [] as [&Entry; 0], "nothing was accepted");
         let strange = ShardRead { drive: UNKNOWN_DRIVE, ..self.shard_read(&sample, 0, 0, 1) };
-        let error = self.node.read_shard(strange).await.map(drop).expect_err("a stranger");
+        let error =
+            self.node.read_shard(strange).await.map(drop).expect_err("the drive is unknown");
         assert_eq!(error.class(), ErrorClass::Unavailable, "a drive that is not there");
     }
 
@@ -456,11 +458,11 @@ impl Rig {
         let batch = vec![(self.drives[0], self.read(&sample)); 3];
         let call = self.node.call(Duration::ZERO, batch);
         let answers = tokio::time::timeout(DEADLINE, call).await.expect("the deadline holds");
-        assert_eq!(answers.len(), 3, "one answer a request, late or not");
+        assert_eq!(answers.len(), 3, "each request gets one reply, even if late");
         for error in answers.into_iter().filter_map(Result::err) {
             let class = error.class();
             let expected = [ErrorClass::TimedOut, ErrorClass::Unavailable, ErrorClass::Overloaded];
-            assert!(expected.contains(&class), "a late answer is no answer: {error}");
+            assert!(expected.contains(&class), "a late reply counts as a failure: {error}");
         }
     }
 
@@ -477,11 +479,11 @@ impl Rig {
             assert!(part.iter().all(|(_, result)| result.is_ok()), "siblings serve: {part:?}");
         }
         seen.sort_unstable();
-        assert_eq!(seen, [1, 2], "siblings are heard while a drive hangs");
+        assert_eq!(seen, [1, 2], "the other drives reply while one hangs");
         self.hanging.disk.resume();
         let last = answers.next().await.expect("every request is answered");
         assert_eq!(last, [(0, Ok(DriveReply::Accepted(ShardStatus::NoData)))]);
-        assert!(answers.next().await.is_none(), "one answer a request");
+        assert!(answers.next().await.is_none(), "each request gets one reply");
     }
 }
 

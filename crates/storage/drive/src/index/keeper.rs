@@ -384,7 +384,7 @@ impl IndexKeeper {
         };
         let mut found = Vec::with_capacity(page.items.len());
         for (key, held) in page.items {
-            debug_assert!(span::holds(&key), "what was not fed is not there");
+            debug_assert!(span::holds(&key), "the index returns only keys in its span");
             let value = match held {
                 IndexValue::Value { bytes, .. } => Some(bytes),
                 IndexValue::InRuns { .. } => {
@@ -436,7 +436,7 @@ fn feed(
         if fed.is_multiple_of(PROGRESS_ITEMS) {
             progress.fetch_add(1, Ordering::Relaxed);
         }
-        assert!(span::holds(&item.key), "an index is fed what it is to hold");
+        assert!(span::holds(&item.key), "only keys in the index's span are added to it");
         match &item.content {
             RunContent::Value { bytes, .. } => index.put(&item.key, item.lsn, bytes)?,
             RunContent::Removed => index.remove(&item.key, item.lsn)?,

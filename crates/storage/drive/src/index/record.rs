@@ -34,7 +34,10 @@ pub fn seal(key: &[u8], lsn: Lsn, value: &[u8]) -> Vec<u8> {
     let mut bytes = out.into_bytes();
     let sum = checksum(key, &bytes);
     bytes.extend_from_slice(&sum.to_be_bytes());
-    debug_assert!(open(key, &bytes).is_ok_and(|held| held.lsn() == lsn), "what is sealed opens");
+    debug_assert!(
+        open(key, &bytes).is_ok_and(|held| held.lsn() == lsn),
+        "an encoded record decodes with the same LSN"
+    );
     bytes
 }
 

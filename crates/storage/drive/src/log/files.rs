@@ -50,7 +50,7 @@ impl LogFiles {
 
     /// Drops the lease of a segment that is being reused, because its content is about to change.
     pub(crate) fn recycled(&mut self, segment: u32) {
-        assert!(!self.is_held(segment), "a segment that is read is not used again");
+        assert!(!self.is_held(segment), "a segment is not recycled while it has readers");
         self.leases.remove(&segment);
     }
 

@@ -324,7 +324,7 @@ impl SegmentInventory {
     /// Marks an empty segment as free. The caller must ensure INV-LOG-5.
     pub(crate) fn recycle(&mut self, id: u32) {
         let was_empty = self.empty.remove(&id);
-        debug_assert!(was_empty.is_some(), "what lives stays");
+        debug_assert!(was_empty.is_some(), "only an empty segment is recycled");
         self.compacted.remove(&id);
         if self.missing.remove(&id) {
             return self.forget(id);

@@ -254,7 +254,11 @@ impl Record {
             Self::Accept { register, held, note, shard } => {
                 out.blob(register);
                 if let Some(entry) = entry {
-                    debug_assert_eq!(entry, held.entry.to_bytes(), "it is this record's entry");
+                    debug_assert_eq!(
+                        entry,
+                        held.entry.to_bytes(),
+                        "the encoded entry matches the record's entry"
+                    );
                     encode_local(held, note, out);
                     out.blob(entry);
                 } else {
@@ -360,7 +364,7 @@ impl Record {
                 out.varint(*count);
                 REFERENCES
             }
-            _ => unreachable!("the other kinds are encoded where they are asked for"),
+            _ => unreachable!("the caller encodes the other record kinds"),
         }
     }
 
@@ -458,7 +462,7 @@ impl NewShard {
             Self::At(location) => {
                 debug_assert!(
                     !matches!(location, ShardLocation::Inline { .. }),
-                    "inline bytes ride along"
+                    "an inline shard is encoded with its bytes, not as a location"
                 );
                 location.encode(out);
             }

@@ -52,7 +52,7 @@ pub(crate) fn create_zeroed(
     bytes: u64,
     zeros: Zeros,
 ) -> Result<Arc<dyn DiskFile>, DiskError> {
-    debug_assert!(!path.ends_with(".tmp"), "the next open would remove it");
+    debug_assert!(!path.ends_with(".tmp"), "a segment is not named *.tmp, which opening deletes");
     let temporary = format!("{path}.tmp");
     discard(disk, &temporary)?;
     let file = disk.create(&temporary, Access::Direct)?;
@@ -95,7 +95,7 @@ pub(crate) fn renumber_segment(
     segment: u32,
     number: u32,
 ) -> Result<Arc<dyn DiskFile>, DiskError> {
-    debug_assert!(number > segment, "numbers rise with the log");
+    debug_assert!(number > segment, "segment numbers increase");
     let (free, path) = (segment_path(segment), segment_path(number));
     let looked_at = disk.open(&free, Access::Cached).and_then(|file| file.len());
     if let Some(error) = looked_at.err().filter(DiskError::means_corruption) {

@@ -166,7 +166,7 @@ impl LogWriter {
         now: u64,
     ) -> Result<Appended, LogFull> {
         let mut head = Writer::from(std::mem::take(&mut self.head));
-        debug_assert!(head.is_empty(), "nothing is left of the record before");
+        debug_assert!(head.is_empty(), "the previous record's header was cleared");
         // The prefix contains the payload's length, so it is encoded last, but copied first.
         let kind = record.encode_body(entry, &mut head);
         let shard = record.inline().map(|(_, bytes)| bytes).filter(|bytes| !bytes.is_empty());
@@ -185,7 +185,7 @@ impl LogWriter {
         head.shrink_to(BLOCK);
         self.head = head;
         pending.records += 1;
-        assert!(pending.used <= pending.room, "a batch lies within its segment (INV-LOG-2)");
+        assert!(pending.used <= pending.room, "a batch fits in its segment (INV-LOG-2)");
         pending.urgent |= urgent;
         self.pending_bytes += bytes;
         let inline = shard.map_or(ShardLocation::None, |shard| {
@@ -224,7 +224,7 @@ impl LogWriter {
             }
             next.offset = 0;
         }
-        let current = self.current.as_ref().expect("one that fits was just found");
+        let current = self.current.as_ref().expect("a segment with enough space was just selected");
         if let Some(last) = self.pending.back_mut() {
             last.sealed = true;
         }
@@ -333,7 +333,7 @@ impl LogWriter {
     /// Adds a ready segment. Its number must be above all others.
     pub(crate) fn add_segment(&mut self, segment: Segment) {
         let last = self.ready.back().or(self.current.as_ref());
-        debug_assert!(last.is_none_or(|last| last.id < segment.id), "numbers rise with the log");
+        debug_assert!(last.is_none_or(|last| last.id < segment.id), "segment numbers increase");
         self.ready.push_back(segment);
     }
 
@@ -377,7 +377,7 @@ impl LogWriter {
         if self.pending.len() == 1 {
             self.next = self.next_position();
         }
-        let pending = self.pending.pop_front().expect("a front was just seen");
+        let pending = self.pending.pop_front().expect("the queue is not empty");
         self.pending_bytes -= pending.used - HEADER_BYTES;
         self.in_flight = true;
         self.last = (pending.records > 0).then_some(now);
@@ -394,7 +394,7 @@ impl LogWriter {
 
     /// Records the outcome of the job in flight, which allows the next one.
     pub fn done(&mut self, outcome: &BatchOutcome) {
-        assert!(self.in_flight, "one batch is out at a time, and each is done once");
+        assert!(self.in_flight, "only a batch in flight can complete");
         self.in_flight = false;
         if let Ok(chain) = outcome.chain {
             self.chain = chain;

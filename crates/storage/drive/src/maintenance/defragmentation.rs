@@ -285,14 +285,14 @@ impl Defragmentation {
             core.uploads.discard(handle);
             return Ok(());
         }
-        assert_eq!(uploaded.len, shard.location.len(), "a copy is as long as what it is made of");
+        assert_eq!(uploaded.len, shard.location.len(), "a copy has the length of its source shard");
         let new = ShardLocation::Extents { len: uploaded.len, extents: uploaded.extents };
         let record =
             Record::Move { operation, old: shard.location.clone(), new: NewShard::At(new) };
         match core.record(&record, false) {
             Ok(_) => {
                 let taken = core.uploads.take(handle);
-                assert!(taken.is_some(), "a copy becomes the place of one shard");
+                assert!(taken.is_some(), "each copy is used for only one shard");
                 self.moved += 1;
                 Ok(())
             }

@@ -121,7 +121,7 @@ impl LogCompaction {
         let first = core.saved.first_segment;
         let segments = &core.table.usage.segments;
         let segment = segments.sparsest_below(first, share_max(core), movable_bytes(core))?;
-        assert!(segment < first, "what replay needs stays where it is");
+        assert!(segment < first, "a segment that replay needs is not compacted");
         self.emptying = Some(Emptying {
             segment,
             _lease: core.log_files.lease(segment),

@@ -163,7 +163,7 @@ impl LogSegments {
 
     /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, outcome: SegmentOutcome) {
-        assert!(self.has_running_job, "one segment comes or goes at a time");
+        assert!(self.has_running_job, "only a running segment job can complete");
         self.has_running_job = false;
         match outcome {
             SegmentOutcome::Made(made) => self.made(core, made),

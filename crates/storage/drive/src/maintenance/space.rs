@@ -113,7 +113,7 @@ impl SpaceUpkeep {
     pub fn done(&mut self, core: &mut Core, outcome: SpaceOutcome) {
         match outcome {
             SpaceOutcome::Space(space) => {
-                assert!(self.is_measuring, "space is told when it was asked for");
+                assert!(self.is_measuring, "only a running space measurement can complete");
                 self.is_measuring = false;
                 if space.is_ok() {
                     core.room.measured_volume_bytes = self.volume_bytes;
@@ -130,7 +130,7 @@ impl SpaceUpkeep {
                 self.done(core, SpaceOutcome::Volume(released.map(drop)));
             }
             SpaceOutcome::Volume(changed) => {
-                assert!(self.has_volume_job, "one volume changes at a time");
+                assert!(self.has_volume_job, "only a running volume job can complete");
                 self.has_volume_job = false;
                 if core.check_disk_result(changed).is_none() {
                     self.volume_after = core.micros() + SPACE_MICROS;

@@ -252,7 +252,7 @@ impl Verification {
     /// Handles the result of a check. Returns a corrupt shard, to be passed to
     /// [`Self::record_loss`].
     pub fn done(&mut self, core: &Core, verified: ShardVerdict) -> Option<LostShard> {
-        assert!(self.running > 0, "what was found was looked for");
+        assert!(self.running > 0, "only a running verification can complete");
         self.running -= 1;
         // If the whole device has failed, fence the drive instead of recording its shards as lost.
         core.fence_if_device_failed();

@@ -113,7 +113,7 @@ impl IncomingShard {
         (held, note): (Held, EntryLocalData),
         basis: &mut BasisBatch,
     ) -> Result<ShardStatus, Rejection> {
-        assert_eq!(held.shard, self.status, "an entry is held as its shard was found");
+        assert_eq!(held.shard, self.status, "the entry's shard status matches the incoming shard");
         let replaces = known.is_some_and(|it| it.of_operation(held.entry.operation).is_some());
         let is_plain = !replaces && held.entry.parts.is_empty();
         let register = derived.register.clone();
@@ -128,7 +128,7 @@ impl IncomingShard {
         if let Some(handle) = self.upload {
             // From here on the extents belong to the record.
             let taken = core.uploads.take(handle);
-            assert!(taken.is_some(), "an upload becomes the shard of one record");
+            assert!(taken.is_some(), "each upload is used by only one record");
         }
         Ok(self.status)
     }

@@ -129,7 +129,7 @@ impl Decide for RepairPart {
         if let Some(handle) = upload {
             // From here on the extents belong to the record.
             let taken = core.uploads.take(handle);
-            assert!(taken.is_some(), "an upload becomes the shard of one record");
+            assert!(taken.is_some(), "each upload is used by only one record");
         }
         Ok(DriveReply::Accepted(ShardStatus::Present))
     }

@@ -264,7 +264,10 @@ impl<D: Decider> Parked<D> {
     /// decided. A task that is still parked at `deadline` on the monotonic clock is not carried
     /// out.
     pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
-        debug_assert!(task.line().is_none(), "it overtakes no request");
+        debug_assert!(
+            task.line().is_none(),
+            "a task that must queue for its key does not start here"
+        );
         self.attempt(decider, None, ParkedTask::new(task, deadline, Prefetched::default()));
     }
 
@@ -305,7 +308,7 @@ impl<D: Decider> Parked<D> {
         mut waiting: ParkedTask<D>,
         stop: Rejection,
     ) -> bool {
-        assert!(stop.must_retry(), "what is decided is not parked");
+        assert!(stop.must_retry(), "only a task that must be retried is parked");
         waiting.rounds += 1;
         if waiting.rounds > ROUNDS_MAX {
             let message = "the drive's state changed too often";
@@ -420,7 +423,7 @@ impl<D: Decider> Parked<D> {
     }
 
     fn leave(&mut self, number: u64, bytes: usize, line: Option<Bytes>) {
-        assert!(!self.waiting.contains_key(&number), "who leaves does not wait any more");
+        assert!(!self.waiting.contains_key(&number), "the task was removed from `waiting`");
         self.bytes -= bytes;
         let Some(line) = line else { return };
         let Some(queue) = self.lines.get_mut(&line) else { return };

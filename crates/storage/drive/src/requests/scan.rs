@@ -173,7 +173,7 @@ impl FoundKeys {
             }
             match page.next {
                 Some(next) if !self.is_full() => {
-                    debug_assert!(next > start, "a scan goes forward");
+                    debug_assert!(next > start, "each scan step advances");
                     // The end of a corrupt range need not be a key.
                     let stop = self.stop_before(&next).ok().flatten();
                     if let Some(stop) = stop.filter(|_| removed >= DELETED_READ_MAX) {
@@ -314,7 +314,7 @@ impl FoundKeys {
             self.keys.push(FoundKey { register, versions: at..at, more: false });
         }
         if let Some(key) = self.keys.last_mut().filter(|key| !key.more) {
-            debug_assert_eq!(key.versions.end, at, "the registers of a key come together");
+            debug_assert_eq!(key.versions.end, at, "the registers of a key are adjacent");
             self.versions.extend(value.filter(|_| is_register).map(|value| (version, value)));
             key.versions.end = self.versions.len();
             key.more = !is_register;
@@ -363,7 +363,10 @@ impl FoundKeys {
     }
 
     fn into_page(self, floor: Ballot, counts: bool) -> Result<ScanPage, CodecError> {
-        debug_assert!(self.keys.len() <= self.limit + 1, "one key more than asked for at most");
+        debug_assert!(
+            self.keys.len() <= self.limit + 1,
+            "a scan exceeds its limit by at most one key"
+        );
         debug_assert!(self.keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
         let fitting = self.fitting().min(self.limit);
         let mut is_cut = self.keys.len() > fitting;

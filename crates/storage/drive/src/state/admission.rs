@@ -74,7 +74,10 @@ impl Core {
         epoch: SetEpoch,
         membership: bytes::Bytes,
     ) -> Result<(), Rejection> {
-        assert!(epoch >= self.table.facts.set_epoch, "epochs only rise (INV-MEMBER-1)");
+        assert!(
+            epoch >= self.table.facts.set_epoch,
+            "the set's epoch never decreases (INV-MEMBER-1)"
+        );
         self.record(&Record::Member { epoch, membership }, true)?;
         Ok(())
     }
@@ -89,7 +92,7 @@ impl Core {
         }
         assert!(
             ballot <= self.table.facts.ceiling,
-            "after a restart the ceiling stands for every promise"
+            "no promise exceeds the ceiling, which replaces all promises after a restart"
         );
         Ok(self.table.ceiling_basis)
     }

@@ -310,7 +310,7 @@ impl Core {
             Rejection::Failed(class, message) => DriveError::failed(self.id(), class, message),
             // These requests should have been parked. If one was not, its sender retries.
             Rejection::Waits(_) | Rejection::WaitsForLogSegment => {
-                debug_assert!(false, "a decision that waits is not answered");
+                debug_assert!(false, "a request that must wait should have been parked");
                 let message = "it is waiting for its device";
                 DriveError::failed(self.id(), ErrorClass::Overloaded, message)
             }

@@ -50,7 +50,7 @@ impl<T> ChunkedQueue<T> {
             self.pieces.push_back(VecDeque::with_capacity(PIECE));
             self.room = PIECE;
         }
-        self.pieces.back_mut().expect("one with room is there").push_back(item);
+        self.pieces.back_mut().expect("a piece with free space exists").push_back(item);
         (self.room, self.len) = (self.room - 1, self.len + 1);
     }
 

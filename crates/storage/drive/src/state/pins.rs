@@ -50,7 +50,7 @@ impl Pins {
 
     /// Keeps a dropped shard until its pins end. The shard must be pinned.
     pub(crate) fn linger(&mut self, dropped: Dropped) {
-        assert!(self.holds(dropped.operation), "what nobody pins is free");
+        assert!(self.holds(dropped.operation), "only a pinned shard is kept after its drop");
         if let ShardLocation::Inline { segment, .. } = dropped.record.location {
             *self.in_segments.entry(segment).or_default() += 1;
         }

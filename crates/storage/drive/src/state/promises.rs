@@ -200,7 +200,7 @@ impl Promises {
         let before = previous.and_then(|number| self.accept(number)).map(Accepted::latest);
         let before = before.unwrap_or_default();
         self.accepts.push(Accepted { key, previous, before, what: Some(what) });
-        assert!(self.accepts.len() <= self.accepts_max, "the memory has its bound");
+        assert!(self.accepts.len() <= self.accepts_max, "the list of accepts is within its limit");
     }
 
     /// Forgets that an operation was accepted, because its shard was lost before it was settled

@@ -160,7 +160,7 @@ impl Saved {
         assert!(last.sequence > self.last.sequence, "manifests are numbered in order");
         assert!(
             last.log.batch >= self.last.log.batch,
-            "a manifest never forgets what one before it knew"
+            "a manifest's log position is never before that of the previous manifest"
         );
         self.run_bytes = bytes_of(&last);
         (self.last, self.first_segment) = (last, first_segment);

@@ -142,7 +142,7 @@ impl RegisterRecord {
         };
         let gone = self.state.accept(held);
         self.notes.reserve_exact(1);
-        self.notes.insert(self.at(operation).expect("it was just accepted"), note);
+        self.notes.insert(self.at(operation).expect("the entry was just accepted"), note);
         assert_eq!(self.state.entries.len(), self.notes.len(), "each entry has its note");
         gone
     }

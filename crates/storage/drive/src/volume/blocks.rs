@@ -119,7 +119,7 @@ impl VolumeBlocks {
 
     /// Replaces a leaf with the equal leaf `other`, so that the two share their memory.
     pub(super) fn share(&mut self, leaf: usize, other: &Arc<Leaf>) {
-        debug_assert_eq!(self.leaves[leaf], *other, "what is shared says the same");
+        debug_assert_eq!(self.leaves[leaf], *other, "only equal leaves share memory");
         self.leaves[leaf] = other.clone();
     }
 }

@@ -47,7 +47,10 @@ impl FreeRunTree {
     /// Adds a volume with a higher number than all before. Returns `false` if there are too few
     /// slots, and the caller then has to rebuild the tree.
     pub fn add(&mut self, volume: u32, of_leaves: &[u32]) -> bool {
-        assert!(self.firsts.last().is_none_or(|last| last.1 < volume), "INV-VOL-3: numbers rise");
+        assert!(
+            self.firsts.last().is_none_or(|last| last.1 < volume),
+            "INV-VOL-3: volume numbers increase"
+        );
         if self.used + of_leaves.len() > self.width {
             return false;
         }

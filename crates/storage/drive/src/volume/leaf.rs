@@ -215,7 +215,7 @@ impl Leaf {
                 self.form = LeafForm::Bits(self.words(), count);
             }
             LeafForm::Bits(words, count) if *count < RUNS_FEW => {
-                self.form = LeafForm::Runs(few_runs(words).expect("they were counted"));
+                self.form = LeafForm::Runs(few_runs(words).expect("the leaf has few runs"));
             }
             _ => {}
         }
@@ -346,7 +346,7 @@ fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
         }
     }
     let (runs, odd) = edges[..count].as_chunks();
-    assert!(odd.is_empty(), "every run ends");
+    assert!(odd.is_empty(), "every run has a start and an end");
     Some(runs.iter().map(|[first, end]| TakenRange::new(*first, *end)).collect())
 }
 

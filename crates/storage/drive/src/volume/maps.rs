@@ -106,7 +106,10 @@ impl VolumeMaps {
     /// Adds an empty volume, whose number must be higher than any used before.
     pub fn add(&mut self, volume: u32, blocks: u32) {
         let last = self.fullness.last();
-        assert!(last.is_none_or(|last| volume > last), "no number is used again (INV-VOL-3)");
+        assert!(
+            last.is_none_or(|last| volume > last),
+            "volume numbers are never reused (INV-VOL-3)"
+        );
         let map = Map::new(blocks, &VolumeBlocks::default());
         let has_place = self.rooms.add(volume, &map.rooms);
         self.maps.insert(volume, map);
@@ -146,7 +149,7 @@ impl VolumeMaps {
         let map = self.maps.get_mut(&volume)?;
         let len = map.len(leaf);
         let run = map.taken.leaves()[leaf].free_runs(len).find(|run| run.end - run.start >= blocks);
-        let run = run.expect("the room of a leaf is that of a run in it");
+        let run = run.expect("the leaf has the free run that the tree reports");
         let block = leaf as u32 * LEAF_BLOCKS + run.start;
         assert!(block + blocks <= map.blocks, "an extent lies within its volume");
         assert!(!map.closed, "nothing is put into a volume that is being emptied");

@@ -268,7 +268,7 @@ impl VolumeSet {
         for extent in extents {
             let key = (extent.volume, extent.block);
             let Some(readers) = inner.readers.get_mut(&key) else { continue };
-            assert!(readers.count > 0, "who lets go has held");
+            assert!(readers.count > 0, "only a registered reader is released");
             readers.count -= 1;
             if readers.count == 0 {
                 let dropped = readers.dropped;

@@ -97,10 +97,14 @@ impl Fullness {
         }
         old.iter().for_each(|old| self.count(old, false));
         self.count(&fill, true);
-        debug_assert_eq!(self.by_percent.len(), self.fills.len(), "a volume has one rank");
+        debug_assert_eq!(
+            self.by_percent.len(),
+            self.fills.len(),
+            "each volume is ranked exactly once"
+        );
         debug_assert!(
             self.open <= self.free && self.free <= self.blocks,
-            "sums are parts of each other"
+            "open blocks <= free blocks <= all blocks"
         );
     }
 
@@ -111,7 +115,11 @@ impl Fullness {
         self.by_percent.remove(&(old.percent(), volume));
         self.closed.remove(&volume);
         self.count(&old, false);
-        debug_assert_eq!(self.by_percent.len(), self.fills.len(), "its rank goes with it");
+        debug_assert_eq!(
+            self.by_percent.len(),
+            self.fills.len(),
+            "a removed volume is no longer ranked"
+        );
     }
 
     fn count(&mut self, fill: &Fill, is_added: bool) {

@@ -188,7 +188,7 @@ fn read_extents(
         skip = 0;
         rest = tail;
     }
-    assert!(rest.is_empty(), "the extents of a place hold its whole length");
+    assert!(rest.is_empty(), "a shard's extents cover its whole length");
     Ok(())
 }
 

@@ -199,7 +199,7 @@ impl UploadPort {
 
     /// Removes a finished upload from the list. The caller then owns its extents.
     pub(crate) fn take(&self, handle: UploadHandle) -> Option<UploadedShard> {
-        assert_eq!(handle.open, self.shared.open, "an upload ends with the open it began in");
+        assert_eq!(handle.open, self.shared.open, "the drive was not reopened during the upload");
         self.shared.finished.lock().remove(&handle.upload)
     }
 
@@ -269,7 +269,7 @@ impl VolumeUpload {
     pub(crate) fn write_blocks(&mut self, blocks: &[VerifiedBlock]) -> Result<(), DriveError> {
         assert!(
             blocks.is_empty() || self.len.is_multiple_of(BLOCK_U64),
-            "a padded block is the last"
+            "only the last block is padded"
         );
         let len = self.len + blocks.iter().map(|block| block.size() as u64).sum::<u64>();
         let mut rest: VecDeque<&[u8]> = blocks.iter().map(VerifiedBlock::padded).collect();
@@ -377,8 +377,8 @@ impl VolumeUpload {
     /// only this upload's blocks, which no record refers to.
     fn write_run(&mut self, run: &[&[u8]]) -> Result<(), DriveError> {
         let bytes: usize = run.iter().map(|piece| piece.len()).sum();
-        assert!(bytes <= self.room(), "what lies behind an extent is another's");
-        let extent = self.extents.last().expect("only an extent has room");
+        assert!(bytes <= self.room(), "a write does not pass the end of its extent");
+        let extent = self.extents.last().expect("an extent was allocated before the write");
         let (volume, offset) = (extent.volume, u64::from(extent.block) * BLOCK_U64 + self.at);
         self.at += bytes as u64;
         let file = self.shared.volumes.file(volume);

@@ -144,7 +144,7 @@ impl ReplicationConfig {
                 new.keep_prefixes(&before, self);
             }
         }
-        let text = serde_json::to_string(&stored).expect("it has plain values");
+        let text = serde_json::to_string(&stored).expect("the value serializes to JSON");
         texts.insert(REPLICATION.to_owned(), text);
     }
 

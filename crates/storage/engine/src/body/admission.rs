@@ -136,7 +136,7 @@ pub(crate) struct StragglerPermit {
 impl Drop for StragglerPermit {
     fn drop(&mut self) {
         let mut all = self.all.lock();
-        assert!(all.writes > 0 && all.bytes >= self.bytes, "it was counted");
+        assert!(all.writes > 0 && all.bytes >= self.bytes, "the totals include this write");
         *all = Stragglers { writes: all.writes - 1, bytes: all.bytes - self.bytes };
     }
 }
@@ -148,7 +148,7 @@ impl Admission {
         let units = units(knobs.body_bytes_max);
         let restored = self::units(knobs.restored_bytes_max);
         let adopted = restored / ADOPTED_SHARE;
-        assert!(units >= KEPT_SHARE && adopted > 0, "there is room in every line");
+        assert!(units >= KEPT_SHARE && adopted > 0, "every admission queue has capacity");
         let bytes = knobs.body_bytes_max;
         // With the shared pool, reads can take 13/16 of `bytes` and uploads 14/16. Together they
         // can take 20/16.

@@ -71,7 +71,7 @@ impl Buffer {
             state.buffered_bytes += chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
             assert!(
                 state.taken + state.buffered_bytes <= state.size,
-                "a body has no more than its size"
+                "a body does not exceed its declared size"
             );
             state.chunks.extend(chunks);
             state.client.take()
@@ -85,7 +85,7 @@ impl Buffer {
     pub(super) fn clear(&self) {
         let mut state = self.0.state.lock();
         let bytes: u64 = state.chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        assert_eq!(state.buffered_bytes, bytes, "the buffer knows what lies in it");
+        assert_eq!(state.buffered_bytes, bytes, "the byte count matches the buffer's content");
         state.buffered_bytes = 0;
         drop(std::mem::take(&mut state.chunks));
     }

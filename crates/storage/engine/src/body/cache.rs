@@ -225,7 +225,8 @@ impl CacheState {
         let mut evicted = Vec::new();
         while self.stats.used_bytes + key.memory_bytes() > capacity {
             let oldest = self.clock.pop_front().expect("a stripe fits the empty cache");
-            let entry = self.cached.get_mut(&oldest).expect("the clock names cached stripes");
+            let entry =
+                self.cached.get_mut(&oldest).expect("the eviction queue has only cached stripes");
             if std::mem::take(&mut entry.is_referenced) {
                 self.clock.push_back(oldest);
             } else {
@@ -276,7 +277,7 @@ impl FetchTicket<'_> {
     /// Shares the verified blocks, and caches them if the cache admits them.
     pub(super) async fn fulfil(mut self, blocks: &[Bytes]) {
         let key = self.key.clone().expect("a ticket is fulfilled once");
-        assert_eq!(blocks.len(), key.blocks.len(), "the blocks are those of the key");
+        assert_eq!(blocks.len(), key.blocks.len(), "the block count matches the cache key");
         let capacity = self.cache.capacity_bytes;
         // Evicted stripes are collected here, so that they are freed outside the lock.
         let mut idle = Vec::new();

@@ -74,7 +74,7 @@ impl UploadedShards {
     /// Makes sure that the body can be uploaded again: from `kept`, or else from pinned shards.
     pub(super) fn keeping(self, kept: Option<Arc<KeptBody>>) -> Self {
         match &kept {
-            Some(kept) => assert_eq!(kept.size(), self.geometry.size, "a body is kept whole"),
+            Some(kept) => assert_eq!(kept.size(), self.geometry.size, "the whole body is kept"),
             None => self.lease.pin(),
         }
         Self { body: kept, ..self }

@@ -45,7 +45,7 @@ impl<'a> InlineBody<'a> {
     ) -> Self {
         assert!(
             is_inline_geometry(&candidate.entry.geometry),
-            "other bodies are read from their drives"
+            "only an inline body is decoded here"
         );
         Self {
             drives,

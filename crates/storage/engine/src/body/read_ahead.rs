@@ -63,7 +63,7 @@ impl Bodies {
         candidate: &Candidate,
         range: Range<u64>,
     ) -> Result<ByteStream, StoreError> {
-        assert!(range.end <= candidate.entry.body_len(), "a range lies in its body");
+        assert!(range.end <= candidate.entry.body_len(), "the range is within the body");
         let (buffer, mut buffered) = buffer(range.end - range.start);
         let drives = self.drives.clone();
         let lease = OperationId::draw(drives.random.as_ref());
@@ -180,7 +180,7 @@ impl BodyReader {
             let began = now();
             buffer.wanted().await;
             let from = self.range.start + buffer.taken();
-            assert!(from <= self.range.end, "a client takes no more than it asked for");
+            assert!(from <= self.range.end, "the read position is within the requested range");
             if from == self.range.end {
                 return Ok(());
             }
@@ -189,7 +189,7 @@ impl BodyReader {
             }
             let end = self.range.end.min(from.saturating_add(ahead));
             let run = pieces(&self.candidate, &(from..end));
-            let shape = run.first().expect("bytes are wanted that the body has").geometry;
+            let shape = run.first().expect("the requested range overlaps the body").geometry;
             let room = self.room(&run, from == self.range.start).await?;
             keeps_up = self.read(run, buffer).await?;
             drop(room);

@@ -146,10 +146,10 @@ async fn gather(body: &mut Intake<'_>, most: usize) -> Result<BodyHead, StoreErr
 /// Concatenates the pieces. A single piece is not copied.
 fn join(mut pieces: Vec<Bytes>, total: usize) -> Bytes {
     if pieces.len() == 1 {
-        return pieces.pop().expect("there is one");
+        return pieces.pop().expect("there is exactly one piece");
     }
     let mut whole = BytesMut::with_capacity(total);
     pieces.iter().for_each(|piece| whole.extend_from_slice(piece));
-    assert_eq!(whole.len(), total, "a body is all that came of it");
+    assert_eq!(whole.len(), total, "the joined body has all received bytes");
     whole.freeze()
 }

@@ -57,7 +57,7 @@ impl Bodies {
     ) -> Result<Restored, StoreError> {
         let geometry = body.geometry;
         assert!(geometry.has_data(), "a body without bytes has no shards");
-        assert!(!shards.is_empty(), "shards are made anew for drives that lack them");
+        assert!(!shards.is_empty(), "at least one shard is to be restored");
         let room = geometry.stripe_bytes().min(geometry.size) * 2;
         let _permit = self.admission.restored(self.purpose, room as usize).await?;
         let mut sources = RestoreSources::open(body, shards).await?;
@@ -109,7 +109,11 @@ fn restore_blocks(
             payload.reverse();
         }
         let block = seal_owned(salt, stripe, payload);
-        assert_eq!(block.len(), geometry.block_len(stripe) as usize, "as long as the lost one");
+        assert_eq!(
+            block.len(),
+            geometry.block_len(stripe) as usize,
+            "a restored block has its original length"
+        );
         Ok(block)
     };
     wanted.iter().map(restore).collect()
@@ -204,7 +208,7 @@ impl RestoreSources {
             }
             if self.open.len() >= usize::from(body.geometry.data_shards) {
                 let here = |(shard, _): &(u8, BlockStream)| payloads[usize::from(*shard)].is_some();
-                assert!(self.open.iter().all(here), "each source has brought its payload");
+                assert!(self.open.iter().all(here), "every source has delivered its payload");
                 return Ok(payloads);
             }
             self.fill(stripe).await?;

@@ -151,7 +151,10 @@ impl StoredBody {
         last: u64,
         excerpt: Option<Excerpt>,
     ) -> Result<BlockStream, DriveError> {
-        assert!(first <= last && last < self.geometry.stripe_count(), "blocks that the body has");
+        assert!(
+            first <= last && last < self.geometry.stripe_count(),
+            "the blocks are within the body"
+        );
         let (drives, slot) = (self.drives(), self.slot_of(shard));
         let mut bucket = self.register.scope;
         let read = |bucket| ShardRead {

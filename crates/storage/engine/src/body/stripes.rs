@@ -77,7 +77,7 @@ pub(super) fn pieces(candidate: &Candidate, range: &Range<u64>) -> Vec<Piece> {
     });
     let found: Vec<Piece> = own.into_iter().chain(parts).collect();
     let bytes: u64 = found.iter().map(|piece| piece.range.end - piece.range.start).sum();
-    assert_eq!(bytes, range.end - range.start, "all that is wanted lies in some piece");
+    assert_eq!(bytes, range.end - range.start, "the pieces cover the requested range");
     found
 }
 
@@ -170,7 +170,10 @@ impl StripeReader {
         piece: &Piece,
     ) -> Self {
         let Piece { operation, geometry, range } = piece.clone();
-        assert!(!range.is_empty() && range.end <= geometry.size, "a piece lies in its body");
+        assert!(
+            !range.is_empty() && range.end <= geometry.size,
+            "a piece is a non-empty range of its body"
+        );
         let k = geometry.data_shards;
         let shards = preference::for_body(&register.drives, &register.route, candidate, k);
         let mut spares: VecDeque<u8> = shards.into();
@@ -232,7 +235,7 @@ impl StripeReader {
         };
         let came: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         let wanted = self.wanted_of(stripe);
-        assert_eq!(came, wanted.end - wanted.start, "the next stripe's bytes follow at once");
+        assert_eq!(came, wanted.end - wanted.start, "a stripe yields exactly the requested bytes");
         self.stripe += 1;
         // There is one chunk for each needed block.
         buffer.put(chunks.split_off(self.delivered_blocks.take().unwrap_or(0).into()));
@@ -392,7 +395,7 @@ impl StripeReader {
     fn replace_with_spares(&mut self, shards: &Range<u8>) {
         for source in self.ready.iter_mut().filter(|source| shards.contains(&source.shard)) {
             self.spares.push_back(source.shard);
-            *source = ShardStream::of(self.spares.pop_front().expect("one was just added"));
+            *source = ShardStream::of(self.spares.pop_front().expect("a spare was just added"));
         }
     }
 
@@ -521,7 +524,7 @@ impl StripeReader {
         loop {
             if self.ready.len() >= enough {
                 let here = |source: &ShardStream| payloads[usize::from(source.shard)].is_some();
-                assert!(self.ready.iter().all(here), "each source has brought its payload");
+                assert!(self.ready.iter().all(here), "every source has delivered its payload");
                 self.ready.append(&mut idle);
                 self.detach_late_fetches(stripe, running);
                 return Ok(payloads);

@@ -105,7 +105,7 @@ impl BucketRecord {
         if self.ownership.is_empty() {
             return Ownership::uniform(FIRST_MAP);
         }
-        Ownership::from_bytes(&self.ownership).expect("checked when it was read")
+        Ownership::from_bytes(&self.ownership).expect("the record was validated on decode")
     }
 
     /// The map that a process must know before it uses the bucket. The process then also knows all
@@ -188,13 +188,13 @@ impl BucketRecord {
     }
 
     pub(crate) fn phase(&self) -> BucketPhase {
-        let byte = u8::try_from(self.phase).expect("checked when it was read");
-        BucketPhase::try_from(byte).expect("checked when it was read")
+        let byte = u8::try_from(self.phase).expect("the record was validated on decode");
+        BucketPhase::try_from(byte).expect("the record was validated on decode")
     }
 
     /// The stamp that requests to the bucket carry.
     pub(crate) fn stamp(&self) -> BucketStamp {
-        let id: [u8; 16] = self.id.as_ref().try_into().expect("checked when it was read");
+        let id: [u8; 16] = self.id.as_ref().try_into().expect("the record was validated on decode");
         BucketStamp {
             id: BucketId::from_bytes(id),
             epoch: BucketEpoch(self.epoch),

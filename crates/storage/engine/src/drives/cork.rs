@@ -83,7 +83,7 @@ pub(crate) fn ask(
     deadline: Duration,
     batch: Vec<(DriveId, DriveRequest)>,
 ) -> Answers {
-    assert!(!batch.is_empty(), "a call asks something");
+    assert!(!batch.is_empty(), "a call has at least one request");
     let Ok(cork) = CORK.try_with(Arc::clone) else { return node.ask(deadline, batch) };
     let (answers, answered) = mpsc::unbounded();
     {
@@ -151,7 +151,7 @@ impl CorkQueue {
                 room = limits::BATCH_REQUESTS_MAX;
             }
             room = room.saturating_sub(held.batch.len());
-            messages.last_mut().expect("one was just pushed").held.push(held);
+            messages.last_mut().expect("a message was just pushed").held.push(held);
         }
         messages
     }
@@ -171,7 +171,7 @@ async fn send(message: CorkedMessage) {
     }
     assert!(
         firsts.len() == 1 || batch.len() <= limits::BATCH_REQUESTS_MAX,
-        "calls share a message as long as it has room"
+        "calls share a message only up to BATCH_REQUESTS_MAX requests"
     );
     let mut answers = node.ask(deadline, batch);
     while let Some(part) = answers.next().await {

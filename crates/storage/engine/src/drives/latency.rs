@@ -77,7 +77,7 @@ impl Latencies {
 }
 
 fn quantile(micros: &[u32]) -> u32 {
-    assert!(!micros.is_empty(), "nothing was seen that could be late");
+    assert!(!micros.is_empty(), "a quantile needs at least one sample");
     let mut sorted = micros.to_vec();
     let at = (sorted.len() * LATE_PERCENT / 100).min(sorted.len() - 1);
     *sorted.select_nth_unstable(at).1

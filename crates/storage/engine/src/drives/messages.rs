@@ -326,7 +326,7 @@ impl SentMessage {
         sign_due: Shared<Sleep>,
     ) -> Self {
         let OutgoingMessage { lane, recipients: asked, batch } = message;
-        assert!(!batch.is_empty(), "a message asks something");
+        assert!(!batch.is_empty(), "a message has at least one request");
         let node = drives.nodes[usize::from(lane.0)].clone();
         let requests = batch.iter().map(|(_, request)| request);
         let kind = ReplyKind::of(&batch[0].1);

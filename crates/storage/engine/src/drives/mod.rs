@@ -160,7 +160,7 @@ impl SetDrives {
 
     /// The scope of a request that depends on replies given under `set_epoch`.
     pub(crate) fn scope_at(&self, bucket: BucketStamp, set_epoch: SetEpoch) -> Scope {
-        debug_assert!(set_epoch <= self.members.epoch(), "a set's epoch only rises");
+        debug_assert!(set_epoch <= self.members.epoch(), "a set's epoch never decreases");
         Scope { bucket, set: self.index, set_epoch, ahead_of_clock: false }
     }
 

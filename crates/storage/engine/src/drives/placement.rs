@@ -41,7 +41,7 @@ pub(crate) struct FrozenUpload {
 
 impl Placement {
     pub(super) fn new(layout: Arc<Layout>, set: SetIndex) -> Self {
-        assert!(layout.sets().any(|known| known.index == set), "the set is of this layout");
+        assert!(layout.sets().any(|known| known.index == set), "the set belongs to this layout");
         Self { layout, set }
     }
 
@@ -52,10 +52,10 @@ impl Placement {
         let order = self.layout.order(mine, key);
         let order =
             order.map_err(|e| StoreError::Internal { message: format!("place key: {e}") })?;
-        assert_eq!(order.len(), mine.drives.len(), "an order names every slot");
+        assert_eq!(order.len(), mine.drives.len(), "the shard order has one entry for each slot");
         debug_assert!(
             (0..order.len()).all(|slot| order.contains(&slot)),
-            "an order is a permutation"
+            "the shard order is a permutation of the slots"
         );
         Ok(order)
     }
@@ -100,7 +100,7 @@ impl Route {
 
     /// Exempts a chosen operation from the guard, so that it can be healed or rebuilt.
     pub(crate) fn excepting(self, chosen: OperationId) -> Self {
-        assert!(self.is_guarded(), "an exception is one from a condition");
+        assert!(self.is_guarded(), "only a guarded placement can exempt an operation");
         Self { chosen: Some(chosen), ..self }
     }
 
@@ -118,7 +118,7 @@ impl Route {
 /// The shard index of `slot`, given the slot of each shard.
 pub(crate) fn shard_in(order: &[usize], slot: usize) -> u8 {
     let found = order.iter().position(|s| *s == slot);
-    found.expect("an order is a permutation of the slots") as u8
+    found.expect("the shard order is a permutation of the slots") as u8
 }
 
 /// The usual guard of a part, which requires its upload to be in [`UploadPhase::Open`].

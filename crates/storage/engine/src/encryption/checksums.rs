@@ -65,7 +65,7 @@ pub(crate) fn encrypt_assembled(key: RecordKey<'_>, meta: &mut ObjectMeta, heade
         if runs.last().is_none_or(|run| run.algorithm != algorithm) {
             runs.push(ChecksumRun { algorithm, ..ChecksumRun::default() });
         }
-        let run = runs.last_mut().expect("one was just added");
+        let run = runs.last_mut().expect("a run was just added");
         run.count += 1;
         run.values.extend(STANDARD.decode(value).unwrap_or_default());
     }

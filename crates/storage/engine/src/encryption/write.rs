@@ -54,7 +54,7 @@ pub(crate) async fn receive(
     }
     let mut received = bodies.receive(stamp, register, operation, body, length).await?;
     let encryption = key.map(|key| {
-        received.size = segments::plain_len(received.size).expect("it is a whole stream");
+        received.size = segments::plain_len(received.size).expect("the ciphertext is complete");
         let BodyDigest { etag, checksum } = &mut received.digest;
         // With SSE-S3, clients expect the ETag to be the MD5. In the other modes the ETag is a
         // keyed hash, because an MD5 would confirm a guess of the body.

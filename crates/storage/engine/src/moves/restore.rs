@@ -130,7 +130,7 @@ impl RestoreState<'_> {
             if next == stored {
                 return Ok(DraftDecision::Keep(stored));
             }
-            let bytes = serde_json::to_vec(&next).expect("the document has only plain values");
+            let bytes = serde_json::to_vec(&next).expect("the document serializes to JSON");
             let draft = Draft::record(self.0.sets.draw_operation(), bytes.into());
             Ok(DraftDecision::Write(draft, stored))
         };

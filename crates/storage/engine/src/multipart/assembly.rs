@@ -129,9 +129,9 @@ pub(crate) fn assemble(
     check_request(named)?;
     check_kind(upload, announced)?;
     let chosen = choose(named, |part| part.number, frozen, matches).map_err(misnamed)?;
-    assert!(chosen.len() <= limits::PARTS_MAX, "parts have numbers up to this, each once");
+    assert!(chosen.len() <= limits::PARTS_MAX, "an upload has at most PARTS_MAX parts");
     let number = |part: &&FrozenPart| part.record.part.number;
-    assert!(chosen.is_sorted_by_key(number), "bytes come in the order of the parts' numbers");
+    assert!(chosen.is_sorted_by_key(number), "the parts are sorted by part number");
     let (_, all_but_last) = chosen.split_last().expect("at least one part is named");
     let too_small = |part: &&&FrozenPart| part.record.part.size < limits::PART_BYTES_MIN;
     if let Some(part) = all_but_last.iter().find(too_small) {

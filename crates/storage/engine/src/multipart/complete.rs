@@ -482,7 +482,7 @@ impl Uploads {
         assert!(matches!(frozen, Ok(UploadReply::Changed(Some(_)))), "the upload is open");
         if let Some(complete) = written {
             let written = self.write_completed(at, complete, operation.into()).await;
-            written.expect("the parts make an object");
+            written.expect("the parts form a valid object");
         }
     }
 
@@ -496,6 +496,6 @@ impl Uploads {
         let [freeze, object] = [(); 2].map(|()| self.sets.draw_operation());
         self.freeze_for_tests(at, freeze, &request_digest(&complete.parts), None).await;
         let written = self.write_completed(at, complete, CompletionIds { freeze, object }).await;
-        written.expect("the parts make an object");
+        written.expect("the parts form a valid object");
     }
 }

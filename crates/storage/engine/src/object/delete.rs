@@ -186,7 +186,7 @@ impl Objects {
                 one.outcome.get_or_insert_with(|| Err(error.clone()));
             }
         }
-        let result = |place: usize| done[place].outcome.clone().expect("every key was done");
+        let result = |place: usize| done[place].outcome.clone().expect("every key has a result");
         Ok(order.into_iter().map(result).collect())
     }
 

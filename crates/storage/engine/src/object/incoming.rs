@@ -49,7 +49,10 @@ impl<'a> IncomingObject<'a> {
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
         let Received { data, size, digest, permit } = received;
-        debug_assert!(put.length.is_none_or(|length| length == size), "a body has its length");
+        debug_assert!(
+            put.length.is_none_or(|length| length == size),
+            "the body has its declared length"
+        );
         let meta = ObjectMeta {
             size,
             etag: digest.etag,

@@ -263,9 +263,12 @@ impl<T> Merger<T> {
     /// If the source needed no fetch, or the names are out of order.
     pub(super) fn feed(&mut self, source: usize, names: Vec<(Bytes, T)>, next: Option<Bytes>) {
         let slot = &mut self.sources[source];
-        let asked = slot.next.take().expect("only sources that were asked are fed");
+        let asked = slot.next.take().expect("a page arrives only from a queried source");
         assert!(slot.ready.is_empty() && names.first().is_none_or(|(name, _)| *name >= asked));
-        assert!(names.windows(2).all(|pair| pair[0].0 < pair[1].0), "a scan is in order");
+        assert!(
+            names.windows(2).all(|pair| pair[0].0 < pair[1].0),
+            "a scan returns names in order"
+        );
         let last = names.last().map(|(name, _)| name.clone());
         assert!(next.as_ref().is_none_or(|next| *next > asked && Some(next) > last.as_ref()));
         if self.query.delimiter.is_empty() {
@@ -346,7 +349,7 @@ impl<T> Merger<T> {
     /// Emits the smallest name, or the prefix it is rolled up to.
     fn emit(&mut self, source: usize) {
         let found = self.sources[source].ready.pop_front();
-        let (name, value) = found.expect("the smallest name is some source's front");
+        let (name, value) = found.expect("the smallest name is first in one of the sources");
         let Some(key) = self.query.names.key(&name) else { return };
         if let Some(rolled) = roll_up(&key, &self.query.prefix, &self.query.delimiter) {
             let prefix = Bytes::copy_from_slice(rolled);

@@ -190,7 +190,7 @@ impl MetadataRewrite<'_> {
             let found = live(set.read_for_client(&query, false, None).await?, self.version)?;
             let version = found.candidate.version;
             let read = found.candidate.entry.operation;
-            let old = live_meta(Some(&found.candidate))?.expect("what is live has a record");
+            let old = live_meta(Some(&found.candidate))?.expect("a live object has metadata");
             check_named(self.version, old.version_id(version))?;
             let revision = (self.revise)(&old)?;
             let is_revision = revision.sums == DigestPolicy::Stay;
@@ -255,7 +255,7 @@ impl MetadataRewrite<'_> {
         let key = &query.route.key;
         let body = digested(body, kind);
         let received = set.bodies.receive(query.scope, key, operation, body, Some(size)).await?;
-        assert_eq!(received.size, size, "what is written anew is as long as before");
+        assert_eq!(received.size, size, "a rewrite keeps the object's size");
         let meta = match sums {
             DigestPolicy::Stay => meta,
             DigestPolicy::Fresh(_) => ObjectMeta {

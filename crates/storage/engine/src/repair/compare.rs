@@ -241,7 +241,7 @@ impl IndexMerge {
                 }
             }
             let Some((key, version)) = named else { return batch };
-            debug_assert!(!held.is_empty(), "a register is named by drives that hold it");
+            debug_assert!(!held.is_empty(), "at least one drive holds a listed register");
             batch.push(ComparedRegister { key, version, held });
         }
     }

@@ -126,7 +126,7 @@ impl ComparisonRecord {
             if next == stored {
                 return Ok(DraftDecision::Keep(next));
             }
-            let bytes = serde_json::to_vec(&next).expect("the record has only plain values");
+            let bytes = serde_json::to_vec(&next).expect("the record serializes to JSON");
             let operation = OperationId::draw(set.drives.random.as_ref());
             Ok(DraftDecision::Write(Draft::record(operation, bytes.into()), next))
         };

@@ -147,7 +147,7 @@ impl EntryRepair<'_> {
         holders: HolderMask,
         lacking: &[u8],
     ) -> Result<Option<HolderMask>, StoreError> {
-        assert!(!lacking.is_empty(), "an entry is brought to drives that lack it");
+        assert!(!lacking.is_empty(), "healing needs at least one drive that lacks the entry");
         if !self.candidate.is_firm(self.set.quorum()) {
             // The entry may be chosen but unacknowledged. Another coordinator could then declare it
             // lost while an Install is in flight.
@@ -253,7 +253,10 @@ impl EntryRepair<'_> {
         restored: Option<&Restored>,
         recheck: Option<Recheck>,
     ) -> Result<InstallReplies, StoreError> {
-        assert!(restored.is_none() || !shards.is_empty(), "shards are restored for drives");
+        assert!(
+            restored.is_none() || !shards.is_empty(),
+            "restored data has at least one target shard"
+        );
         let Candidate { version, entry, .. } = self.candidate;
         let RegisterLocator { drives, route, scope, .. } = self.register;
         let source = |shard: u8| match restored {

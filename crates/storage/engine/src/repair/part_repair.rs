@@ -76,8 +76,11 @@ impl PartRepair<'_> {
     /// # Errors
     /// [`StoreError`] if too few shards can be read, or a drive does not accept its shard.
     pub(super) async fn run(&self, candidate: &Candidate) -> Result<(), StoreError> {
-        assert_eq!(candidate.version, self.register.version, "the parts are those of the register");
-        assert!(!self.shards.is_empty(), "parts are brought to drives that lack them");
+        assert_eq!(
+            candidate.version, self.register.version,
+            "the candidate has the register's version"
+        );
+        assert!(!self.shards.is_empty(), "a part repair has at least one target shard");
         let drives = &self.bodies.drives;
         let clock = &drives.clock;
         let begun = clock.monotonic_micros();

@@ -114,7 +114,7 @@ pub(crate) struct RepairPermit(Arc<AtomicUsize>);
 impl Drop for RepairPermit {
     fn drop(&mut self) {
         let before = self.0.fetch_sub(1, Ordering::Relaxed);
-        debug_assert!(before > 0, "a turn is given back once");
+        debug_assert!(before > 0, "a repair permit is released only once");
     }
 }
 

@@ -523,7 +523,7 @@ impl SetPass<'_> {
         due.retain(|(_, item)| self.seen.insert((item.key.clone(), item.version, item.operation)));
         let at_once =
             if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
-        assert!(at_once > 0, "somebody works off what is due");
+        assert!(at_once > 0, "at least one repair worker is needed");
         let shortcut = ReencodeShortcut::new(&workers.reencoder, set);
         let shortcut = (reach != PassScope::All).then_some(&shortcut);
         let work = stream::iter(due).map(|(claim, item)| async move {

@@ -89,7 +89,10 @@ impl Census {
             whole.union(holders) == holders,
             "a drive that has its shard holds the entry"
         );
-        assert!(holders.count() + silent <= drives.n(), "a drive that is silent shows nothing");
+        assert!(
+            holders.count() + silent <= drives.n(),
+            "no drive counts as both a holder and silent"
+        );
         let heard = views.iter().fold(HolderMask::default(), |mask, (shard, _)| mask.with(*shard));
         let mut census = Self {
             set: set.index(),

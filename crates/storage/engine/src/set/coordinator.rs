@@ -277,14 +277,14 @@ impl<M: Machine> QuorumCoordinator<M> {
             None => self.set.draw_above(floor),
         };
         self.ballots.note_drawn(&self.set.drives, drawn);
-        assert!(drawn.ballot > above, "a ballot drawn above another is above it");
+        assert!(drawn.ballot > above, "a new ballot exceeds its lower bound");
         drawn.ballot
     }
 
     /// Sends a round in step with its batch. A round that the batch does not admit counts as
     /// refused by all drives, so the machine picks another ballot.
     async fn send_batched(&mut self, round: Round, mut commands: Vec<(u8, Command)>) {
-        let batched = self.batched.take().expect("the caller has checked it");
+        let batched = self.batched.take().expect("the caller checked that `batched` is set");
         let own = self.staged.as_ref().map(|staged| staged.draft.operation);
         match batched.admit(&mut commands, own).await {
             Ok(()) => self.send(round, commands).await,

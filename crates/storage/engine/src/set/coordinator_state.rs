@@ -132,7 +132,10 @@ impl RoundState {
 
     /// Starts a round, or continues the current one with further commands.
     pub(super) fn begin(&mut self, round: Round) {
-        assert!(round >= self.current, "late replies are told by the round that they answer");
+        assert!(
+            round >= self.current,
+            "rounds never decrease, so that late replies can be recognized"
+        );
         if round != self.current {
             self.unheard = HolderMask::default();
         }
@@ -156,7 +159,10 @@ impl RoundState {
 
     /// Queues silence for each drive that the machine still waits for.
     pub(super) fn time_out(&mut self) {
-        assert!(!self.unheard.is_empty(), "a machine waits only for commands it sent");
+        assert!(
+            !self.unheard.is_empty(),
+            "a state machine waits only while replies are outstanding"
+        );
         let silent = self.unheard.iter().map(|shard| (self.current, shard, Reply::Silent));
         self.replies.extend(silent);
     }
@@ -164,7 +170,7 @@ impl RoundState {
     /// Takes the next queued reply, which the caller must give to the machine.
     pub(super) fn next_reply(&mut self) -> Option<(Round, u8, Reply)> {
         let (round, shard, reply) = self.replies.pop_front()?;
-        debug_assert!(self.asked.has(shard), "only drives that were asked reply");
+        debug_assert!(self.asked.has(shard), "a reply comes only from a drive that got a request");
         if round == self.current {
             self.unheard = self.unheard.without(shard);
         }

@@ -95,7 +95,7 @@ impl Sets {
                 None => known,
             };
             let next = change(&newest)?;
-            assert!(next.generation >= newest.generation, "a layout's generation only rises");
+            assert!(next.generation >= newest.generation, "a layout's generation never decreases");
             if stored.as_ref() == Some(&next) {
                 return Ok(DraftDecision::Keep(next));
             }

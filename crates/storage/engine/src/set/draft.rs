@@ -141,7 +141,10 @@ impl Draft {
 
     /// Sets the body. An uploaded body brings its own operation ID.
     pub(crate) fn with_data(self, data: Data) -> Self {
-        assert!(self.kind == EntryKind::Put && self.parts.is_empty(), "bytes have one place");
+        assert!(
+            self.kind == EntryKind::Put && self.parts.is_empty(),
+            "only a put without parts has a body"
+        );
         let operation = match &data {
             Data::Uploaded(uploaded) => uploaded.operation,
             Data::None | Data::Inline(_) => self.operation,
@@ -177,7 +180,7 @@ impl Draft {
     }
 
     pub(crate) fn with_parts(self, parts: Vec<PartRef>) -> Self {
-        assert!(matches!(self.data, Data::None), "bytes have one place");
+        assert!(matches!(self.data, Data::None), "a draft with parts has no body");
         Self { parts: parts.into(), ..self }
     }
 }

@@ -117,7 +117,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             Failure::Unavailable { .. } | Failure::Refused(_) | Failure::Contended { .. }
                 if self.failures.outdated.is_some_and(|current| current > self.ballots.epoch) =>
             {
-                StoreError::SetChanged { current: self.failures.outdated.expect("just seen") }
+                StoreError::SetChanged {
+                    current: self.failures.outdated.expect("a drive reported a newer epoch"),
+                }
             }
             Failure::Unavailable { need, have } | Failure::Unknown { need, have }
                 if self.failures.reasons.full =>

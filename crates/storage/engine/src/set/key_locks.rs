@@ -58,7 +58,7 @@ impl KeyLocks {
         timeout: Duration,
         most: Duration,
     ) -> Option<KeyLock<'_>> {
-        assert!(timeout <= most, "nobody is more patient than he may wait");
+        assert!(timeout <= most, "the timeout does not exceed the maximum wait");
         let stripe = self.hasher.hash_one(key);
         let lock = self.stripes.lock().entry(stripe).or_default().clone();
         let mut taken = KeyLock { locks: self, stripe, lock, held: None };

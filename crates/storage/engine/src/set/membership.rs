@@ -159,7 +159,7 @@ impl SetMembership<'_> {
         let (known, proposed) = (membership.epoch, change(&membership)?);
         let decides = usize::from(drives.quorum.write()) <= proposed.counting();
         let next = if decides { self.decide(change).await? } else { proposed };
-        debug_assert!(next.epoch >= known, "a set's epoch only rises");
+        debug_assert!(next.epoch >= known, "a set's epoch never decreases");
         if decides {
             drives.learn_membership(&next).await;
         }

@@ -41,7 +41,8 @@ impl Draft {
         let event = if is_merge { None } else { client.event_note(key, change) };
         let mut replication = None;
         if let Some(write) = client.replicated_write(cause) {
-            let mut meta = ObjectMeta::from_bytes(&self.metadata).expect("this node encoded it");
+            let mut meta =
+                ObjectMeta::from_bytes(&self.metadata).expect("this node encoded the metadata");
             replication = write.note(key, change, &mut meta, facts);
             if meta.replication.is_some() {
                 self.metadata = meta.to_bytes();

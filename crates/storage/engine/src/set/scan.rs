@@ -245,7 +245,7 @@ impl Scanning<'_> {
     ///
     /// With `digests`, only the first drive and the spares send their keys.
     async fn pages(&self, skip_deleted: bool, digests: bool) -> Result<HeardPages, StoreError> {
-        assert!(self.range.limit > 0, "a page has room for a name");
+        assert!(self.range.limit > 0, "a scan's limit is at least 1");
         let drives = &self.set.drives;
         let mut order = preference::for_page(drives);
         if let OpenEntryPolicy::Frozen(frozen) = &self.range.open {

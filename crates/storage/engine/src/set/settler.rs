@@ -35,7 +35,7 @@ pub(crate) struct Chosen {
 /// once more with that stamp. Without this, the writes just before each step of a move would stay
 /// unsettled until the resolver ran, and the space that they free would stay in use as long.
 pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
-    assert!(notes.len() <= BATCH_NOTES_MAX, "a message has room for all notes");
+    assert!(notes.len() <= BATCH_NOTES_MAX, "all notes fit in one message");
     let newer = send(drives, &notes).await;
     notes.retain_mut(|note| {
         let current = newer.get(&note.scope.id).filter(|it| it.epoch > note.scope.epoch);

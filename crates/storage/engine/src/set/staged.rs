@@ -68,7 +68,9 @@ impl Staged {
     }
 
     fn of_upload(draft: Draft) -> Self {
-        let Data::Uploaded(uploaded) = &draft.data else { unreachable!("the caller uploaded it") };
+        let Data::Uploaded(uploaded) = &draft.data else {
+            unreachable!("the caller uploaded the body")
+        };
         Self { geometry: uploaded.geometry, draft, inline: Vec::new() }
     }
 

@@ -242,7 +242,7 @@ impl<'a> Writing<'a> {
         traces: bool,
         last: bool,
     ) -> Result<AttemptOutcome, StoreError> {
-        let staged = coordinator.staged.clone().expect("every attempt has its entry");
+        let staged = coordinator.staged.clone().expect("every attempt has a staged entry");
         let draft = || staged.draft.clone();
         let version = coordinator.machine.version();
         let may_retry = self.may_retry(failure, traces, last, coordinator.is_outdated())

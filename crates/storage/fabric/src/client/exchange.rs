@@ -256,7 +256,7 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
         Some(Content::Reply(reply)) => {
             let more = reply.more.then(|| {
                 let (sender, next) = oneshot::channel();
-                let calls = calls.as_mut().expect("the call was just found in it");
+                let calls = calls.as_mut().expect("the call was just found in this map");
                 calls.insert(part.number, ReplySender(Some(sender)));
                 RemainingReply { next, call: Some((pending.clone(), part.number)) }
             });

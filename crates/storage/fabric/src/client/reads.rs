@@ -90,7 +90,7 @@ impl ReadStreams {
         let window = (self.window_bytes / block_bytes).min(read.block_count);
         let window = window.clamp(1, READ_CREDIT_BLOCKS_MAX.into());
         let by_load = |c: &&ReadConnection| c.load_bytes.load(Relaxed) / READ_SHARING_BYTES;
-        let connection = self.connections.iter().min_by_key(by_load).expect("there are some");
+        let connection = self.connections.iter().min_by_key(by_load).expect("a connection exists");
         let bytes = read.excerpt.map_or(window * block_bytes, |excerpt| excerpt.len.into());
         let load = Load::add(&connection.load_bytes, bytes);
         let stream = connection.stream(signer).await?;

@@ -73,7 +73,7 @@ pub async fn upload(
     let (queue, outgoing) = mpsc::channel(MESSAGES_IN_FLIGHT);
     queue
         .try_send(OutgoingFrame::Message(first.clone(), Bytes::new()))
-        .expect("a new queue has room for the opening");
+        .expect("a new queue has space for the first message");
     let (channel, place) = session.bulk();
     let (signer, body) = (&session.signer, Body::new(QueueBody::new(outgoing)));
     let request = signed(signer, signer.stamp(), UPLOAD_PATH, &first[5..], body);

@@ -170,7 +170,7 @@ impl Host {
     /// Gives peers access to the drives. It must be called only once.
     pub fn serve(&self, node: Arc<dyn Node>) {
         let first = self.node.set(node).is_ok();
-        assert!(first, "a host serves one node in its life");
+        assert!(first, "a host's node is set only once");
     }
 
     /// Begins a shutdown: exchanges and read streams end once their requests in progress are

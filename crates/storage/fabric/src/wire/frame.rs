@@ -214,7 +214,7 @@ impl Buf for ReceivedPieces {
     }
 
     fn advance(&mut self, count: usize) {
-        self.remaining = self.remaining.checked_sub(count).expect("within the pieces");
+        self.remaining = self.remaining.checked_sub(count).expect("`count` bytes remain");
         let mut left = count;
         while let Some(piece) = self.pieces.front_mut() {
             if left < piece.len() {

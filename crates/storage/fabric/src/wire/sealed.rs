@@ -220,7 +220,7 @@ impl<L: PartMaker + Unpin> Body for FrameBody<L> {
             return Poll::Ready(Some(Ok(Frame::data(self.frame_signer.seal(parts)))));
         }
         self.ended = true;
-        let end = self.end.take().expect("no parts and not pending: the end was met");
+        let end = self.end.take().expect("poll_parts is empty only at the end of the stream");
         Poll::Ready(Some(match end.code() {
             tonic::Code::Cancelled => Err(end),
             _ => Ok(Frame::trailers(trailers(&end))),

@@ -206,7 +206,8 @@ impl Layout {
     /// # Errors
     /// [`PlacementError`] when one of the sets stores the registry.
     pub fn with_loss(&self, sets: &[SetIndex]) -> Result<Self, PlacementError> {
-        let pool = sets.first().and_then(|set| self.pool_of(*set)).expect("a set is named");
+        let pool =
+            sets.first().and_then(|set| self.pool_of(*set)).expect("the first set is in a pool");
         let mut next = self.clone();
         let map = MapId(self.goal().0 + 1);
         next.losses.push(SetLoss { sets: sets.to_vec(), map, is_redirected: false });

@@ -330,7 +330,7 @@ impl<E> BucketChange<E> {
                 Self { is_settling: false, ..self }.enter(BucketStep::Listing(live))
             }
             (BucketGoal::Configure(settings), Some(live)) => {
-                let set = live.with_settings(settings).expect("it is live");
+                let set = live.with_settings(settings).expect("the bucket is live");
                 Self { is_settling: false, ..self }.enter(BucketStep::Setting(live, set))
             }
             (BucketGoal::Delete | BucketGoal::Configure(_), None) => {

@@ -230,7 +230,10 @@ impl Ownership {
         let window = self.window()?;
         let next = self.stepped(WindowState::Frozen, WindowState::Clearing)?;
         let behind: Vec<&KeyRange> = behind.into_iter().collect();
-        assert!(behind.is_sorted_by(|one, next| !one.ends_after(&next.start)), "in key order");
+        assert!(
+            behind.is_sorted_by(|one, next| !one.ends_after(&next.start)),
+            "the ranges are in key order"
+        );
         Some(next.remapped(&window.range, (window.from, window.to), &behind))
     }
 

@@ -89,7 +89,7 @@ impl Conditional {
         grace_over: bool,
     ) -> Step<DecideOutcome> {
         let entry = self.attempts.last().map(|attempt| attempt.entry.clone());
-        let entry = entry.expect("an Accept of ours is on its way only after it was noted");
+        let entry = entry.expect("an entry is recorded before its Accept is sent");
         let need = self.drives.quorum.acknowledged(entry.data_shards());
         let have = round.acknowledging(&entry);
         let idle = round.waiting.is_empty();

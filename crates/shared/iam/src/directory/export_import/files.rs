@@ -220,7 +220,7 @@ fn fill<T: DeserializeOwned + Default>(file: &mut T, bytes: &[u8]) -> serde_json
 }
 
 fn text<T: Serialize>(file: &T) -> String {
-    serde_json::to_string(file).expect("names are texts, and writing to memory does not fail")
+    serde_json::to_string(file).expect("the file serializes to JSON")
 }
 
 /// MinIO writes empty lists and objects as `null`.

@@ -264,7 +264,7 @@ impl SimDisk {
     /// When there is no such file.
     pub fn flip_bits(&self, path: &str, offset: u64, bits: u8) {
         let mut state = self.shared.state.lock();
-        let inode = *state.seen.get(path).expect("rot needs an existing file");
+        let inode = *state.seen.get(path).expect("the file to corrupt exists");
         let inode = state.inodes.get_mut(&inode).expect("every name has an inode");
         let (block, within) = (offset / BLOCK_U64, (offset % BLOCK_U64) as usize);
         for side in [&mut inode.seen, &mut inode.media] {

@@ -25,7 +25,7 @@ impl SimDisk {
     /// When there is no such file.
     pub fn lose(&self, path: &str) {
         let mut state = self.shared.state.lock();
-        let inode = *state.seen.get(path).expect("an existing file is lost");
+        let inode = *state.seen.get(path).expect("the file to lose exists");
         state.lost.insert(inode);
     }
 

@@ -232,7 +232,7 @@ impl ReceivingDrive {
     /// Waits for memory and queues a block.
     async fn queue(&self, lane: &Arc<ShardQueue>, block: VerifiedBlock) -> Result<(), DriveError> {
         lane.state.lock().failed.clone().map_or(Ok(()), Err)?;
-        let count = u32::try_from(block.size().min(RUN_BYTES)).expect("a run is short");
+        let count = u32::try_from(block.size().min(RUN_BYTES)).expect("RUN_BYTES fits in a u32");
         // Acquire the node's permit last, so that waiting for a hung drive holds no memory that
         // other drives need.
         let all = async {

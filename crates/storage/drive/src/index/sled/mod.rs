@@ -172,7 +172,7 @@ impl SledIndex {
     }
 
     fn db(&self) -> &::sled::Db {
-        self.db.as_ref().expect("it is taken in drop alone")
+        self.db.as_ref().expect("the database is taken only on drop")
     }
 
     /// Replaces or removes the record of `key`, unless the stored one is newer.

@@ -374,7 +374,7 @@ impl LiveWalk {
         layers: &mut Layers,
         wanted: usize,
     ) -> Result<(Vec<WalkItem>, u64), BaseError> {
-        debug_assert!(layers.corruption().is_empty(), "a gap would pass for an empty range");
+        debug_assert!(layers.corruption().is_empty(), "a corrupt range would look empty");
         let Some(position) = self.position() else { return Ok((Vec::new(), 0)) };
         let is_inside = |next: &Bytes| self.end.as_ref().is_none_or(|end| next < end);
         let ranges = self.ranges(layers);

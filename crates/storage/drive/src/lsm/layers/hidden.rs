@@ -53,7 +53,7 @@ impl Layers {
     }
 
     fn opened(&mut self, ranges: &[CorruptRange]) {
-        assert!(self.flushing.is_none(), "a range is opened while no memtable is written");
+        assert!(self.flushing.is_none(), "no flush runs while a corrupt range is opened");
         for range in ranges {
             self.memtable.drop_range(&range.start, range.end_key().as_deref());
         }

@@ -87,7 +87,9 @@ impl KeyOrder {
     pub(super) fn remove(&mut self, slots: &Slots, slot: u32) {
         let index = self.leaf_of(&slots[slot].key);
         let items = &mut self.leaves[index].items;
-        items.remove(items.iter().position(|item| item.slot == slot).expect("it was inserted"));
+        items.remove(
+            items.iter().position(|item| item.slot == slot).expect("the slot was inserted"),
+        );
         if index == 0 {
             return;
         }

@@ -119,7 +119,7 @@ impl LookupCache {
         found: &[(Bytes, Found)],
         next: Option<VersionId>,
     ) {
-        debug_assert!(!prefix.is_empty(), "no key encodes as nothing");
+        debug_assert!(!prefix.is_empty(), "an encoded key is never empty");
         let registers = &mut self.registers;
         registers.clear();
         registers.prefix.extend_from_slice(prefix);

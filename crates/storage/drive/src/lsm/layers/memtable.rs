@@ -210,7 +210,11 @@ impl Memtable {
                 self.insert(hash, KeySlot { key, entry });
             }
         }
-        debug_assert_eq!(self.weight == 0, self.len() == 0, "slots alone have weight");
+        debug_assert_eq!(
+            self.weight == 0,
+            self.len() == 0,
+            "only an empty memtable has zero weight"
+        );
         let is_read = !was_absent && found.is_none();
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
     }
@@ -322,7 +326,7 @@ impl Memtable {
         debug_assert_eq!(
             self.weight == 0,
             self.len() == 0,
-            "what is dropped takes its weight along"
+            "only an empty memtable has zero weight"
         );
     }
 

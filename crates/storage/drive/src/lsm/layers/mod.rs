@@ -359,7 +359,7 @@ impl Layers {
     /// # Panics
     /// If no flush is in progress.
     pub fn flushed(&mut self) -> Arc<Memtable> {
-        let flushed = self.flushing.take().expect("what was written was set aside");
+        let flushed = self.flushing.take().expect("a memtable flush is in progress");
         self.base_changed();
         flushed
     }

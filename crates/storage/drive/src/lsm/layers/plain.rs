@@ -45,7 +45,7 @@ impl<'a> PlainScan<'a> {
     /// [`BaseError::Waits`] for the page of the base.
     pub(crate) fn read(&self) -> Result<Option<PlainPage<'a>>, BaseError> {
         let Self { layers, wanted: limit, .. } = *self;
-        debug_assert!(layers.corruption().is_empty(), "a gap would pass for an empty range");
+        debug_assert!(layers.corruption().is_empty(), "a corrupt range would look empty");
         let end = self.end.as_deref();
         if layers.replaying || limit > PAGE_RECORDS {
             return Ok(None);

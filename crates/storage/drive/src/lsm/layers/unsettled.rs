@@ -81,7 +81,10 @@ impl UnsettledQueue {
 
     /// Adds an item. If the queue is full, this evicts the oldest item and returns its key.
     pub(super) fn push(&mut self, time: u64, register: Bytes) -> Option<Bytes> {
-        debug_assert!(self.items.back().is_none_or(|(last, _)| *last < time), "times rise");
+        debug_assert!(
+            self.items.back().is_none_or(|(last, _)| *last < time),
+            "timestamps increase"
+        );
         let evicted = if self.items.len() < ITEMS_MAX { None } else { self.pop_through(time) };
         self.items.push_back((time, Some(QueuedItem { register, key: OnceLock::new() })));
         self.len += 1;

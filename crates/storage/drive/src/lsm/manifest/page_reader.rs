@@ -53,7 +53,7 @@ impl OpeningPage {
 
     /// Applies the patches to `bytes`, which are the stored page, and builds the leaves.
     fn open(&mut self, bytes: &mut [u8]) {
-        assert_eq!(bytes.len(), PAGE_BYTES, "patches lie anywhere in a page");
+        assert_eq!(bytes.len(), PAGE_BYTES, "patches are applied to a full page");
         std::mem::take(&mut self.changes).into_iter().for_each(|run| flip(bytes, run));
         self.leaves =
             bytes.chunks(LEAF_BYTES).map(|leaf| Arc::new(Leaf::from_bytes(leaf))).collect();

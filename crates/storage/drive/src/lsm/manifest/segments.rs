@@ -107,7 +107,7 @@ pub fn store<'a>(
         let mut page = out.into_bytes();
         let (bytes, checksum) = (page.len() as u32, checksum(drive, &page));
         fill_blocks(&mut page);
-        let slot = free.next().expect("there are fewer pages than numbers");
+        let slot = free.next().expect("a free slot number exists");
         file.write_at(u64::from(slot) * SLOT_BYTES, &page)?;
         wrote = true;
         pages.insert(*number, SegmentPage { slot, bytes, checksum });

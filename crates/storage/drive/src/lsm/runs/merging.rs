@@ -44,7 +44,7 @@ impl Merging {
         id: RunId,
         items: MergeIter,
     ) -> Self {
-        assert!(!inputs.is_empty(), "nothing comes of nothing");
+        assert!(!inputs.is_empty(), "a merge has at least one input run");
         Self { env, inputs, id, stage: Stage::Planned(Box::new(items)) }
     }
 

@@ -289,7 +289,7 @@ impl SeparatorsWriter {
     ) -> Result<(), E> {
         let mut walk = self.separators.walk(0);
         for highest in &self.highest {
-            assert!(walk.advance(), "one a block");
+            assert!(walk.advance(), "each block has a separator");
             let mut separator = Writer::with_capacity(walk.key.len() + 48);
             separator.varint(walk.at.offset);
             separator.varint(walk.at.len.into());

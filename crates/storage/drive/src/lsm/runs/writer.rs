@@ -219,7 +219,7 @@ impl RunWriter {
         self.env.disk.sync_dir(RUNS_DIRECTORY)?;
         assert!(
             self.buffer.is_empty() && self.block.is_empty(),
-            "all that was added is in the file"
+            "all buffered items were written to the file"
         );
         self.meta.bytes = self.written;
         Ok(Some(self.meta))

@@ -211,7 +211,11 @@ impl Flush {
             let items = self.memtable.iter().map(|(key, slot)| item(key, slot, lsn));
             self.run = store.runs.write(items, self.memtable.len() as u64)?;
             if let Some(run) = &self.run {
-                assert_eq!(run.meta().lsn_max, lsn, "a run is as late as the batch it was cut at");
+                assert_eq!(
+                    run.meta().lsn_max,
+                    lsn,
+                    "a run's highest LSN is that of its last batch"
+                );
                 store.keeper.apply(run, lsn);
             }
         }

@@ -61,7 +61,7 @@ impl IndexUpkeep {
     /// Notes that a rebuild has ended. A failed one is retried only when the drive next opens, or
     /// when corrupt ranges are retired.
     pub fn rebuilt(&mut self, core: &Core) {
-        assert!(self.is_rebuilding, "what was built was begun");
+        assert!(self.is_rebuilding, "only a running index rebuild can complete");
         let has_failed = core.saved.store.keeper.wants_rebuild();
         (self.is_rebuilding, self.has_failed) = (has_failed, has_failed);
     }

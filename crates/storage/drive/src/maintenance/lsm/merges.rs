@@ -141,7 +141,7 @@ impl Merges {
             let id = run.meta().id;
             !self.in_progress.iter().any(|merge| merge.inputs.contains(&id))
         };
-        assert!(inputs.iter().all(is_free), "a run takes part in one merge");
+        assert!(inputs.iter().all(is_free), "a run is in at most one merge at a time");
         let runs = &core.saved.store.runs;
         let corruption = &core.saved.last.corruption;
         let merging = runs.begin_merge(inputs, reaches_oldest, corruption);
@@ -257,7 +257,7 @@ fn name(store: &StateFiles, merging: Merging, last: Checkpoint) -> LsmOutcome {
         Some(next) => {
             let checkpoint = Checkpoint { runs: next.metas(), ..last };
             store.put(checkpoint, |runs| {
-                assert!(runs.install_merged(&inputs, merged), "one at a time changes the runs");
+                assert!(runs.install_merged(&inputs, merged), "no other job changed the runs");
             })
         }
         None => {

@@ -50,7 +50,10 @@ impl Retirement {
         merges: &mut Merges,
         index: &mut IndexUpkeep,
     ) -> Option<Job<LsmOutcome>> {
-        assert!(merges.is_idle(), "a merge under way writes by what was on record when it began");
+        assert!(
+            merges.is_idle(),
+            "no merge is running, because it would use outdated corruption records"
+        );
         if self.0.is_none() {
             // After a restart, the tally runs only if the drive still lists corrupt ranges. The
             // ranges must therefore stay listed until the tally's result is in a manifest.

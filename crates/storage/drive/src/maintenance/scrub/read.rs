@@ -68,7 +68,7 @@ pub(crate) fn read_shards(
     mut queue: Box<ScrubQueue>,
     token: TurnToken,
 ) -> ScrubStep {
-    assert!(budget > 0, "a step without a budget reads nothing, for ever");
+    assert!(budget > 0, "a scrub step needs a budget to make progress");
     let mut cost = 0;
     let mut corrupt = Vec::new();
     while let Some(item) = queue.items.front_mut().filter(|_| cost < budget) {

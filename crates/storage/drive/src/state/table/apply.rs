@@ -418,7 +418,7 @@ impl Table {
             Record::Scrub(book) => {
                 self.usage.scrub.adopt(book);
             }
-            _ => unreachable!("records of registers and shards are applied where they come in"),
+            _ => unreachable!("the caller applies register and shard records"),
         }
     }
 

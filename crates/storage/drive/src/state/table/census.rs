@@ -95,7 +95,7 @@ impl CensusWalk {
     /// # Panics
     /// If `next` is not after the current position.
     pub fn take(&mut self, page: &Page, next: Bytes) {
-        assert!(next > self.at, "a walk goes on");
+        assert!(next > self.at, "each step of the walk advances");
         self.at = next;
         for (key, value) in &page.items {
             let Value::Register(record) = &**value else { continue };

@@ -72,7 +72,7 @@ impl TallyWalk {
         segments: &mut SegmentInventory,
         batch: u64,
     ) -> bool {
-        assert!(self.at[..] >= END[..], "all is counted before anything is free");
+        assert!(self.at[..] >= END[..], "counting finishes before any space is freed");
         if self.segments_upto < ALL {
             let upto = segments.recount(&self.segments, self.segments_upto, batch);
             self.segments_upto = upto.unwrap_or(ALL);
@@ -103,7 +103,7 @@ impl TallyWalk {
     /// # Panics
     /// If `next` is not after the current position.
     pub fn take(&mut self, items: &[(Bytes, std::sync::Arc<Value>)], next: Bytes) {
-        assert!(next > self.at, "a walk goes on");
+        assert!(next > self.at, "each step of the walk advances");
         self.at = next;
         for (key, value) in items {
             match &**value {

@@ -70,7 +70,10 @@ impl Ledger {
     /// # Panics
     /// If a step is in progress.
     pub fn step(&mut self, to: Bytes, taken: ShardCount) {
-        assert!(self.from == self.ahead && to >= self.ahead, "one step is under way at a time");
+        assert!(
+            self.from == self.ahead && to >= self.ahead,
+            "scrub steps run one at a time and never move back"
+        );
         self.ahead = to;
         self.owed.take(taken);
         self.step = taken;

@@ -94,7 +94,7 @@ impl Default for ScrubState {
 impl ScrubState {
     /// Starts a pass over the `live` shards.
     pub fn begin(&mut self, live: ShardCount, now: u64) {
-        assert_eq!(self.phase, ScrubPhase::Idle, "one pass is under way at a time");
+        assert_eq!(self.phase, ScrubPhase::Idle, "only one scrub pass runs at a time");
         self.pass = ScrubPass { pass: self.pass.pass + 1, started_at: now, ..ScrubPass::default() };
         self.ledger = Ledger::begin(live);
         self.phase = ScrubPhase::Shards;
@@ -129,7 +129,7 @@ impl ScrubState {
 
     /// Ends the shard phase, counts the ledger's remainder as missed, and starts on the runs.
     pub(crate) fn begin_runs(&mut self, last_run: u64) {
-        assert_eq!(self.phase, ScrubPhase::Shards, "runs are read behind the shards");
+        assert_eq!(self.phase, ScrubPhase::Shards, "runs are scrubbed after the shards");
         self.pass.missed.add(self.ledger.owed());
         self.ledger = Ledger::default();
         self.phase = ScrubPhase::Runs;
@@ -138,7 +138,7 @@ impl ScrubState {
 
     /// Ends the pass and returns its result.
     pub fn finish(&mut self, now: u64) -> ScrubPass {
-        assert_eq!(self.phase, ScrubPhase::Runs, "a pass ends behind the runs");
+        assert_eq!(self.phase, ScrubPhase::Runs, "a scrub pass ends after the runs");
         let pass = ScrubPass { finished_at: now, ..self.pass };
         self.phase = ScrubPhase::Idle;
         self.last = Some(pass);

@@ -173,7 +173,7 @@ impl ChangeRecord {
     /// Waits until the window has a slot for each change.
     pub(super) async fn permits(&self, window: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         let permits = window.clone().acquire_many_owned(self.changes.len() as u32).await;
-        permits.expect("a window is never closed")
+        permits.expect("the semaphore is never closed")
     }
 }
 

@@ -139,7 +139,10 @@ impl QuarantineRecords {
         }
         if self.entries.get(&place) != Some(&entry) {
             self.entries.insert(place, entry);
-            assert!(self.entries.len() <= ENTRIES_MAX, "the record is bounded");
+            assert!(
+                self.entries.len() <= ENTRIES_MAX,
+                "the record has at most ENTRIES_MAX entries"
+            );
             self.changes += 1;
         }
     }
