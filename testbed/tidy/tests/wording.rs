@@ -38,9 +38,6 @@ const OLDEST_FILES: &[&str] = &[
     "daemon/src/main.rs",
 ];
 
-/// Macros and methods whose text is for developers.
-const INTERNAL: [&str; 4] = ["assert", "expect", "panic", "unreachable"];
-
 /// The banned words of a text. Names do not count: those in backticks or braces, and those that
 /// are joined to others as in `rotten_bytes` or `mend-link`.
 fn banned_words(text: &str) -> Vec<String> {
@@ -55,11 +52,9 @@ fn listed_words(text: &str, list: &[(&str, &str)]) -> Vec<String> {
     words.filter_map(find).map(|(word, better)| format!("{word}: write {better}")).collect()
 }
 
-/// The string literals of Rust code that are sentences for users.
+/// The string literals of Rust code that have several words, including panic messages.
 fn messages(code: &str) -> Vec<&str> {
     let mut found = Vec::new();
-    // For each open parenthesis, whether it belongs to something in `INTERNAL`.
-    let mut calls: Vec<bool> = Vec::new();
     let mut at = 0;
     while let Some(character) = code[at..].chars().next() {
         let rest = &code[at..];
@@ -70,17 +65,11 @@ fn messages(code: &str) -> Vec<&str> {
             'r' if rest.starts_with("r#\"") => rest.find("\"#").map_or(1, |end| end.max(2) + 2),
             '"' => {
                 let length = literal_length(rest);
-                if !calls.contains(&true) && rest[..length].contains(' ') {
+                if rest[..length].contains(' ') {
                     found.push(&rest[..length]);
                 }
                 length
             }
-            '(' => {
-                let name = code[..at].rsplit([' ', '.', '\n', '(']).next().unwrap_or_default();
-                calls.push(INTERNAL.iter().any(|internal| name.contains(internal)));
-                1
-            }
-            ')' => calls.pop().map_or(1, |_| 1),
             _ => character.len_utf8(),
         };
         at += length;
@@ -161,10 +150,10 @@ fn help_and_messages_use_the_usual_words() {
 }
 
 #[test]
-fn only_text_for_users_is_checked() {
+fn messages_and_help_are_checked_but_names_are_not() {
     assert_eq!(banned_words("Whoever asks, the `rotten` {rotten} rotten_bytes").len(), 1);
     let code = "// \"a b\"\nf('\"', \"c \\\" d\", \"name\"); x.expect(g(\"e f\")); h(\"i j\")";
-    assert_eq!(messages(code), ["\"c \\\" d\"", "\"i j\""]);
+    assert_eq!(messages(code), ["\"c \\\" d\"", "\"e f\"", "\"i j\""]);
     let code = "#[derive(clap::Args)]\nstruct A {\n    /// Shown.\n}\n/// Hidden.\nfn f() {\n}\n";
     assert_eq!(help(code), [" Shown."]);
 }
