@@ -155,14 +155,14 @@ fn format_rate(rate: u64) -> String {
 }
 
 /// A line that compares the slowest of the named rates with their median.
-fn describe_slowest(what: &str, figures: &[(String, u64)]) -> String {
-    let Some((slowest, rate)) = figures.iter().min_by_key(|(_, rate)| *rate) else {
+fn describe_slowest(what: &str, rates: &[(String, u64)]) -> String {
+    let Some((slowest, rate)) = rates.iter().min_by_key(|(_, rate)| *rate) else {
         return format!("{what}: nothing was measured");
     };
-    let usual = median(figures.iter().map(|(_, rate)| *rate));
+    let usual = median(rates.iter().map(|(_, rate)| *rate));
     let below = percent_below(*rate, usual);
     let usual = format_rate(usual);
-    if figures.len() < 2 {
+    if rates.len() < 2 {
         return format!("{what}: {usual}");
     }
     if below <= SLOWER_PERCENT_MAX {
@@ -182,7 +182,7 @@ fn drive_rows(drives: &[DriveSpeedView]) -> String {
             number(format_rate(drive.read_rate)),
         ]);
     }
-    let figures = |rate: fn(&DriveSpeedView) -> u64| {
+    let rates = |rate: fn(&DriveSpeedView) -> u64| {
         let figure =
             |drive: &&DriveSpeedView| (format!("{}{}", drive.node, drive.path), rate(drive));
         good.iter().map(figure).collect::<Vec<_>>()
@@ -191,8 +191,8 @@ fn drive_rows(drives: &[DriveSpeedView]) -> String {
     lines.extend(
         bad.iter().map(|one| format!("{}{}: not tested: {}", one.node, one.path, one.error)),
     );
-    lines.push(describe_slowest("writes", &figures(|drive| drive.write_rate)));
-    lines.push(describe_slowest("reads", &figures(|drive| drive.read_rate)));
+    lines.push(describe_slowest("writes", &rates(|drive| drive.write_rate)));
+    lines.push(describe_slowest("reads", &rates(|drive| drive.read_rate)));
     lines.join("\n")
 }
 
@@ -274,14 +274,14 @@ fn object_rows(nodes: &[ObjectSpeedView]) -> String {
             ]);
         }
     }
-    let figures = |rate: fn(&ObjectSpeedView) -> u64| {
+    let rates = |rate: fn(&ObjectSpeedView) -> u64| {
         good.iter().map(|node| (node.node.clone(), rate(node))).collect::<Vec<_>>()
     };
     let mut lines = vec![rows.to_string()];
     let bad = nodes.iter().filter(|node| !node.error.is_empty());
     lines.extend(bad.map(|node| format!("{}: not tested: {}", node.node, node.error)));
-    lines.push(describe_slowest("PUT", &figures(|node| node.put.rate)));
-    lines.push(describe_slowest("GET", &figures(|node| node.get.rate)));
+    lines.push(describe_slowest("PUT", &rates(|node| node.put.rate)));
+    lines.push(describe_slowest("GET", &rates(|node| node.get.rate)));
     lines.join("\n")
 }
 

@@ -118,7 +118,7 @@ fn of_devices(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     vec![
         times,
         MetricFamily::gauge("holdfast_drive_calls_in_flight", "Device I/O calls in flight.")
-            .with(open().map(|seat| (of_path(&seat.facts.path), seat.calls.under_way))),
+            .with(open().map(|seat| (of_path(&seat.facts.path), seat.calls.in_flight))),
         MetricFamily::gauge(
             "holdfast_drive_queue_length",
             "Jobs waiting for one of the drive's I/O threads.",

@@ -132,7 +132,7 @@ impl MetricSources {
         let drives = self.drives.clone();
         let owns_process = self.owns_process;
         let read = move || {
-            let seats = drives.map(|drives| drives.figures()).unwrap_or_default();
+            let seats = drives.map(|drives| drives.metrics()).unwrap_or_default();
             let process = owns_process.then(ProcessStats::read);
             Measured { seats, process: process.unwrap_or_default() }
         };

@@ -8,7 +8,7 @@ use holdfast_admin::reports::ReportStream;
 use crate::metrics::MetricSources;
 
 /// One document for each metric family, or several if the family has many samples.
-pub fn report(figures: Arc<MetricSources>, by_bucket: bool) -> ReportStream {
-    let parts = async move { stream::iter(figures.report(by_bucket).await.into_iter().map(Ok)) };
+pub fn report(sources: Arc<MetricSources>, by_bucket: bool) -> ReportStream {
+    let parts = async move { stream::iter(sources.report(by_bucket).await.into_iter().map(Ok)) };
     stream::once(parts).flatten().boxed()
 }

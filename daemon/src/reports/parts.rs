@@ -217,7 +217,8 @@ impl NodeParts {
     pub(super) fn machine(&self, node: &str) -> ReportStream {
         let (node, volumes, settings) =
             (node.to_owned(), self.volumes.clone(), self.settings.clone());
-        let unlike = self.sources.peers.now().iter().filter_map(|peer| peer.unlike()).collect();
+        let unlike =
+            self.sources.peers.now().iter().filter_map(|peer| peer.settings_warning()).collect();
         let gather = move || {
             let machine = Computer::here();
             let owner = SystemUsers::gather(&machine).name_of(rustix::process::getuid().as_raw());

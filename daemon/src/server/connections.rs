@@ -333,8 +333,8 @@ impl ClientConnection {
     /// first bytes are ignored because they may be pings.
     pub fn heard(&self, bytes: usize) {
         let is_http2 = self.is_http2.load(Relaxed);
-        let under_way = if is_http2 { &self.requests } else { &self.bodies };
-        if self.is_peer.load(Relaxed) || under_way.load(Relaxed) > 0 {
+        let in_flight = if is_http2 { &self.requests } else { &self.bodies };
+        if self.is_peer.load(Relaxed) || in_flight.load(Relaxed) > 0 {
             return;
         }
         let chatter = self.chatter_bytes.fetch_add(bytes, Relaxed) + bytes;

@@ -181,7 +181,7 @@ mod tests {
     /// `OPTION_PURGE_DELAY` is the right option: it has mimalloc's default before `start`, and our
     /// value afterwards.
     #[test]
-    fn memory_is_given_back_after_a_while() {
+    fn memory_is_released_after_a_while() {
         assert_eq!(purge_delay_millis(), 1_000, "mimalloc's own");
         start();
         assert_eq!(purge_delay_millis(), i64::from(PURGE_DELAY_MILLIS as i32));

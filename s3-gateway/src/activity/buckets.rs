@@ -203,7 +203,7 @@ mod tests {
     /// Requests count as in flight until they end, and their times to first byte are recorded. The
     /// first request creates the bucket's counters, and two more then run at once.
     #[test]
-    fn requests_are_under_way_until_they_end() {
+    fn requests_are_in_flight_until_they_end() {
         let buckets = CountedBuckets::default();
         let end = |place: &BucketSlot, first_byte_micros| {
             let (status, received_bytes, sent_bytes, duration_micros) = (200, 0, 0, 0);

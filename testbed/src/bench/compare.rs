@@ -104,8 +104,8 @@ fn loads(reports: &[Value]) -> Vec<(String, &Value)> {
 }
 
 /// The figures of one load.
-fn figures<'a>(loads: &[(String, &'a Value)], load: &str) -> Vec<&'a Value> {
-    loads.iter().filter(|(other, _)| other == load).map(|(_, figures)| *figures).collect()
+fn metrics<'a>(loads: &[(String, &'a Value)], load: &str) -> Vec<&'a Value> {
+    loads.iter().filter(|(other, _)| other == load).map(|(_, metrics)| *metrics).collect()
 }
 
 struct Pair {
@@ -119,7 +119,8 @@ fn pairs(a: &[Value], b: &[Value]) -> Result<Vec<Pair>> {
     let (a, b) = (loads(a), loads(b));
     let mut pairs: Vec<Pair> = Vec::new();
     for (load, _) in &a {
-        let (before, after) = (figures(&a, load), figures(&b, load));
+        let before = metrics(&a, load);
+        let after = metrics(&b, load);
         if after.is_empty() || pairs.iter().any(|pair| pair.load == *load) {
             continue;
         }

@@ -23,7 +23,7 @@ use crate::{
 const DETECTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Requests that were due this long before the fault may be under way when it comes: what they feel is its doing.
-const UNDER_WAY: Duration = Duration::from_millis(500);
+const IN_FLIGHT: Duration = Duration::from_millis(500);
 
 /// Sizes of objects, in turn: tiny, in the logs, in volumes.
 const SIZES: [u64; 3] = [10_000, 300_000, 2_000_000];
@@ -131,7 +131,7 @@ async fn fare(
     let over = Instant::now();
     let (felt, wrong) = load.stop().await?;
     anyhow::ensure!(wrong.is_empty(), "{what}: wrong bytes: {wrong:?}");
-    let first = at - UNDER_WAY;
+    let first = at - IN_FLIGHT;
     let (before, after) = (felt.between(begun, first), felt.between(at + DETECTED_WITHIN, end));
     let within_bound =
         after.read.p99 <= 2.0 * before.read.p99 && after.write.p99 <= 2.0 * before.write.p99;

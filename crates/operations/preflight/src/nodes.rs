@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_compared() {
+    fn numbers_are_compared() {
         assert_eq!([median([]), median([7]), median([9, 1]), median([3, 1, 2])], [0, 7, 1, 2]);
         assert_eq!([percent_below(80, 100), percent_below(120, 100)], [20, 0]);
         assert_eq!([percent_below(0, 0), percent_below(u64::MAX, 1)], [100, 0]);

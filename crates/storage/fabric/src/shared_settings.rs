@@ -57,11 +57,11 @@ impl SharedSettings {
         key: &CallKey,
         peer: &[v1::SettingFingerprint],
     ) -> Vec<&'static str> {
-        let is_unlike = |(name, value): &(&&'static str, &String)| {
+        let differs = |(name, value): &(&&'static str, &String)| {
             let theirs = peer.iter().find(|theirs| theirs.name == **name);
             theirs.is_some_and(|theirs| theirs.fingerprint != key.fingerprint(name, value)[..])
         };
-        self.0.iter().filter(is_unlike).map(|(name, _)| *name).collect()
+        self.0.iter().filter(differs).map(|(name, _)| *name).collect()
     }
 }
 

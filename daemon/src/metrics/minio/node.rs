@@ -179,7 +179,7 @@ fn by_drive(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
         )
         .with(latency),
         MetricFamily::gauge("minio_node_drive_io_waiting", "Device I/O calls in flight or queued.")
-            .with(each(|seat| (seat.calls.under_way + seat.queue) as u64)),
+            .with(each(|seat| (seat.calls.in_flight + seat.queue) as u64)),
         MetricFamily::counter(
             "minio_node_drive_errors_timeout",
             "Device I/O calls that took more than two seconds.",

@@ -24,9 +24,9 @@ const MIXES: [Mix; 11] = [
 /// What goes wrong: a name, lost messages, restarts of drives, clients that vanish, and whether what was
 /// chosen is settled. A lost message is given up by its caller and stays on its way, so that it stands
 /// for a late one as well.
-type Trouble = (&'static str, u32, u32, u32, Settles);
+type FaultCase = (&'static str, u32, u32, u32, Settles);
 
-const TROUBLES: [Trouble; 5] = [
+const FAULT_CASES: [FaultCase; 5] = [
     ("quiet", 0, 0, 0, Settles::Never),
     ("lost", 1, 0, 0, Settles::Never),
     ("restart", 0, 1, 0, Settles::Never),
@@ -47,7 +47,7 @@ pub fn names() -> Vec<String> {
     let mut names = Vec::new();
     for set in sets().map(set_name) {
         for (mix, ..) in MIXES {
-            names.extend(TROUBLES.map(|(trouble, ..)| format!("{set}-{mix}-{trouble}")));
+            names.extend(FAULT_CASES.map(|(fault_case, ..)| format!("{set}-{mix}-{fault_case}")));
         }
     }
     names
@@ -57,9 +57,9 @@ pub fn names() -> Vec<String> {
 pub fn config(name: &str) -> Option<Config> {
     let (set, rest) = name.split_once('-')?;
     let quorum = sets().find(|quorum| set_name(*quorum) == set)?;
-    let (mix, trouble) = rest.rsplit_once('-')?;
+    let (mix, fault_case) = rest.rsplit_once('-')?;
     let (_, versioned, scripts) = *MIXES.iter().find(|(name, ..)| *name == mix)?;
-    let found = TROUBLES.iter().find(|(name, ..)| *name == trouble)?;
+    let found = FAULT_CASES.iter().find(|(name, ..)| *name == fault_case)?;
     let (_, timeouts, restarts, crashes, settles) = *found;
     let redraws = REDRAWS[usize::from(quorum.n() - 3)];
     let budgets = Budgets { timeouts, restarts, crashes, redraws, ..Budgets::NONE };

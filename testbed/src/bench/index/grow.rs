@@ -160,7 +160,7 @@ fn note(stalls: &mut Vec<Stall>, mut stall: Stall, subject: &Subject) {
     stall.seconds = stall.deciding_seconds + stall.log_seconds + stall.tending_seconds;
     let place = stalls.partition_point(|other| other.seconds >= stall.seconds);
     if place < STALLS {
-        stall.jobs = subject.under_way();
+        stall.jobs = subject.in_flight();
         if stall.seconds >= STALL_SECONDS {
             eprintln!("testbed: a group of writes {stall}");
         }

@@ -119,7 +119,7 @@ impl Subject {
     }
 
     /// The background jobs that are out, with the seconds since each was asked for.
-    pub fn under_way(&self) -> Vec<(String, f64)> {
+    pub fn in_flight(&self) -> Vec<(String, f64)> {
         self.out
             .values()
             .map(|(name, since)| ((*name).to_owned(), since.elapsed().as_secs_f64()))

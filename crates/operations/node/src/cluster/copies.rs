@@ -69,7 +69,7 @@ impl StartingNode<'_> {
             incarnations.place_of(self.layout, *drive).is_some_and(|(node, _)| node == self.me)
         };
         let own: Vec<_> = seats.iter().filter_map(|seat| seat.drive).filter(is_mine).collect();
-        let outdated = seats.iter().filter(|it| !it.serves && it.trouble == SeatProblem::Amnesic);
+        let outdated = seats.iter().filter(|it| !it.serves && it.problem == SeatProblem::Amnesic);
         let is_outdated = 2 * outdated.count() > seats.len();
         let serving = self.serving(if is_outdated { SUSPECT_WAIT } else { USUAL_WAIT }).await;
         if 2 * own.iter().filter(|drive| serving.contains(drive)).count() > own.len() {

@@ -66,7 +66,7 @@ impl NodeLevel {
 
     /// The paths of the open drives whose mark is below `level`.
     fn unmarked(&self, level: ClusterLevel) -> Vec<String> {
-        let seats = self.drives.get().map(NodeHandle::figures).unwrap_or_default().into_iter();
+        let seats = self.drives.get().map(NodeHandle::metrics).unwrap_or_default().into_iter();
         let unmarked = seats.filter(|seat| {
             seat.facts.state.serves() && seat.drive.as_ref().is_some_and(|it| it.level < level)
         });

@@ -242,7 +242,7 @@ fn list_lost_keys(disk: &Arc<dyn Disk>, drive: DriveId, deadline: Instant) -> Ve
 
 impl OwnDrive {
     const fn is_refused(&self) -> bool {
-        !self.seat.serves && matches!(self.seat.trouble, SeatProblem::Amnesic | SeatProblem::Unread)
+        !self.seat.serves && matches!(self.seat.problem, SeatProblem::Amnesic | SeatProblem::Unread)
     }
 
     /// Reports whether the drive is empty or has a marker, and what it has lost. Blocks.
@@ -271,7 +271,7 @@ impl OwnDrive {
         let Some(tail) = lost_tail(&disk, self.drive).map_err(|error| error.to_string())? else {
             return Ok(InspectedDrive { is_empty: true, ..report });
         };
-        report.loss = match (tail.batches, self.seat.trouble) {
+        report.loss = match (tail.batches, self.seat.problem) {
             (0, SeatProblem::Unread) => {
                 "bad sectors may hide the last writes in its log".to_owned()
             }

@@ -124,7 +124,7 @@ impl DriveControl for NodeAdmin {
         }
         let layout = self.engine.membership.current_layout();
         view.warnings = failure_domains::of_cluster(&layout, &self.incarnations);
-        view.warnings.extend(peers.iter().filter_map(|peer| peer.unlike()));
+        view.warnings.extend(peers.iter().filter_map(|peer| peer.settings_warning()));
     }
 
     async fn take_offline(&self, drive: DriveId) -> Result<String, StoreError> {

@@ -206,11 +206,11 @@ impl ObservedState<'_> {
     /// Decides about a drive of the layout that is in this seat but does not serve. It was last
     /// opened on the node `last`.
     fn member(&self, seat: &SeatReport, drive: DriveId, last: NodeIndex) -> SeatAction {
-        let is_amnesic = seat.trouble == SeatProblem::Amnesic && seat.drive == Some(drive);
+        let is_amnesic = seat.problem == SeatProblem::Amnesic && seat.drive == Some(drive);
         match last == self.me {
             true if is_amnesic => {}
             true if seat.drive == Some(drive) => {
-                return match seat.trouble {
+                return match seat.problem {
                     // The directory was blank before, and its file system has been mounted since.
                     SeatProblem::Blank => SeatAction::Reseat(drive),
                     SeatProblem::Lasting => SeatAction::Nothing,

@@ -146,7 +146,7 @@ impl Reconciler {
         set: SetIndex,
         gone: DriveId,
     ) -> Result<(), SeatFailure> {
-        if seat.trouble != SeatProblem::Amnesic {
+        if seat.problem != SeatProblem::Amnesic {
             return Ok(());
         }
         let membership = &self.engine.membership;
@@ -219,7 +219,7 @@ impl Reconciler {
             return ReplacedDriveData::Served;
         }
         let is_unread =
-            seat.trouble == SeatProblem::Amnesic && self.history.unread.contains_key(&at);
+            seat.problem == SeatProblem::Amnesic && self.history.unread.contains_key(&at);
         if is_unread && !is_ordered { ReplacedDriveData::Unread } else { ReplacedDriveData::Lost }
     }
 

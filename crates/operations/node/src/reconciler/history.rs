@@ -79,7 +79,7 @@ pub struct History {
     /// Since when bad sectors have kept each seat's drive from opening.
     pub(crate) unread: BTreeMap<usize, Instant>,
     /// The last logged failure of each seat.
-    pub(crate) troubles: BTreeMap<usize, String>,
+    pub(crate) logged_failures: BTreeMap<usize, String>,
     /// The last logged warnings about drives that would fail together.
     pub(crate) advice: Vec<String>,
     /// New drives that have a slot but could not be formatted. Such a drive has never stored
@@ -88,10 +88,10 @@ pub struct History {
 }
 
 impl History {
-    /// Records a seat's current `trouble`. Returns how long bad sectors have kept its drive closed,
+    /// Records a seat's current `problem`. Returns how long bad sectors have kept its drive closed,
     /// over all attempts to open it.
-    pub(crate) fn unread_for(&mut self, at: usize, trouble: SeatProblem, now: Instant) -> Duration {
-        if trouble != SeatProblem::Unread {
+    pub(crate) fn unread_for(&mut self, at: usize, problem: SeatProblem, now: Instant) -> Duration {
+        if problem != SeatProblem::Unread {
             self.unread.remove(&at);
             return Duration::ZERO;
         }
@@ -127,8 +127,8 @@ mod tests {
     #[test]
     fn bad_sectors_count_while_nothing_else_is_the_matter() {
         let (mut history, begun) = (History::default(), Instant::now());
-        let mut after = |seconds, trouble| {
-            history.unread_for(1, trouble, begun + Duration::from_secs(seconds)).as_secs()
+        let mut after = |seconds, problem| {
+            history.unread_for(1, problem, begun + Duration::from_secs(seconds)).as_secs()
         };
         assert_eq!((after(0, SeatProblem::Unread), after(500, SeatProblem::Unread)), (0, 500));
         assert_eq!((after(501, SeatProblem::Other), after(502, SeatProblem::Unread)), (0, 0));

@@ -239,7 +239,7 @@ impl Reconciler {
             {
                 self.history.absent.insert(at);
             } else if has_drive && self.history.absent.contains(&at) {
-                seat.trouble = SeatProblem::Blank;
+                seat.problem = SeatProblem::Blank;
             }
         }
     }
@@ -346,8 +346,8 @@ impl Reconciler {
             }
             let is_ordered = desired.is_some();
             match self.carry_out(at, &seat, action, is_ordered).await {
-                Ok(()) => drop(self.history.troubles.remove(&at)),
-                Err(failure) => self.trouble(at, &seat, failure.why, failure.cause),
+                Ok(()) => drop(self.history.logged_failures.remove(&at)),
+                Err(failure) => self.report_failure(at, &seat, failure.why, failure.cause),
             }
         }
     }
@@ -356,7 +356,7 @@ impl Reconciler {
     /// can spare it.
     async fn expire_unreadable_drive(&mut self, at: usize, seat: &mut SeatReport, layout: &Layout) {
         let timeout = UNREAD_MAX / self.sizes.current().machine.scale.clamp(1, 60);
-        if self.history.unread_for(at, seat.trouble, Instant::now()) < timeout {
+        if self.history.unread_for(at, seat.problem, Instant::now()) < timeout {
             return;
         }
         let Some((drive, (set, _))) = seat.drive.and_then(|id| Some((id, layout.slot_of(id)?)))
@@ -365,7 +365,7 @@ impl Reconciler {
         };
         let membership = &self.engine.membership;
         if membership.check_replaceable(set.index, drive, ReplacedDriveData::Unread).await.is_ok() {
-            seat.trouble = SeatProblem::Amnesic;
+            seat.problem = SeatProblem::Amnesic;
         }
     }
 
@@ -388,14 +388,14 @@ impl Reconciler {
     }
 
     /// Reports a failed action in the seat's status, and in the log if the failure is new.
-    fn trouble(&mut self, at: usize, seat: &SeatReport, why: String, cause: DriveCause) {
+    fn report_failure(&mut self, at: usize, seat: &SeatReport, why: String, cause: DriveCause) {
         let why = limit_message(why);
         if seat.reason != why {
             self.drives.explain(at, &why, cause);
         }
-        if self.history.troubles.get(&at) != Some(&why) {
+        if self.history.logged_failures.get(&at) != Some(&why) {
             tracing::warn!(path = seat.path, "drive maintenance failed: {why}");
-            self.history.troubles.insert(at, why);
+            self.history.logged_failures.insert(at, why);
         }
     }
 
@@ -513,6 +513,6 @@ fn mark_replaced(seat: &mut SeatReport, there: &SurveyedDirectory, layout: &Layo
     if let DirectoryContents::Formatted { drive, .. } = there.found
         && layout.slot_of(drive).is_none()
     {
-        seat.trouble = SeatProblem::Amnesic;
+        seat.problem = SeatProblem::Amnesic;
     }
 }

@@ -183,8 +183,9 @@ fn alike(
 fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
     let why = "clients can connect to any node, so all nodes must behave the same";
     let all: BTreeSet<&String> = nodes.iter().flat_map(|node| node.settings.keys()).collect();
-    let mut findings: Vec<Finding> =
-        unlike(nodes).map(|text| Finding::new(CheckVerdict::Fail, text, COPY_SETTINGS)).collect();
+    let mut findings: Vec<Finding> = common_mismatches(nodes)
+        .map(|text| Finding::new(CheckVerdict::Fail, text, COPY_SETTINGS))
+        .collect();
     for name in all.into_iter().filter(|name| !OWN_SETTINGS.contains(&name.as_str())) {
         let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for node in nodes {
@@ -209,7 +210,7 @@ fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
 /// The mismatches of secrets and settings that at least half of the nodes report, or all mismatches
 /// if none is that common. A node with a wrong secret reports every other node, and the filter
 /// hides those reports.
-fn unlike(nodes: &[NodeFacts]) -> impl Iterator<Item = String> {
+fn common_mismatches(nodes: &[NodeFacts]) -> impl Iterator<Item = String> {
     let mut said: BTreeMap<&str, usize> = BTreeMap::new();
     nodes.iter().flat_map(|node| &node.unlike).for_each(|text| *said.entry(text).or_default() += 1);
     let is_common = |count: usize| 2 * count >= nodes.len();

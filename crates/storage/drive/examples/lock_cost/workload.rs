@@ -164,7 +164,7 @@ impl Workload {
             self.pass(TICK_MICROS, false).await;
             tokio::task::yield_now().await;
         }
-        let memtable_bytes = self.drive.figures().map(|it| it.index.memtable_bytes);
+        let memtable_bytes = self.drive.metrics().map(|it| it.index.memtable_bytes);
         assert_eq!(memtable_bytes, Some(0), "the memtable was flushed");
     }
 

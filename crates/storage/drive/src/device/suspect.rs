@@ -143,7 +143,7 @@ pub struct DeviceCalls {
     /// The completed calls.
     pub ended: CallTimes,
     /// The number of calls in progress.
-    pub under_way: usize,
+    pub in_flight: usize,
     /// The mean duration of a call in the last window in which any completed.
     pub recent_micros: u64,
 }
@@ -166,7 +166,7 @@ struct MeterState {
     /// See [`DeviceCalls::recent_micros`].
     recent_micros: u64,
     /// The start time of each call in progress, by call number.
-    under_way: BTreeMap<u64, u64>,
+    in_flight: BTreeMap<u64, u64>,
     next: u64,
     /// Indexed by [`AwaitedIo`].
     progress: [IoProgress; 2],
@@ -241,7 +241,7 @@ impl Meter {
         let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
-        state.under_way.insert(number, now);
+        state.in_flight.insert(number, now);
         if let Some(kind) = awaited {
             let progress = &mut state.progress[kind as usize];
             if progress.in_progress == 0 {
@@ -267,7 +267,7 @@ impl Meter {
         let now = self.clock.monotonic_micros();
         let mut state = self.state.lock();
         let ended = std::mem::take(&mut state.ended);
-        let oldest = state.under_way.values().next().map_or(0, |began| now.saturating_sub(*began));
+        let oldest = state.in_flight.values().next().map_or(0, |began| now.saturating_sub(*began));
         let calls = ended.calls();
         state.earlier.add(&ended);
         state.recent_micros = ended.micros.checked_div(calls).unwrap_or(state.recent_micros);
@@ -286,7 +286,7 @@ impl Meter {
     pub(crate) fn add_to(&self, io: &mut DriveIo) {
         let seen = self.calls();
         (io.calls, io.call_micros) = (seen.ended.calls(), seen.ended.micros);
-        io.waiting += seen.under_way as u64;
+        io.waiting += seen.in_flight as u64;
     }
 
     /// The statistics since the drive was opened.
@@ -295,15 +295,15 @@ impl Meter {
         let state = self.state.lock();
         let mut ended = state.earlier;
         ended.add(&state.ended);
-        let under_way = state.under_way.len();
-        DeviceCalls { ended, under_way, recent_micros: state.recent_micros }
+        let in_flight = state.in_flight.len();
+        DeviceCalls { ended, in_flight, recent_micros: state.recent_micros }
     }
 
     /// Whether a call has been in progress for so long that the device counts as hung.
     #[must_use]
     pub fn hangs(&self) -> bool {
         let now = self.clock.monotonic_micros();
-        let oldest = self.state.lock().under_way.values().next().copied();
+        let oldest = self.state.lock().in_flight.values().next().copied();
         oldest.is_some_and(|began| now.saturating_sub(began) >= HANG_MICROS)
     }
 
@@ -328,7 +328,7 @@ impl Drop for Call {
             progress.in_progress -= 1;
             progress.last_micros = now;
         }
-        if let Some(began) = state.under_way.remove(&self.number) {
+        if let Some(began) = state.in_flight.remove(&self.number) {
             let took = now.saturating_sub(began);
             let bucket = (u64::BITS - took.leading_zeros()) as usize;
             let last = state.ended.counts.len() - 1;
@@ -460,7 +460,7 @@ mod tests {
         let window = meter.window();
         assert_eq!(window, Latency { calls: 100, quantile_micros: 128, oldest_micros: 7_000 });
         let calls = meter.calls();
-        assert_eq!((calls.ended.counts[7], calls.ended.counts[16], calls.under_way), (96, 4, 1));
+        assert_eq!((calls.ended.counts[7], calls.ended.counts[16], calls.in_flight), (96, 4, 1));
         assert_eq!((calls.ended.micros, calls.recent_micros), (209_600, 2_096));
         assert!(!meter.hangs());
         clock.advance_micros(HANG_MICROS);
@@ -472,7 +472,7 @@ mod tests {
         );
         let _idle = meter.window();
         let calls = meter.calls();
-        assert_eq!((calls.ended.calls(), calls.under_way), (101, 0), "windows take nothing away");
+        assert_eq!((calls.ended.calls(), calls.in_flight), (101, 0), "windows take nothing away");
         assert_eq!(calls.recent_micros, 7_000 + HANG_MICROS, "an idle window says nothing");
     }
 }

@@ -223,7 +223,7 @@ impl Drive {
 
     /// The drive's metrics.
     #[must_use]
-    pub fn figures(&self) -> DriveMetrics {
+    pub fn metrics(&self) -> DriveMetrics {
         DriveMetrics::new(&self.parts.core, self.facts(), self.waiting())
     }
 
@@ -236,10 +236,10 @@ impl Drive {
     /// The counts of the segments and volumes that were removed, and of the shards that were moved,
     /// to return space to the file system since the drive was opened.
     #[must_use]
-    pub const fn given_back(&self) -> ReclaimStats {
+    pub const fn reclaimed(&self) -> ReclaimStats {
         let Parts { log_segments, space, defragmentation, .. } = &self.parts;
         ReclaimStats {
-            segments: log_segments.given_back,
+            segments: log_segments.reclaimed,
             volumes: space.volumes_deleted,
             shards: defragmentation.moved,
         }

@@ -142,7 +142,7 @@ impl Drive {
             ComponentOutcome::LogCompaction(step) => {
                 if let Some(token) = self.parts.log_compaction.done(core, step) {
                     self.work(move |parts| {
-                        let _under_way = &token;
+                        let _in_flight = &token;
                         parts.log_compaction.move_part(&mut parts.core)
                     });
                 }
@@ -220,7 +220,7 @@ impl Drive {
     pub(super) fn recount(&mut self) {
         let Some(token) = self.parts.recount.begin(&self.parts.core) else { return };
         self.work(move |parts| {
-            let _under_way = &token;
+            let _in_flight = &token;
             parts.recount.go_on(&mut parts.core, &mut parts.erasing)
         });
     }
@@ -230,7 +230,7 @@ impl Drive {
         let Parts { core, erasing, .. } = &mut self.parts;
         let Some(token) = erasing.begin(core) else { return };
         self.work(move |parts| {
-            let _under_way = &token;
+            let _in_flight = &token;
             parts.erasing.erase(&mut parts.core)
         });
     }
@@ -240,7 +240,7 @@ impl Drive {
         let Parts { core, tombstone_survey, .. } = &mut self.parts;
         let Some(token) = tombstone_survey.begin(&mut core.table.layers) else { return };
         self.work(move |parts| {
-            let _under_way = &token;
+            let _in_flight = &token;
             parts.tombstone_survey.step(&mut parts.core.table.layers)
         });
     }
@@ -249,7 +249,7 @@ impl Drive {
     fn count_usage(&mut self) {
         let Some(token) = self.parts.usage_count.begin(&self.parts.core) else { return };
         self.work(move |parts| {
-            let _under_way = &token;
+            let _in_flight = &token;
             parts.usage_count.step(&mut parts.core.table)
         });
     }
@@ -282,7 +282,7 @@ impl Drive {
             ScrubNext::Step(job) => Some(job),
             ScrubNext::Plan(token) => {
                 self.work(move |parts| {
-                    let _under_way = &token;
+                    let _in_flight = &token;
                     parts.scrub.plan(&mut parts.core)
                 });
                 self.parts.scrub.read_planned(&self.parts.core)

@@ -30,7 +30,7 @@ pub(crate) struct LogSegments {
     /// clock.
     after: u64,
     /// The number of segments deleted since the drive was opened.
-    pub given_back: u64,
+    pub reclaimed: u64,
 }
 
 /// The outcome of a job.
@@ -170,7 +170,7 @@ impl LogSegments {
             SegmentOutcome::Removed(bytes, removed) => {
                 if core.check_disk_result(removed).is_some() {
                     core.room.device.free_bytes += bytes;
-                    self.given_back += 1;
+                    self.reclaimed += 1;
                 }
             }
         }

@@ -304,7 +304,7 @@ mod tests {
     /// Accepts are remembered until they expire, and the memory that a burst of them needed is
     /// freed afterwards.
     #[test]
-    fn room_for_a_burst_is_given_back() {
+    fn room_for_a_burst_is_released() {
         let begun = 1_000_000;
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
         (0..50_000_u32)

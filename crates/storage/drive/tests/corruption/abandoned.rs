@@ -177,6 +177,6 @@ fn a_copy_whose_move_could_not_be_logged_is_freed() {
         rig.clock.advance_micros(1_100_000);
         run_jobs(&mut rig.drive);
     }
-    assert!(rig.drive.given_back().volumes > 0, "the volume is emptied all the same");
+    assert!(rig.drive.reclaimed().volumes > 0, "the volume is emptied all the same");
     assert!(objects.iter().skip(1).step_by(2).all(|object| rig.whole(object)));
 }

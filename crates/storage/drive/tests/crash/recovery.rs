@@ -45,10 +45,10 @@ impl World {
     /// Ends the process, with or without a power cut.
     pub fn fall(&mut self) {
         if let Some(drive) = self.drive.take() {
-            let given_back = drive.given_back();
-            MOVED.fetch_add(given_back.shards, Ordering::Relaxed);
-            VOLUMES_GONE.fetch_add(given_back.volumes, Ordering::Relaxed);
-            SEGMENTS_GONE.fetch_add(given_back.segments, Ordering::Relaxed);
+            let reclaimed = drive.reclaimed();
+            MOVED.fetch_add(reclaimed.shards, Ordering::Relaxed);
+            VOLUMES_GONE.fetch_add(reclaimed.volumes, Ordering::Relaxed);
+            SEGMENTS_GONE.fetch_add(reclaimed.segments, Ordering::Relaxed);
             let facts = drive.facts();
             // Nothing tampers with an open index, so sampling must find no fault (INV-INDEX-1).
             let hurt = self.plan == Plan::Corruption || self.disk.is_off();

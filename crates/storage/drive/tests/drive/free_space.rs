@@ -186,10 +186,10 @@ fn holes_wait_for_the_cluster_level() {
     let kept = thin_out(&mut rig, &large, 2);
     fill(&mut rig, SMALL);
     assert_eq!(disk.hole_bytes(), 0);
-    assert!(rig.drive.figures().stranded_bytes > 20 * MIB);
+    assert!(rig.drive.metrics().stranded_bytes > 20 * MIB);
     level.raise(ClusterLevel::INTEGRITY);
     tend(&mut rig);
-    assert!(rig.drive.figures().stranded_bytes < 4 * MIB);
+    assert!(rig.drive.metrics().stranded_bytes < 4 * MIB);
     use_free_space(&mut rig, SMALL, 12 * MIB);
     check(&disk, &mut rig, &kept);
 }
@@ -242,12 +242,12 @@ fn without_holes_a_long_shard_is_moved_in_steps() {
         }
         rig.look_up();
     }
-    assert!(has_begun && rig.drive.given_back().shards == 0);
+    assert!(has_begun && rig.drive.reclaimed().shards == 0);
     disk.crash(&SeededRandom::new(1));
     rig.reopen();
     tend(&mut rig);
-    let given_back = rig.drive.given_back();
-    assert_eq!((given_back.shards, given_back.volumes), (1, 1));
+    let reclaimed = rig.drive.reclaimed();
+    assert_eq!((reclaimed.shards, reclaimed.volumes), (1, 1));
     put(&mut rig, SMALL).unwrap();
     check(&disk, &mut rig, &[long]);
 }

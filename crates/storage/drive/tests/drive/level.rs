@@ -33,11 +33,11 @@ fn an_open_drive_reports_a_raised_level_only_once_it_is_durable() {
     assert_eq!(marks(&disk), [1, 1]);
     level.raise(ClusterLevel::VERSIONS);
     let jobs = rig.drive.tick();
-    assert_eq!(rig.drive.figures().level, ClusterLevel::FIRST);
+    assert_eq!(rig.drive.metrics().level, ClusterLevel::FIRST);
     for job in jobs {
         rig.drive.job_done(job.run());
     }
-    assert_eq!(rig.drive.figures().level, ClusterLevel::VERSIONS);
+    assert_eq!(rig.drive.metrics().level, ClusterLevel::VERSIONS);
     disk.crash(&SeededRandom::new(1));
     assert_eq!(marks(&disk), [2, 2]);
 }
@@ -50,5 +50,5 @@ fn a_drive_is_marked_when_it_opens_and_keeps_the_mark() {
     assert_eq!(marks(&disk), [2, 2]);
     rig.options.level = SharedLevel::default();
     rig.reopen();
-    assert_eq!((marks(&disk), rig.drive.figures().level), ([2, 2], ClusterLevel::VERSIONS));
+    assert_eq!((marks(&disk), rig.drive.metrics().level), ([2, 2], ClusterLevel::VERSIONS));
 }

@@ -242,7 +242,7 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
         }
     }
     // Wait until only the last keys are in the memtable, and not those that are read below.
-    let in_memory = || stage.node.figures()[0].drive.as_ref().unwrap().index.memtable_bytes;
+    let in_memory = || stage.node.metrics()[0].drive.as_ref().unwrap().index.memtable_bytes;
     let mut waited = 0;
     while in_memory() > small_bytes {
         tokio::time::sleep(Duration::from_millis(20)).await;

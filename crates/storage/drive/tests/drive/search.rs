@@ -96,7 +96,7 @@ fn changes_after_a_search_are_never_missed() {
             write(&mut rig, "other", 5 + round);
             flush(&mut rig);
         }
-        assert!(rig.drive.figures().index.runs < 20, "runs were merged");
+        assert!(rig.drive.metrics().index.runs < 20, "runs were merged");
         let found = reads.map(|read| operations(decide(&mut rig, read)));
         assert_eq!(found, [[[3], [3]], [[4], [4]]], "after {flushes} flushes");
         let refused = decide(&mut rig, outdated);
@@ -124,7 +124,7 @@ fn search_of_a_parked_request_expires_too() {
         let outcome = job.run();
         rig.drive.job_done(outcome);
     }
-    assert_eq!((rig.drive.figures().index.runs, rig.drive.waiting()), (2, 2));
+    assert_eq!((rig.drive.metrics().index.runs, rig.drive.waiting()), (2, 2));
     held_back.into_iter().for_each(|load| rig.drive.on_loaded(load.run()));
     assert_eq!(operations(reply.try_recv().unwrap()), [[2], [2]]);
 }

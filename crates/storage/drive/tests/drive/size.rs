@@ -190,7 +190,7 @@ fn volumes_are_emptied_at_their_rate() {
     rig.options.move_bytes_per_second = 900_000;
     rig.reopen();
     (0..5).for_each(|_| pass_a_tick(&mut rig));
-    let moved = rig.drive.given_back().shards;
+    let moved = rig.drive.reclaimed().shards;
     assert!((10..=22).contains(&moved), "{moved} in a second");
 }
 

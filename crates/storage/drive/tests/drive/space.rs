@@ -241,7 +241,7 @@ fn a_full_drive_refuses_puts_and_goes_on() {
         assert!(reported.state == DriveState::Healthy && reported.free_bytes > 0, "{reported:?}");
         assert_eq!(disk.refusals(), 0, "the device itself was never full");
         rig.drive.audit().unwrap();
-        assert!(rig.drive.given_back().segments > 0 && rig.drive.given_back().volumes > 0);
+        assert!(rig.drive.reclaimed().segments > 0 && rig.drive.reclaimed().volumes > 0);
     }
 }
 
@@ -351,13 +351,13 @@ fn fragmented_volumes_are_emptied_and_go() {
     tend(&mut rig);
     let after = volume_bytes(&disk);
     assert!(before >= 6 << 20 && after <= live + (2 << 20), "{before} -> {after}, live {live}");
-    let given_back = rig.drive.given_back();
-    assert!(given_back.shards >= 5 && given_back.volumes >= 2, "{given_back:?}");
+    let reclaimed = rig.drive.reclaimed();
+    assert!(reclaimed.shards >= 5 && reclaimed.volumes >= 2, "{reclaimed:?}");
     check_survivors(&mut rig);
     disk.crash(&SeededRandom::new(3));
     rig.reopen();
     check_survivors(&mut rig);
-    println!("{before} bytes of volumes became {after}, {live} of them live; {given_back:?}");
+    println!("{before} bytes of volumes became {after}, {live} of them live; {reclaimed:?}");
 }
 
 /// Moves do not exceed their rate, here one shard a second. `volumes_are_emptied_at_their_rate`
@@ -371,7 +371,7 @@ fn moves_keep_their_rate() {
         rig.clock.advance_micros(100_000);
         run_jobs(&mut rig.drive);
     }
-    let moved = rig.drive.given_back().shards;
+    let moved = rig.drive.reclaimed().shards;
     assert!((5..=11).contains(&moved), "{moved} in ten seconds");
 }
 
@@ -383,7 +383,7 @@ fn readers_stay_on_the_old_location() {
     let readers: Vec<(u64, ShardReader)> =
         (2..=60).step_by(2).map(|n| (n, open(&mut rig, n, LEN))).collect();
     tend(&mut rig);
-    assert!(rig.drive.given_back().shards > 0);
+    assert!(rig.drive.reclaimed().shards > 0);
     for _ in 0..40 {
         let n = fresh(&rig);
         put_large(&mut rig, n, LEN).unwrap();
@@ -414,7 +414,7 @@ fn a_corrupt_shard_is_recorded_not_moved() {
         corrupt.push(OperationId(n.into()));
     }
     tend(&mut rig);
-    assert_eq!(rig.drive.given_back().shards, 0);
+    assert_eq!(rig.drive.reclaimed().shards, 0);
     let found = repairs(&mut rig);
     assert!(!found.is_empty() && found.iter().all(|operation| corrupt.contains(operation)));
     rig.drive.audit().unwrap();
@@ -434,13 +434,13 @@ fn a_copy_that_does_not_read_back_moves_nothing() {
     let (disk, mut rig) = fragmented();
     disk.garble(Some("volumes/"));
     tend(&mut rig);
-    assert_eq!(rig.drive.given_back().shards, 0);
+    assert_eq!(rig.drive.reclaimed().shards, 0);
     check_survivors(&mut rig);
     disk.garble(None);
     // Volumes that could not be emptied are left alone for an hour.
     rig.clock.advance_micros(3_600_000_000);
     tend(&mut rig);
-    assert!(rig.drive.given_back().shards > 0);
+    assert!(rig.drive.reclaimed().shards > 0);
     check_survivors(&mut rig);
 }
 
@@ -468,7 +468,7 @@ fn what_is_deleted_while_it_moves_stays_deleted() {
     (2..=60).step_by(2).for_each(|n| drop(delete(&mut rig, n).unwrap()));
     rig.drive.job_done(copy.unwrap());
     tend(&mut rig);
-    assert_eq!(rig.drive.given_back().shards, 0);
+    assert_eq!(rig.drive.reclaimed().shards, 0);
     rig.drive.audit().unwrap();
     rig.drive.audit_blocks().unwrap();
     assert_eq!(volume_bytes(&disk), 1 << 20);

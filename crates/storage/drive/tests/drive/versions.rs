@@ -333,7 +333,7 @@ fn ten_thousand_versions_cost_what_one_does() {
             keys.map(|key| key.view.registers.len()).sum()
         });
         let write = cold(&|subject| usize::from(!subject.put("k").is_null()));
-        ([read, write, list], subject.rig.drive.figures().index.runs)
+        ([read, write, list], subject.rig.drive.metrics().index.runs)
     };
     let (one, _) = cost(1);
     let (many, runs) = cost(10_000);

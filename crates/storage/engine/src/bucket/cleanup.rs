@@ -118,8 +118,8 @@ async fn registered_buckets(buckets: &Buckets) -> Result<BTreeSet<BucketId>, Sto
     let mut ids = BTreeSet::new();
     for (name, record) in buckets.records().await? {
         ids.insert(record.stamp().id);
-        let under_way = record.phase() != BucketPhase::Live;
-        if under_way && record.registration().is_overdue(buckets.sets.now_micros()) {
+        let is_in_progress = record.phase() != BucketPhase::Live;
+        if is_in_progress && record.registration().is_overdue(buckets.sets.now_micros()) {
             buckets.settled(&name).await?;
         }
     }

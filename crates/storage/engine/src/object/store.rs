@@ -110,27 +110,27 @@ impl ObjectStore for Store {
     }
 
     async fn settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.buckets.settings_in_force(name).await.map(Arc::new)
     }
 
     async fn known_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         Ok(self.buckets.live(name).await?.settings)
     }
 
     async fn recent_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         Ok(self.buckets.recent(name).await?.settings)
     }
 
     async fn newest_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         Ok(self.buckets.newest(name).await?.settings)
     }
 
     async fn configure(&self, name: &str, edit: &Edit<'_>) -> Result<(), StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.buckets.configure(name, edit).await.map_err(conflict_as_overload)
     }
 
@@ -144,7 +144,7 @@ impl ObjectStore for Store {
         from: OperationId,
         bytes: Bytes,
     ) -> Result<bool, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         document::replace(&self.objects, name, from, bytes).await.map_err(conflict_as_overload)
     }
 
@@ -154,17 +154,17 @@ impl ObjectStore for Store {
         location: &str,
         settings: BTreeMap<String, String>,
     ) -> Result<BucketInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.buckets.create_with(name, location, settings).await.map_err(conflict_as_overload)
     }
 
     async fn bucket(&self, name: &str) -> Result<BucketInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.buckets.head(name).await
     }
 
     async fn delete_bucket(&self, name: &str) -> Result<(), StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.buckets.delete(name).await.map_err(conflict_as_overload)
     }
 
@@ -174,7 +174,7 @@ impl ObjectStore for Store {
         after: &str,
         limit: usize,
     ) -> Result<BucketPage, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.buckets.list(prefix, after, limit).await
     }
 
@@ -187,7 +187,7 @@ impl ObjectStore for Store {
         mut put: PutObject,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
-        let _under_way = self.admission.object_operation();
+        let _in_flight = self.admission.object_operation();
         if let Some(replica) = put.replica.take() {
             return Box::pin(Replicas(&self.objects).put(put, &replica, body)).await;
         }
@@ -200,7 +200,7 @@ impl ObjectStore for Store {
         key: &Bytes,
         replica: &Replica,
     ) -> Result<(), StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         Replicas(&self.objects).put_marker(bucket, key, replica).await
     }
 
@@ -210,22 +210,22 @@ impl ObjectStore for Store {
         key: &Bytes,
         replica: &Replica,
     ) -> Result<Deleted, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         ReplicaRemoval { objects: &self.objects, bucket, key, replica }.run().await
     }
 
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError> {
-        let _under_way = self.admission.object_operation();
+        let _in_flight = self.admission.object_operation();
         self.objects.head(&get).await
     }
 
     async fn get_object(&self, get: GetObject) -> Result<ObjectRead, StoreError> {
-        let _under_way = self.admission.object_operation();
+        let _in_flight = self.admission.object_operation();
         self.objects.get(&get).await
     }
 
     async fn delete_object(&self, bucket: &str, key: DeleteKey) -> Result<Deleted, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.objects.delete(bucket, &key).await
     }
 
@@ -234,7 +234,7 @@ impl ObjectStore for Store {
         bucket: &str,
         keys: Vec<DeleteKey>,
     ) -> Result<Vec<Result<Deleted, StoreError>>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.objects.delete_many(bucket, keys).await
     }
 
@@ -244,7 +244,7 @@ impl ObjectStore for Store {
         key: &Bytes,
         is_due: &IsDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.objects.expire(bucket, key, is_due).await
     }
 
@@ -256,12 +256,12 @@ impl ObjectStore for Store {
         anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.objects.expire_version(bucket, key, version, anchor, is_due).await
     }
 
     async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.copies.copy(copy).await
     }
 
@@ -272,7 +272,7 @@ impl ObjectStore for Store {
         version: Option<VersionId>,
         revision: Revision,
     ) -> Result<ObjectInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         revise(&self.objects, (bucket, key), version, &revision).await
     }
 
@@ -282,7 +282,7 @@ impl ObjectStore for Store {
         key: &Bytes,
         version: Option<VersionId>,
     ) -> Result<bool, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         rewrap(&self.objects, (bucket, key), version).await
     }
 
@@ -292,7 +292,7 @@ impl ObjectStore for Store {
         key: &Bytes,
         version: Option<VersionId>,
     ) -> Result<(BucketId, Option<LocalVersion>), StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         source::version_state(&self.objects, (bucket, key), version).await
     }
 
@@ -307,17 +307,17 @@ impl ObjectStore for Store {
     }
 
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.lists.objects(&list).await
     }
 
     async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.lists.versions(&list).await
     }
 
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.uploads.create(create).await
     }
 
@@ -327,7 +327,7 @@ impl ObjectStore for Store {
         key: &[u8],
         upload: OperationId,
     ) -> Result<UploadInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.uploads.info(bucket, key, upload).await
     }
 
@@ -337,12 +337,12 @@ impl ObjectStore for Store {
         key: &[u8],
         upload: OperationId,
     ) -> Result<Option<Envelope>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.uploads.envelope(bucket, key, upload).await
     }
 
     async fn put_part(&self, put: PutPart, body: BoxBody) -> Result<PartInfo, StoreError> {
-        let _under_way = self.admission.object_operation();
+        let _in_flight = self.admission.object_operation();
         self.uploads.put_part(put, body).await
     }
 
@@ -351,7 +351,7 @@ impl ObjectStore for Store {
         source: GetObject,
         put: PutPart,
     ) -> Result<Copied<PartInfo>, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.copies.copy_part(source, put).await
     }
 
@@ -364,7 +364,7 @@ impl ObjectStore for Store {
         limit: usize,
         customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.uploads.list_parts(bucket, key, upload, after, limit, customer_key).await
     }
 
@@ -376,17 +376,17 @@ impl ObjectStore for Store {
         number: u16,
         range: Range<u64>,
     ) -> Result<(PartInfo, ByteStream), StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.uploads.read_part(bucket, key, upload, number, range).await
     }
 
     async fn list_uploads(&self, list: ListUploads) -> Result<UploadPage, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.lists.uploads(&list).await
     }
 
     async fn complete_upload(&self, complete: CompleteUpload) -> Result<ObjectInfo, StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         let outcome = self.uploads.complete(&complete).await;
         if let (Err(StoreError::PreconditionFailed { .. }), Some(replica)) =
             (&outcome, &complete.replica)
@@ -402,7 +402,7 @@ impl ObjectStore for Store {
         key: &[u8],
         upload: OperationId,
     ) -> Result<(), StoreError> {
-        let _under_way = self.admission.operation();
+        let _in_flight = self.admission.operation();
         self.uploads.abort(bucket, key, upload).await
     }
 }

@@ -78,7 +78,7 @@ async fn each_key_has_its_own_outcome() {
 /// The future that deletes one key stays small, because a request has up to a thousand in flight.
 /// At 7.5 KB each, getting fresh memory from the system slowed bulk deletes down.
 #[tokio::test(start_paused = true)]
-async fn a_delete_under_way_is_small() {
+async fn a_delete_in_flight_is_small() {
     let (engine, _nodes) = with_bucket().await;
     let (objects, buckets) = (&engine.store.objects, &engine.store.buckets);
     let live = buckets.allowed("b").await.unwrap();

@@ -21,7 +21,7 @@ const SWEPT: Duration = Duration::from_secs(10);
 /// A fault of the nodes `lost`. They reply to `answered` requests, and execute `unheard` more
 /// without a reply. They then stay offline, or recover if `recovers` is set.
 #[derive(Clone, Copy, Debug)]
-struct Trouble {
+struct NodeLoss {
     lost: &'static [usize],
     answered: usize,
     unheard: usize,
@@ -33,14 +33,14 @@ struct Trouble {
 ///
 /// The drives then restart, and the client retries at another node until it gets a definite result,
 /// which must be the object.
-async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>) {
+async fn complete_in(fault: NodeLoss) -> (bool, Result<ObjectInfo, StoreError>) {
     let cluster = Cluster::new(4, 1);
     let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
     engine.store.buckets.create("b", "").await.expect("a fresh cluster takes a bucket");
     let upload = create(&engine, "k").await;
     let named = vec![part(&engine, &upload, 1, pattern(1, 64)).await.expect("it is open")];
-    let fuse = Fuse::new(trouble.answered, trouble.unheard, trouble.recovers);
-    trouble.lost.iter().for_each(|node| cluster.nodes[*node].set_fuse(Some(fuse.clone())));
+    let fuse = Fuse::new(fault.answered, fault.unheard, fault.recovers);
+    fault.lost.iter().for_each(|node| cluster.nodes[*node].set_fuse(Some(fuse.clone())));
     let reported = engine.store.complete_upload(completion(&upload, named.clone())).await;
     tokio::time::sleep(SWEPT).await;
     let was_met = fuse.is_burnt();
@@ -56,14 +56,14 @@ async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>)
         if again.is_ok() {
             break;
         }
-        assert!(is_undecided(&again), "{trouble:?}: first {reported:?}, then {again:?}");
+        assert!(is_undecided(&again), "{fault:?}: first {reported:?}, then {again:?}");
         tokio::time::sleep(wait).await;
     }
-    let again = again.unwrap_or_else(|e| panic!("{trouble:?}: {reported:?}, then {e}"));
+    let again = again.unwrap_or_else(|e| panic!("{fault:?}: {reported:?}, then {e}"));
     if let Ok(reported) = &reported {
-        assert_eq!(reported, &again, "{trouble:?}: the answer is kept");
+        assert_eq!(reported, &again, "{fault:?}: the answer is kept");
     }
-    assert!(read_whole(&other, "k").await == pattern(1, 64), "{trouble:?}");
+    assert!(read_whole(&other, "k").await == pattern(1, 64), "{fault:?}");
     (was_met, reported)
 }
 
@@ -87,12 +87,12 @@ async fn a_completion_cut_short_tells_no_lie() {
     for lost in [&[0, 1, 2, 3][..], &[1, 2, 3], &[2, 3]] {
         let mut undecided = 0;
         for (answered, unheard) in (0..).flat_map(|count| [(count, 0), (count, 1)]) {
-            let trouble = Trouble { lost, answered, unheard, recovers: false };
-            let (was_met, reported) = complete_in(trouble).await;
-            assert!(reported.is_ok() || is_undecided(&reported), "{trouble:?}: {reported:?}");
+            let fault = NodeLoss { lost, answered, unheard, recovers: false };
+            let (was_met, reported) = complete_in(fault).await;
+            assert!(reported.is_ok() || is_undecided(&reported), "{fault:?}: {reported:?}");
             undecided += u32::from(reported.is_err());
             if !was_met {
-                assert!(reported.is_ok(), "{trouble:?}: nothing went wrong: {reported:?}");
+                assert!(reported.is_ok(), "{fault:?}: nothing went wrong: {reported:?}");
                 break;
             }
         }
@@ -107,10 +107,10 @@ async fn a_completion_cut_short_tells_no_lie() {
 async fn a_completion_outlives_what_may_go_wrong() {
     for (lost, unheard, recovers) in [(&[3][..], 0, false), (&[0, 1, 2, 3], 2, true)] {
         for answered in 0.. {
-            let trouble = Trouble { lost, answered, unheard, recovers };
-            let (was_met, reported) = complete_in(trouble).await;
+            let fault = NodeLoss { lost, answered, unheard, recovers };
+            let (was_met, reported) = complete_in(fault).await;
             let only_looked = recovers && matches!(reported, Err(StoreError::BelowQuorum { .. }));
-            assert!(reported.is_ok() || only_looked, "{trouble:?}: {reported:?}");
+            assert!(reported.is_ok() || only_looked, "{fault:?}: {reported:?}");
             if !was_met {
                 break;
             }

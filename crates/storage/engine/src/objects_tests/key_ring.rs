@@ -163,7 +163,7 @@ async fn an_interrupted_rotation_or_rewrap_loses_no_key() {
 /// A KMS that can fail, and counts its calls.
 #[derive(Default)]
 struct Kms {
-    trouble: Mutex<Option<RootKeyError>>,
+    error: Mutex<Option<RootKeyError>>,
     unwraps: AtomicUsize,
 }
 
@@ -179,8 +179,8 @@ impl RootKey for Kms {
 
     async fn unwrap(&self, name: &str, wrapped: &[u8]) -> Result<Key, RootKeyError> {
         self.unwraps.fetch_add(1, Ordering::SeqCst);
-        let trouble = self.trouble.lock().clone();
-        trouble.map_or(root(9).unwrap(name, wrapped).await, Err)
+        let error = self.error.lock().clone();
+        error.map_or(root(9).unwrap(name, wrapped).await, Err)
     }
 }
 
@@ -196,16 +196,16 @@ async fn keys_outlast_an_unreachable_kms_for_an_hour_but_not_a_refusal() {
     let calls = kms.unwraps.load(Ordering::SeqCst);
     assert!(has(&engine, "default", &key).await);
     assert_eq!(kms.unwraps.load(Ordering::SeqCst), calls, "requests use the cache");
-    *kms.trouble.lock() = Some(RootKeyError::Unavailable("sealed".to_owned()));
+    *kms.error.lock() = Some(RootKeyError::Unavailable("sealed".to_owned()));
     minutes(58).await;
     assert!(has(&engine, "default", &key).await);
     assert!(engine.keys.status().await.unwrap().keys[0].failure.is_some());
     minutes(2).await;
     assert!(is_unavailable(&current(&engine, "default").await));
-    *kms.trouble.lock() = None;
+    *kms.error.lock() = None;
     minutes(1).await;
     assert!(has(&engine, "default", &key).await);
-    *kms.trouble.lock() = Some(RootKeyError::Refused("deleted".to_owned()));
+    *kms.error.lock() = Some(RootKeyError::Refused("deleted".to_owned()));
     minutes(5).await;
     let refused = current(&engine, "default").await;
     assert!(matches!(refused, Err(StoreError::AccessDenied { .. })), "{refused:?}");

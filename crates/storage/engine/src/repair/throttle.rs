@@ -67,7 +67,7 @@ pub(crate) struct Throttle {
     at_once_max: usize,
     bounds: Mutex<RepairLimits>,
     /// The number of registers that are being repaired.
-    under_way: Arc<AtomicUsize>,
+    in_flight: Arc<AtomicUsize>,
     /// The memory for restores, in KiB. Bodies wait here without a time limit.
     bodies: Semaphore,
     bodies_kib: usize,
@@ -152,7 +152,7 @@ impl Throttle {
             clock: sets.seams.clock.clone(),
             at_once_max: sets.seams.knobs.rebuilt_at_once,
             bounds: Mutex::default(),
-            under_way: Arc::default(),
+            in_flight: Arc::default(),
             bodies: Semaphore::new(bodies_kib),
             bodies_kib,
             local_clients_until: AtomicU64::new(0),
@@ -196,9 +196,9 @@ impl Throttle {
         loop {
             let width = self.width();
             let free = |now: usize| (now < width).then_some(now + 1);
-            let taken = self.under_way.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free);
+            let taken = self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free);
             if taken.is_ok() {
-                return RepairPermit(self.under_way.clone());
+                return RepairPermit(self.in_flight.clone());
             }
             tokio::time::sleep(TURN_POLL).await;
         }

@@ -147,11 +147,11 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
                 pause = settings::BACK_OFF_MIN;
                 let session = Arc::new(session);
                 tracing::debug!(node = config.url, peer = session.peer.name, "connected");
-                let unlike = session.peer.unlike(&config.url);
-                if let Some(unlike) = unlike.as_ref().filter(|_| logged != unlike) {
-                    tracing::warn!("{unlike}");
+                let warning = session.peer.settings_warning(&config.url);
+                if let Some(warning) = warning.as_ref().filter(|_| logged != warning) {
+                    tracing::warn!("{warning}");
                 }
-                logged = unlike;
+                logged = warning;
                 publish.send_replace(LinkState::Up(session.clone()));
                 probe_until_lost(&session, &config).await;
                 session.give_up();

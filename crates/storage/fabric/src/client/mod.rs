@@ -146,8 +146,8 @@ impl RemoteNode {
     /// A warning that names the shared settings that differ between the two nodes; `None` if none
     /// differs, or the node is unreachable.
     #[must_use]
-    pub fn unlike(&self) -> Option<String> {
-        self.link.current().and_then(|session| session.peer.unlike(&self.config.url))
+    pub fn settings_warning(&self) -> Option<String> {
+        self.link.current().and_then(|session| session.peer.settings_warning(&self.config.url))
     }
 
     /// The facts that the node sent in the handshake.

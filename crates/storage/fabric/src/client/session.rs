@@ -64,14 +64,14 @@ pub struct PeerInfo {
     /// Whether its drives can be called.
     pub serving: bool,
     /// The shared settings whose values differ between the two nodes.
-    pub unlike: Vec<&'static str>,
+    pub differing_settings: Vec<&'static str>,
 }
 
 impl PeerInfo {
     /// A sentence about the settings that differ, for an operator.
     #[must_use]
-    pub fn unlike(&self, url: &str) -> Option<String> {
-        let names = self.unlike.join(" and ");
+    pub fn settings_warning(&self, url: &str) -> Option<String> {
+        let names = self.differing_settings.join(" and ");
         (!names.is_empty()).then(|| {
             format!(
                 "{url} was started with a different {names} than this node; use the same value \
@@ -250,8 +250,8 @@ async fn shake_hands(
         return Err(too_old(&config.url, reply.protocol));
     }
     check_clock(config.clock.wall_micros(), reply.wall_micros)?;
-    let unlike = here.compared().differing_settings(&config.key, &reply.settings);
-    if unlike.contains(&SEPARATIONS) {
+    let differing_settings = here.compared().differing_settings(&config.key, &reply.settings);
+    if differing_settings.contains(&SEPARATIONS) {
         let why = "one of the two nodes belongs to a restored or moved copy of the cluster, and \
              the other to the original; correct the volumes, or give the node that is to change \
              sides empty disks";
@@ -274,7 +274,7 @@ async fn shake_hands(
         cluster,
         layout_generation: reply.layout_generation,
         serving: reply.serving,
-        unlike,
+        differing_settings,
     };
     Ok((peer, signer))
 }

@@ -107,9 +107,9 @@ fn planned(layout: &Layout, node: u16, path: usize) -> DriveId {
     found.map(|(set, at)| set.drives[at].drive).expect("planned")
 }
 
-fn seat(drive: Option<DriveId>, serves: bool, trouble: SeatProblem) -> SeatReport {
+fn seat(drive: Option<DriveId>, serves: bool, problem: SeatProblem) -> SeatReport {
     let (path, reason) = ("/d1".to_owned(), String::new());
-    SeatReport { path, drive, serves, is_busy: false, trouble, reason }
+    SeatReport { path, drive, serves, is_busy: false, problem, reason }
 }
 
 fn formatted(drive: DriveId) -> DirectoryContents {

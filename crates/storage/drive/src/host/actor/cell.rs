@@ -334,9 +334,9 @@ impl DriveHandle {
     }
 
     /// The drive's metrics; `None` if it has died or was released.
-    pub fn figures(&self) -> Option<DriveMetrics> {
+    pub fn metrics(&self) -> Option<DriveMetrics> {
         under_lock(self.shared.cell.lock(), |cell| {
-            cell.with_drive("its figures", |drive| drive.figures())
+            cell.with_drive("its metrics", |drive| drive.metrics())
         })
     }
 

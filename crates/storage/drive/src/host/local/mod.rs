@@ -171,7 +171,7 @@ impl LocalNode {
                 DriveRequest::Facts => self.admit_health_check(route, drive).map(|()| None),
                 // Fail instead of waiting, so that one busy drive does not delay the batch's other
                 // drives.
-                _ => route.under_way.try_acquire().map(Some).ok_or_else(|| queue_full_error(drive)),
+                _ => route.in_flight.try_acquire().map(Some).ok_or_else(|| queue_full_error(drive)),
             };
             let permit = match admitted {
                 Ok(permit) => permit,

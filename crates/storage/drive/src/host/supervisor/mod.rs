@@ -289,12 +289,12 @@ impl NodeSupervisor {
     }
 
     /// Marks a seat as down, with the reason that operators see.
-    fn give_up(&mut self, at: usize, reason: &str, trouble: SeatProblem) {
+    fn give_up(&mut self, at: usize, reason: &str, problem: SeatProblem) {
         let state = &mut self.seats[at];
         tracing::error!(path = state.seat.path, reason, "a drive is out of service");
         state.status = SeatStatus::Down;
         let view = SeatView::down(&state.seat, DriveState::Faulty, reason);
-        self.shared.set_seat(at, view.with_trouble(trouble));
+        self.shared.set_seat(at, view.with_problem(problem));
     }
 
     /// Takes a seat's drive from its actor and closes it on a new thread, which then calls `then`.
@@ -344,8 +344,8 @@ impl NodeSupervisor {
         let actor =
             DriveActor::start_on(state.arbiter.as_ref(), drive.clone(), self.config.clock.clone());
         state.actor = Some(actor.clone());
-        let under_way = DriveShare::new(share(limits.operations));
-        let route = DriveRoute { actor, drive, bulk, previous, under_way };
+        let in_flight = DriveShare::new(share(limits.operations));
+        let route = DriveRoute { actor, drive, bulk, previous, in_flight };
         self.shared.set_seat(at, SeatView::serving(&state.seat, id, route));
     }
 }
@@ -376,8 +376,8 @@ impl Handler<OpeningResult> for NodeSupervisor {
                     drop(hold);
                 });
             }
-            Err(OpenRefusal { reason, trouble }) if current => {
-                self.give_up(opened.seat, &reason, trouble);
+            Err(OpenRefusal { reason, problem }) if current => {
+                self.give_up(opened.seat, &reason, problem);
             }
             Err(_) => {}
         }

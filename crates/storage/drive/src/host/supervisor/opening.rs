@@ -34,7 +34,7 @@ pub struct OpenRefusal {
     /// The cause and the fix, in one line.
     pub reason: String,
     /// The kind of problem.
-    pub trouble: SeatProblem,
+    pub problem: SeatProblem,
 }
 
 /// The kind of problem that keeps a seat from serving. The reconciler in the `node` crate chooses
@@ -58,11 +58,11 @@ pub enum SeatProblem {
 
 impl OpenRefusal {
     fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), trouble: SeatProblem::Other }
+        Self { reason: reason.into(), problem: SeatProblem::Other }
     }
 
     fn lasting(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), trouble: SeatProblem::Lasting }
+        Self { reason: reason.into(), problem: SeatProblem::Lasting }
     }
 
     /// Converts a fault for operators. A full disk fails writes just as a broken one does, so this
@@ -91,14 +91,14 @@ impl OpenRefusal {
 
 impl From<DriveFault> for OpenRefusal {
     fn from(fault: DriveFault) -> Self {
-        let trouble = match &fault {
+        let problem = match &fault {
             DriveFault::Blank { .. } => SeatProblem::Blank,
             DriveFault::Amnesic { .. } => SeatProblem::Amnesic,
             DriveFault::Unread { is_log: true, .. } => SeatProblem::Unread,
             DriveFault::Foreign { .. } | DriveFault::Unreadable { .. } => SeatProblem::Lasting,
             _ => SeatProblem::Other,
         };
-        Self { reason: fault.to_string(), trouble }
+        Self { reason: fault.to_string(), problem }
     }
 }
 
@@ -240,7 +240,7 @@ mod tests {
             |free_bytes| Some(Space { capacity_bytes: 1 << 30, free_bytes, ..Space::default() });
         let of = |fault, free| OpenRefusal::of(fault, "/d1", space(free), 16 << 20);
         let full = of(fenced(), 4096);
-        assert_eq!(full.trouble, SeatProblem::Other, "it may pass");
+        assert_eq!(full.problem, SeatProblem::Other, "it may pass");
         assert!(
             full.reason.contains("free up space") && !full.reason.contains("replace"),
             "{full:?}"
@@ -267,10 +267,10 @@ mod tests {
     /// automatically. Unreadable manifests do not, because a newer release may have written them.
     #[test]
     fn only_bad_sectors_of_the_log_may_cost_a_drive() {
-        let trouble = |is_log| {
+        let problem = |is_log| {
             let (path, cause) = ("/d1".to_owned(), "unread".to_owned());
-            OpenRefusal::from(DriveFault::Unread { path, cause, is_log }).trouble
+            OpenRefusal::from(DriveFault::Unread { path, cause, is_log }).problem
         };
-        assert_eq!((trouble(true), trouble(false)), (SeatProblem::Unread, SeatProblem::Other));
+        assert_eq!((problem(true), problem(false)), (SeatProblem::Unread, SeatProblem::Other));
     }
 }

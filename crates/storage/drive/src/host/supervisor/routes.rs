@@ -60,7 +60,7 @@ pub struct DriveRoute {
     pub(crate) previous: DriveProgress,
     /// This drive's share of the node's requests. A permit is released only when the drive has
     /// replied to the request or dropped it, even if the caller stopped waiting earlier.
-    pub(crate) under_way: Arc<DriveShare>,
+    pub(crate) in_flight: Arc<DriveShare>,
 }
 
 /// A seat as operators and `LocalNode` see it.
@@ -77,7 +77,7 @@ pub(crate) struct SeatView {
     /// The category of that reason, which is reported to other nodes.
     pub cause: DriveCause,
     /// The kind of problem behind that reason.
-    pub trouble: SeatProblem,
+    pub problem: SeatProblem,
     /// Whether the previous drive is still being closed, so that the directory is not free.
     pub is_closing: bool,
     /// Whether a drive is being opened.
@@ -99,7 +99,7 @@ impl SeatView {
             state,
             reason: limit_message(reason),
             cause: DriveCause::Other,
-            trouble: SeatProblem::Other,
+            problem: SeatProblem::Other,
             is_closing: false,
             is_opening: false,
             route: None,
@@ -117,10 +117,10 @@ impl SeatView {
         Self { route: Some(route), drive: Some(drive), ..Self::down(seat, DriveState::Healthy, "") }
     }
 
-    pub(crate) fn with_trouble(self, trouble: SeatProblem) -> Self {
+    pub(crate) fn with_problem(self, problem: SeatProblem) -> Self {
         let cause =
-            if trouble == SeatProblem::Amnesic { DriveCause::LostWrites } else { self.cause };
-        Self { cause, trouble, ..self }
+            if problem == SeatProblem::Amnesic { DriveCause::LostWrites } else { self.cause };
+        Self { cause, problem, ..self }
     }
 
     pub(crate) fn closing(self) -> Self {

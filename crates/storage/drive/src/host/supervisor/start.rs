@@ -78,7 +78,7 @@ pub struct SeatReport {
     /// Whether a drive is being opened or closed there, so that the directory is not free.
     pub is_busy: bool,
     /// The kind of problem, if no drive serves.
-    pub trouble: SeatProblem,
+    pub problem: SeatProblem,
     /// The problem as a message for operators.
     pub reason: String,
 }
@@ -121,7 +121,7 @@ impl NodeHandle {
             drive: seat.drive,
             serves: seat.route.is_some(),
             is_busy: seat.is_opening || seat.is_closing,
-            trouble: seat.trouble,
+            problem: seat.problem,
             reason: seat.reason.clone(),
         };
         self.shared.routes().seats.iter().flatten().map(report).collect()
@@ -130,9 +130,9 @@ impl NodeHandle {
     /// The metrics of the seats, in the order of the configuration. This waits for each drive's
     /// lock, but never for a device.
     #[must_use]
-    pub fn figures(&self) -> Vec<SeatMetrics> {
-        let figures = |seat: &SeatView| {
-            let drive = seat.route.as_ref().and_then(|route| route.drive.figures());
+    pub fn metrics(&self) -> Vec<SeatMetrics> {
+        let metrics = |seat: &SeatView| {
+            let drive = seat.route.as_ref().and_then(|route| route.drive.metrics());
             let bulk = seat.route.as_ref().map(|route| &route.bulk);
             let said = drive.as_ref().map(|drive| drive.facts.clone());
             SeatMetrics {
@@ -145,7 +145,7 @@ impl NodeHandle {
                 queue: bulk.map_or(0, |bulk| bulk.io.waiting() + bulk.reads.waiting()),
             }
         };
-        self.shared.routes().current_seats().map(figures).collect()
+        self.shared.routes().current_seats().map(metrics).collect()
     }
 
     /// Appends a seat, whose drive [`Self::reseat`] can then open.

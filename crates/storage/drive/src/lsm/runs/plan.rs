@@ -50,12 +50,12 @@ fn tier_window(sizes: &[u64], start: usize) -> Range<usize> {
     start..end
 }
 
-/// Whether a merge of `bytes` may start while the merges `under_way` run. Its size must differ from
+/// Whether a merge of `bytes` may start alongside the `running` merges. Its size must differ from
 /// each of theirs by at least a factor of two. With this rule, a large merge, which takes hours,
 /// delays no small ones, and few merges run at once.
 #[must_use]
-pub(crate) fn may_merge_concurrently(under_way: &[u64], bytes: u64) -> bool {
-    under_way.iter().all(|other| bytes <= other / 2 || bytes / 2 >= *other)
+pub(crate) fn may_merge_concurrently(running: &[u64], bytes: u64) -> bool {
+    running.iter().all(|other| bytes <= other / 2 || bytes / 2 >= *other)
 }
 
 /// The drive's own value for a checkpoint limit: between half of `bound` and all of it, derived

@@ -207,14 +207,14 @@ impl ScrubState {
     /// The status to report. `runs_left` is the number of bytes of runs that are still to be read.
     #[must_use]
     pub fn status(&self, runs_left: u64) -> ScrubStatus {
-        let under_way = self.phase != ScrubPhase::Idle;
+        let is_in_progress = self.phase != ScrubPhase::Idle;
         ScrubStatus {
             phase: self.phase,
             paused: self.paused,
             rate: self.rate,
             pass: self.pass,
             owed: self.ledger.owed(),
-            runs_left: if under_way { runs_left } else { 0 },
+            runs_left: if is_in_progress { runs_left } else { 0 },
             last: self.last,
             complete: self.complete,
         }
