@@ -96,7 +96,8 @@ impl GatewayService {
     }
 
     /// The caller that a form claims to be signed by, and their secret key. An unknown access key
-    /// gives an anonymous caller without a secret.
+    /// gives an anonymous caller without a secret, or `InvalidToken` if the form has a session
+    /// token.
     async fn signer_of(&self, form: &PostForm) -> S3Result<(Caller, Option<String>)> {
         let Some(signer) = form.signer() else { return Ok((Caller::Anonymous, None)) };
         let users = &self.inner.authorizer.users;

@@ -1,6 +1,7 @@
 //! The parts of a node's URL, such as `http://node1:9000`, which also serve as short names for it.
 
-/// Ends the URL of a node that has not reported its new address yet. It never resolves (RFC 6761).
+/// The suffix of the placeholder URL for a node that has not reported its new address yet. Such a
+/// host never resolves (RFC 6761).
 pub const UNKNOWN_HOST_SUFFIX: &str = ".address-unknown.invalid:9000";
 
 /// The `host:port` of a node's URL, which identifies the node regardless of the scheme.

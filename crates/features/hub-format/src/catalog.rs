@@ -1,4 +1,4 @@
-//! The revisions of repositories, from a listing of the bucket and the lists of commits.
+//! The revisions of repositories, from a listing of the bucket and each commit's list of files.
 
 use std::{
     collections::BTreeMap,

@@ -142,7 +142,7 @@ fn has_pieces<'a>(key: &[u8], mut pieces: impl DoubleEndedIterator<Item = &'a st
     true
 }
 
-/// The element that a rule was written as. All of them name targets.
+/// The XML element in which the client wrote a rule. Each kind names a notification target.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RuleElement {

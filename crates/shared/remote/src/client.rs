@@ -100,7 +100,7 @@ impl HttpClient {
         Ok(HttpResponse { status: head.status, headers: head.headers, body })
     }
 
-    /// A client that opens a connection for each request, and so never repeats one.
+    /// A client that opens a connection for each request, and so never has to retry a request.
     #[must_use]
     pub fn unpooled(&self) -> Self {
         let connector = self.connector.clone();

@@ -11,6 +11,8 @@
 //! becomes the new drive's floor.
 //!
 //! A drive's *index*, in this module, is the list of all its registers and their entries.
+//!
+//! `corruption` defines the states of a corrupt range: *hidden*, *open* and *filled*.
 
 use std::cmp::Reverse;
 

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{buckets::BucketCatalog, target::TargetDirectory};
 
-/// How many problems of each status are also shown to the operator.
+/// How many problems are also shown to the operator, for each counter in [`SalvageTotals`].
 const SHOWN_PROBLEMS_MAX: u64 = 10;
 /// The end of the year 9999, the last time that RFC 3339 can express.
 const LAST_MICROS: u64 = 253_402_300_799_999_999;

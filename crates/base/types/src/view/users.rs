@@ -112,7 +112,8 @@ pub struct ImportedView {
     pub outcome: String,
     /// Why it was skipped, was withheld or failed.
     pub why: String,
-    /// Whether it was skipped although the cluster lacks it.
+    /// Whether it was `skipped` because it would have no effect here, and not because the cluster
+    /// already has it.
     pub is_left_out: Option<bool>,
 }
 

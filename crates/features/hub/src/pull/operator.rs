@@ -22,7 +22,7 @@ use crate::{
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl HubNode {
-    /// The work of all storage nodes, the newest fetches first.
+    /// The work of all storage nodes. Running fetches come first, and otherwise the newest.
     pub async fn status(self: &Arc<Self>) -> Result<HubStatus, HubError> {
         let rules = self.rules.read().await?;
         let allowed = rules.allowed.clone();

@@ -1,5 +1,8 @@
 //! Keeps the bucket within its size limit. One node, the *keeper*, grants each fetch its space
 //! before the download begins, and evicts the least recently used fetched files to make room.
+//!
+//! A *fetch* downloads one file, and a *pull* fetches many files of one commit. Each reserves its
+//! space with a *claim*, which expires unless it is renewed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -242,8 +245,9 @@ async fn scan_bucket(hub: &HubNode) -> HubResult<BucketScan> {
     Ok(scan)
 }
 
-/// Takes the versions that may be evicted out of `scan`, and adds their uses. It reads the lists
-/// of only as many repositories as it takes to find the oldest `excess` bytes.
+/// Takes the versions that may be evicted out of `scan`, and sets the time of their last use. It
+/// reads the file lists of commits in only as many repositories as it takes to find the oldest
+/// `excess` bytes.
 async fn rank(
     hub: &HubNode,
     scan: &mut BucketScan,

@@ -22,7 +22,8 @@ pub(super) struct BandwidthLimit {
     clock: Arc<dyn Clock>,
     /// The monotonic time up to which the bandwidth is used.
     used_until: Mutex<u64>,
-    /// Each queue waits for one slice at a time, so both get half while both are busy.
+    /// One lock for the queue of large bodies, and one for all other changes. Only the holder of a
+    /// lock waits for a slice, so each kind gets half of the bandwidth while both are busy.
     queues: [tokio::sync::Mutex<()>; 2],
 }
 

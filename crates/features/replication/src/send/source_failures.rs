@@ -10,11 +10,12 @@ use super::reuse_scan::key_hash;
 /// A failure that is seen again after this time is more than a restart or a brief outage.
 const LASTING_MICROS: u64 = 60_000_000;
 
-/// An older failure says nothing about a new one, because each node retries much more often.
+/// A failure is forgotten after this time. Each node retries much more often, so a failure from
+/// that long ago says nothing about a new one.
 const FORGOTTEN_MICROS: u64 = 3_600_000_000;
 
 /// The most writes whose failures are tracked. The failures of further writes count as brief, so
-/// deletes keep waiting for them.
+/// later deletes keep waiting until those writes are sent.
 const WRITES_MAX: usize = 65_536;
 
 /// By the hash of a write's key and its version, the monotonic time of its first failure.

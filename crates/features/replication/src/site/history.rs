@@ -2,7 +2,8 @@
 //!
 //! Each site stores a counter, its *position*, and the highest position that the other site has
 //! reported. A site whose position is below the one that the other has seen went back in time. The
-//! position rises only once the other site has seen it, so a restored site cannot catch up alone.
+//! position rises when the other site has seen it, and when a loss is recorded or cleared. It never
+//! rises with time, so a restored site cannot catch up just by running.
 
 use holdfast_types::sabotage::{Bug, planted};
 use serde::{Deserialize, Serialize};
@@ -66,8 +67,8 @@ pub(super) struct SiteReport {
     pub(super) left_out: Option<String>,
 }
 
-/// What this site stores in order to notice losses. It outlasts terms and `site remove`, because a
-/// restore can cross both.
+/// What this site stores in order to notice losses. It is kept when the primary changes and after
+/// `site remove`, because a site can be restored from a snapshot that is older than either event.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct SiteHistory {

@@ -4,6 +4,9 @@
 //! all that the role needs, in steps that can be repeated and that two nodes can take at once.
 //! Objects travel through the feed.
 //!
+//! A *term* numbers the period in which one site is the primary. A *switch* is a planned exchange
+//! of the roles.
+//!
 //! | module | holds |
 //! |---|---|
 //! | `local`, `startup` | [`LocalSite`], which all others work with |

@@ -1,5 +1,5 @@
-//! The recovery point, problem and notes of a site in one term. They are stored apart from the
-//! role, because they change often.
+//! The recovery point, problem and notes of a site in one *term*, the period in which one site is
+//! the primary. They are stored apart from the role, because they change often.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

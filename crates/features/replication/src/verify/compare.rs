@@ -24,7 +24,8 @@ pub(super) struct VersionSummary {
     pub(super) attributes: String,
     /// The SHA-256 of the body, if it was read.
     pub(super) content: [u8; 32],
-    /// Whether this copy is fetched for an original that still exists, but cannot be read.
+    /// Whether this copy is being fetched back from the destination because the source still has
+    /// the version but cannot read its body.
     pub(super) is_last_body: bool,
 }
 

@@ -1,5 +1,10 @@
 //! What a destination is known to have, so that lifecycle rules may delete it (INV-FEED-6).
 //!
+//! A *repair* compares a bucket with its destination, and queues a change for each difference. The
+//! *ledger* stores each destination's last repair. A *scan* of the feed finds a time before which
+//! every change has been sent or is known to be waiting. A destination's *scope* is the versions
+//! that it should have.
+//!
 //! A version has arrived if no change of it waits in the feed, and one of these proofs applies:
 //!
 //! - A repair under the present rules has ended, and the version is older than the scan of the
@@ -26,8 +31,8 @@ use super::{
 };
 
 /// The *feed delay* is the longest time between the write of an entry and that of its record in the
-/// feed. It is the day of lifecycle rules divided by this number, which gives more than a request's
-/// duration plus the clock skew. `DELAY_MIN` applies if the day is shortened.
+/// feed. It is one day divided by this number, about 86 s, which is more than a request's duration
+/// plus the clock skew. `DELAY_MIN` applies in tests that shorten the day.
 const FEED_DELAY_DIVISOR: u32 = 1000;
 const DELAY_MIN: Duration = Duration::from_secs(2);
 
@@ -46,8 +51,8 @@ impl ReplicaProgress for Verifier {
     }
 
     fn note_held(&self, destination: &str, bucket: &str, due: &DueVersion<'_>) {
-        // A new version is not noted, because it is still on its way, and expires in the next
-        // round.
+        // A recent version is not reported to the operator. It is still being sent, and the next
+        // round of the lifecycle rules will delete it.
         let age = self.context.clock.wall_micros().saturating_sub(due.stored_micros);
         if Duration::from_micros(age) > 2 * self.feed_delay() {
             self.held.note(destination, bucket, due);
@@ -109,8 +114,9 @@ impl Verifier {
             return Ok(progress);
         }
         progress.is_compared = compared.is_some_and(|end| end < scanned);
-        // Without a mark, the repair may have followed a loss, and the scan has missed some of the
-        // changes that the repair queued.
+        // If the scan did not reach the end of the repair, it missed some of the changes that the
+        // repair queued. Nothing is then proven without an `ArrivedMark`, because the repair may
+        // have followed a loss.
         let has_mark =
             record.and_then(|it| it.arrived.as_ref()).is_some_and(|it| it.before_micros > 0);
         if compared.is_some() && !progress.is_compared && !has_mark {

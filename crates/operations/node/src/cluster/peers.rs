@@ -73,8 +73,9 @@ impl Peers {
         Arc::new(RemoteNode::start_with_runtimes(config, &links.other_runtimes))
     }
 
-    /// Makes new sessions use the number of separations in `layout`. That number distinguishes a
-    /// copy of a cluster from its original ([`super::addresses`], INV-BACKUP-3).
+    /// Makes new sessions report the layout's number of *separations*: the times that the cluster
+    /// was restored from a backup or moved to new addresses. That number distinguishes a copy of a
+    /// cluster from its original ([`super::addresses`], INV-BACKUP-3).
     pub(crate) fn follow(&self, layout: &Layout) {
         self.links.here.borrow().separations.raise(layout.separations());
     }

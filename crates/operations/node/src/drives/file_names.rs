@@ -19,7 +19,7 @@ pub(crate) const PROPOSED: &str = "layout.proposed";
 pub const SPEED_TEST: &str = "speed-test";
 
 /// The directory for the files of amnesic or replaced drives, which are kept for the operator, and
-/// for bucket requests.
+/// for requests to create buckets.
 pub(crate) const ASIDE: &str = "aside";
 
 /// Names that a blank directory may contain: leftovers of file systems and of an interrupted

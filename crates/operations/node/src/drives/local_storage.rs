@@ -233,8 +233,8 @@ fn delete_drive_files(directory: &str) -> io::Result<bool> {
     let mut entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
     let count = entries.len();
     entries.retain(|entry| is_ours(&entry.file_name().to_string_lossy()));
-    // The layout and the identity are deleted last, so that the rest is still recognized after a
-    // crash.
+    // Subdirectories are deleted first, then files such as the layout, and the identity last, so
+    // that the rest is still recognized after a crash.
     entries.sort_by_key(|entry| (entry.file_name() == "identity", !entry.path().is_dir()));
     for entry in &entries {
         if entry.file_name() == "identity" {
@@ -248,8 +248,8 @@ fn delete_drive_files(directory: &str) -> io::Result<bool> {
     Ok(entries.len() == count)
 }
 
-/// Records the empty directories in `path` as bucket requests, if `path` has a drive or is
-/// otherwise blank.
+/// Records the empty directories in `path` as requests to create buckets (see
+/// [`bucket_directories`]), if `path` has a drive or is otherwise blank.
 fn take_buckets(path: &str) -> Result<(), FatalError> {
     let is_drive = LocalStorage.has_drive(path) || !LocalStorage.pool_directories(path).is_empty();
     if !is_drive && !bucket_directories::has_only_bucket_requests(path) {

@@ -76,7 +76,7 @@ impl PoolControl for PoolManager {
 
     async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
         // A cluster below the level `POOLS` has no backups, and its layout cannot record a
-        // separation.
+        // separation (see `cluster::addresses`).
         if control == MoveControl::NoteRestore
             && self.engine.read_level().await? < ClusterLevel::POOLS
         {

@@ -5,6 +5,8 @@
 //! values in other runs, old log records, and the extent headers of shards that no readable
 //! register refers to. The drive may keep serving during the search, because it does not merge the
 //! runs of those ranges.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

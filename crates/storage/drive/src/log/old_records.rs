@@ -1,5 +1,5 @@
-//! Reads the records that a segment still has, without following the chain. In a reused segment,
-//! batches from its earlier use may remain behind the new ones.
+//! Reads the records that a segment still has, without checking that each batch continues the
+//! previous one. In a reused segment, batches from its earlier use may remain behind the new ones.
 
 use holdfast_types::{DriveId, Lsn, codec::Reader};
 use xxhash_rust::xxh3::xxh3_128;

@@ -46,7 +46,8 @@ pub struct LogPosition {
     pub offset: u64,
     /// The batch's number.
     pub batch: u64,
-    /// The chain value of the previous batch, which this batch must contain.
+    /// The checksum of the previous batch's header (its *chain value*), which this batch must
+    /// contain.
     pub chain: u128,
     /// Whether all later batches are in this segment or in segments with higher numbers. This is
     /// false on a drive whose segments were reused without being renumbered.
@@ -114,8 +115,9 @@ pub struct Checkpoint {
     /// The usage of the buckets that are not empty. `None` if the usage is unknown, or if the
     /// cluster level is too low for a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
-    /// The [`Footprint`] of each of those buckets: its narrow versions, and the bytes of its narrow
-    /// bodies, tiny bodies and records. A manifest contains footprints only with the usage.
+    /// The [`Footprint`] of each of those buckets, which explains the space that it takes beyond
+    /// its size and the usual parity. A manifest contains footprints only if it also contains
+    /// `usage`.
     pub footprints: Option<Vec<(BucketId, Footprint)>>,
 }
 

@@ -232,8 +232,8 @@ impl OfflineDrive {
         self.has_lost(|range| range.overlaps(prefix, end.as_deref()))
     }
 
-    /// Whether `is_wanted` selects any lost range. Filled ranges of shard locations count as lost
-    /// too, because a drive fills them without finding the shards again.
+    /// Whether `is_wanted` selects any lost range. Corrupt ranges of shard locations count as lost
+    /// even after their repair, because that repair does not find the shards again.
     fn has_lost(&self, is_wanted: impl Fn(&CorruptRange) -> bool) -> bool {
         let mut recounted =
             self.tail.corruption.all().iter().filter(|range| !range.is_of_registers());

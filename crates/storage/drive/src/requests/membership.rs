@@ -5,6 +5,8 @@
 //! ```text
 //! Joining --Begin: takes the others' floors--> Rebuilding --Rebuilt: lacks nothing--> Counting
 //! ```
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use holdfast_drive_api::{
     Begin, DriveReply, Filled, Issue, Issued, MemberReply, MemberRequest, Standing,

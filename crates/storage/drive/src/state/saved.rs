@@ -1,5 +1,7 @@
 //! [`Saved`]: the drive's last stored manifest. [`StateFiles`]: the handles through which jobs on
 //! I/O threads write manifests, runs and the index.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use std::sync::Arc;
 

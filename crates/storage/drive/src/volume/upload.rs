@@ -9,6 +9,9 @@
 //! 4. An Accept names the handle. Its record is appended to the log and applied to the memtable.
 //! 5. That record is flushed.
 //! 6. A later checkpoint writes the shard's location to a sorted run.
+//!
+//! The blocks that are allocated and freed here are the 4 KiB units of a volume. The blocks that
+//! are verified and written are the larger, checksummed blocks of a shard.
 
 use std::{
     collections::{HashMap, VecDeque},

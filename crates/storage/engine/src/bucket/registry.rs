@@ -70,8 +70,8 @@ impl Buckets {
         let clock = self.sets.seams.clock.clone();
         let cache = self.remembered.clone();
         self.sets.start_in_every_set(move |set| {
-            // The only set of a cluster cannot be abandoned, so the check starts once there is a
-            // second set.
+            // A suspension matters only if an operator can declare a set lost meanwhile. That is
+            // impossible for a cluster's only set, so the check starts with the second set.
             if set.index() == SetIndex(1) {
                 set.drives.runner.start(SuspensionCheck {
                     heartbeat: heartbeat.clone(),

@@ -2,8 +2,8 @@
 //! replies.
 //!
 //! A node replies in parts, so a late drive does not hold back the others. Each reply updates the
-//! drive's health and latency statistics. A request without a ballot that is refused for its set
-//! epoch is retried once.
+//! drive's health and latency statistics. A `Read`, `Scan`, `InstallBucket` or `ListIndex` that is
+//! refused for its set epoch is retried once.
 //!
 //! ```text
 //! requests --one message for each node--> replies, in parts --> health updated --> caller

@@ -31,7 +31,8 @@ use crate::{
 
 use super::{Moves, claim::MoveLease, window_stamp::WindowStamp};
 
-/// Which pass over a window a copy belongs to.
+/// The pass that a copy belongs to. A move copies each *window* (a range of keys) in several
+/// passes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PassKind {
     /// The first, which keeps to the rate limit.

@@ -30,7 +30,7 @@ impl Objects {
         self.put_under(bucket, put, body).await
     }
 
-    /// As [`Self::put`], beginning in a bucket that was looked up.
+    /// As [`Self::put`], for a caller that has already looked the bucket up.
     pub(crate) async fn put_under(
         &self,
         bucket: impl Into<LiveBucket>,

@@ -4,6 +4,8 @@
 //! Once replay is over, lookups never wait for the device. If the base lacks something in memory,
 //! they return [`BaseError::Waits`], and the request is decided again after an I/O thread has
 //! loaded it.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 pub(crate) mod deleted;
 mod fronts;
@@ -149,8 +151,8 @@ pub(crate) struct Layers {
     /// Whether the log is being replayed. The memtable then keeps every removal, because the index
     /// may be ahead of the runs that replay reads, and may contain keys that were removed later.
     replaying: bool,
-    /// The recorded corrupt ranges. Lookups fail for silent keys; replay treats hidden ones as
-    /// absent.
+    /// The recorded corrupt ranges. A lookup fails if its key is in a silent range. Replay instead
+    /// treats the keys of hidden ranges as absent.
     corruption: CorruptRanges,
     /// Corrupt ranges that were found since the last [`Self::take_found_corruption`].
     met: Mutex<Vec<CorruptBlockRange>>,
@@ -195,7 +197,8 @@ impl Layers {
         }
     }
 
-    /// The base and its generation, for I/O threads.
+    /// The base and its *generation*, for I/O threads. The generation rises whenever the content of
+    /// the base changes.
     #[must_use]
     pub fn base(&self) -> (Arc<dyn Base>, u64) {
         (self.base.clone(), self.generation)
@@ -245,7 +248,7 @@ impl Layers {
         self.prefetched.page_count()
     }
 
-    /// The number of deleted keys that walks have cached for the current request, in all its
+    /// The number of deleted keys that the current request has read and cached, in all its
     /// attempts.
     pub(crate) const fn deleted_cached(&self) -> usize {
         self.prefetched.deleted_cached
@@ -531,7 +534,8 @@ impl Layers {
         self.scan_at(Depth::All, start, end, wanted)
     }
 
-    /// As [`Self::scan_at`], but for replies that count in a quorum: open ranges are gaps too.
+    /// As [`Self::scan_at`], but for replies that count in a quorum: corrupt ranges that are still
+    /// being refilled are gaps too.
     ///
     /// # Errors
     /// As [`Self::scan`].

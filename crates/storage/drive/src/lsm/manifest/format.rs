@@ -27,6 +27,8 @@
 //!
 //! `pages.rs` explains pages and patches. `HFMANIF5` has no patches. It stores the length of each
 //! bitmap instead of its page count, so the last page of a volume can be shorter.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use holdfast_drive_api::{CorruptRange, member::Standing};
 use holdfast_types::{

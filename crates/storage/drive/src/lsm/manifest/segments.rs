@@ -71,8 +71,8 @@ impl SegmentPage {
     }
 }
 
-/// Durably writes the groups that differ from the last of the `kept` tables, or whose slots are
-/// `unread`. A short table needs no pages.
+/// Durably writes the groups that differ from the last of the `kept` tables, or whose slots are in
+/// `unread`, the corrupt slots that [`load`] found. A short table needs no pages.
 ///
 /// # Errors
 /// When the device fails.

@@ -3,6 +3,8 @@
 //! An item is current if a lookup reaches it without needing a corrupt block: either the item is in
 //! a run that is newer than the damaged ones, or the filter of each newer, damaged run excludes its
 //! key.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use std::sync::Arc;
 

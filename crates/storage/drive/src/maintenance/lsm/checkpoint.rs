@@ -12,6 +12,8 @@
 //! 5. The run starts to serve lookups. Then the old memtable is freed, and segments are recycled.
 //!
 //! After each checkpoint and merge, a sample of the index is compared with the runs (INV-INDEX-1).
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

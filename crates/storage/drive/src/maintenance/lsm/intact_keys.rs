@@ -8,6 +8,8 @@
 //!    is repeated and finds nothing to copy.
 //! 4. A log record opens the range, and voids only what is not newer than the corrupt block. For
 //!    registers, this waits until a refill begins or an operator accepts the loss.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

@@ -50,7 +50,8 @@ pub(crate) struct Merges {
     /// The backoff after a manifest could not be stored.
     unnamed: RetryBackoff,
     /// The state in which planning last found nothing to merge: the change count of the runs, the
-    /// manifest's number, the number of runs to rewrite, and the scanned removals.
+    /// manifest's number, the number of runs to rewrite, and how often scans have read past
+    /// removals, in units of `REMOVALS_MIN`.
     last_empty_plan: Option<(u64, u64, usize, u64)>,
     /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,
@@ -243,8 +244,9 @@ impl Merges {
     }
 }
 
-/// Whether a run may be needed to tell the current keys of a corrupt range from outdated ones. A
-/// merge would drop the corrupt block and its filter (INV-FILL-3).
+/// Whether a run must not be merged yet, because it may show which keys of a corrupt range are
+/// still current. Only the ranges that `protects` selects count. A merge would drop the corrupt
+/// block and the run's Bloom filter (INV-FILL-3).
 pub(super) fn is_evidence(core: &Core, run: &Run, protects: fn(&CorruptRange) -> bool) -> bool {
     core.saved.last.corruption.of_data().any(|it| protects(it) && run.meta().lsn_min <= it.upto)
 }

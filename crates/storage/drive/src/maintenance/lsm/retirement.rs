@@ -10,6 +10,8 @@
 //! 4. The drive logs `Record::Healed`, and the next checkpoint omits the range.
 //!
 //! Progress is not stored. After a restart, retirement starts again.
+//!
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
 use std::sync::Arc;
 

@@ -38,7 +38,7 @@ pub(crate) struct Owners {
     /// The shards that the current scan searches for.
     sought: BTreeSet<OperationId>,
     named: VecDeque<OwningRegister>,
-    /// This turn is taken while `verification` is checking shards that `Owners` passed to it.
+    /// Tracks whether `verification` is still checking shards that `Owners` passed to it.
     looks: Turn,
 }
 

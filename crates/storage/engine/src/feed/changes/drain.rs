@@ -1,9 +1,9 @@
 //! [`ChangeSweeper`]: sends this node's share of the records that their writers did not send.
 //!
 //! A record's ID picks its owner among the set's live nodes. Ownership rotates in *turns*, so a
-//! node that cannot reach a destination delays nothing for long. A claim keeps the next owner from
-//! sending a record while its transfer lasts. The turns of a node that is cut off from the
-//! destination pass to the next node.
+//! node that cannot reach a destination delays nothing for long. During a long transfer, the sender
+//! stores a *claim* on the record, which keeps the next owner from sending it too. A node that
+//! cannot reach the destination is *cut off*, and its turns pass to the next node.
 
 use std::{
     collections::BTreeMap,
@@ -44,8 +44,9 @@ use super::{
 const TURN_MICROS: u64 = 15_000_000;
 const LONG_TURN_MICROS: u64 = 60_000_000;
 
-/// A record younger than this may still be being written. Such records are read only after a repair
-/// has announced new ones.
+/// A record younger than this may still be being written. Such records are read only after a
+/// *repair* (the job that compares a bucket with its destination) has announced that it queued
+/// changes.
 const WRITTEN_MICROS: u64 = 1_000_000;
 
 /// A node that is cut off keeps its claim for this long, which outlasts the next sweep and probe.
@@ -245,9 +246,9 @@ impl BacklogPass {
         let mut taken = Vec::new();
         for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
             let stored = record.stored.name.stored_micros;
-            // A turn ends early enough for a claim to be stored before the next owner reads the
-            // claims. A record that was stored after that early end belongs to the next owner at
-            // once.
+            // A node takes no record in the last `CLAIMED_MICROS` of its turn, so that its claim is
+            // stored before the next owner reads the claims. If a record was stored during that
+            // time, the next owner may take it at once.
             let turn = [start.max(stored + CLAIMED_MICROS), claimed];
             if (record.is_repair() || stored + DUE_MICROS <= start)
                 && turn.iter().all(|at| owner(&nodes, record.id, *at, length) == set.drives.local)

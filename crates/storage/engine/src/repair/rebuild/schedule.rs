@@ -195,7 +195,8 @@ async fn rebuild_drives(rebuilds: Weak<Rebuilds>, set: Set, node: NodeIndex) {
     }
 }
 
-/// Works until the drive's corrupt key ranges are filled, it is replaced, or its pool is retired.
+/// Works until the drive's corrupt key ranges are repaired, the drive is replaced, or its pool is
+/// retired.
 async fn fill_drive(rebuilds: Weak<Rebuilds>, set: Set, slot: usize) {
     let attempts = set.drives.runner.add_task(REBUILD);
     let drive = set.drives.slot(slot).drive;
