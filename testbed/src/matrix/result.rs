@@ -240,7 +240,7 @@ impl Matrix {
     }
 
     /// Runs that say nothing, had errors, or lacked a load machine.
-    pub fn unsound(&self) -> impl Iterator<Item = &Run> {
+    pub(crate) fn unsound(&self) -> impl Iterator<Item = &Run> {
         self.runs.iter().filter(|run| run.is_faulty() || !run.absent.is_empty())
     }
 

@@ -105,7 +105,7 @@ impl Recount {
     }
 
     /// Whether the next piece of work can start without waiting for a tick.
-    pub fn has_more_work(&self) -> bool {
+    pub(crate) fn has_more_work(&self) -> bool {
         self.has_more_work && !self.turn.is_taken()
     }
 

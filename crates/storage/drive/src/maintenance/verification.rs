@@ -96,7 +96,7 @@ impl Verification {
     ///
     /// # Errors
     /// If the request is rejected, or has to wait.
-    pub fn handle_verify(
+    pub(crate) fn handle_verify(
         &self,
         core: &mut Core,
         verify: &Verify,
