@@ -58,9 +58,11 @@ struct OpenFilesState {
 struct Open {
     file: Arc<dyn DiskFile>,
     was_used: AtomicBool,
-    /// Incremented at the start and at the end of each change.
+    /// The number of changes that have begun.
     changes: AtomicU64,
-    /// The highest value that `changes` had at the start of a successful sync.
+    /// The number of changes that have ended. A sync covers only those.
+    finished: AtomicU64,
+    /// The highest value that `finished` had at the start of a successful sync.
     synced: AtomicU64,
 }
 
@@ -126,6 +128,7 @@ impl OpenFiles {
                 file,
                 was_used: AtomicBool::new(true),
                 changes: AtomicU64::new(changes),
+                finished: AtomicU64::new(0),
                 synced: AtomicU64::new(0),
             });
             inner.open.insert(path.clone(), open.clone());
@@ -203,8 +206,7 @@ impl Handle {
     ) -> Result<T, DiskError> {
         let open = self.files.open(&self.path, self.access, 1)?;
         let outcome = call(&*open.file);
-        // Count the end too, because a sync that began during the change may not cover all of it.
-        open.changes.fetch_add(1, Ordering::AcqRel);
+        open.finished.fetch_add(1, Ordering::AcqRel);
         outcome
     }
 }
@@ -258,9 +260,9 @@ impl DiskFile for Handle {
 
     fn sync(&self) -> Result<(), DiskError> {
         let open = self.open()?;
-        let changes = open.changes.load(Ordering::Acquire);
+        let finished = open.finished.load(Ordering::Acquire);
         open.file.sync()?;
-        open.synced.fetch_max(changes, Ordering::AcqRel);
+        open.synced.fetch_max(finished, Ordering::AcqRel);
         Ok(())
     }
 }
@@ -309,6 +311,19 @@ mod tests {
         (0..40).for_each(|n| assert_eq!(first_byte(&*all[n]), Ok(n as u8)));
         assert!(files.if_open("f50").is_none());
         assert_eq!(first_byte(&**changed), Ok(200));
+    }
+
+    /// INV-DRIVE-FENCE. A sync that ran during a write may not cover that write.
+    #[test]
+    fn a_file_stays_open_if_it_is_synced_during_a_write() {
+        let files = OpenFiles::new(Arc::new(disk_with(3)), 1);
+        let handle = Handle { files: files.clone(), path: "f0".into(), access: Access::Direct };
+        let read = |path| first_byte(&*files.file(path, Access::Direct));
+        handle.change(|_| handle.sync().and_then(|()| read("f1"))).unwrap();
+        assert!(files.if_open("f0").is_some());
+        handle.sync().unwrap();
+        read("f2").unwrap();
+        assert!(files.if_open("f0").is_none());
     }
 
     /// After `close_file`, a handle opens the file that has its name now.
