@@ -6,6 +6,9 @@
 //! *filled* when the repair is complete. Registers are refilled from the set's other drives
 //! (INV-FILL-1). The other kinds are *recounted*: rebuilt from the drive's own registers
 //! (INV-FILL-2).
+//!
+//! A *shard location* records where an operation's shard is stored. A *log position* is the number
+//! of a batch.
 
 use bytes::Bytes;
 use holdfast_types::{

@@ -1,4 +1,5 @@
-//! [`DigestInput`]: the bytes from which the digest of a page's keys is computed.
+//! [`DigestInput`]: the bytes from which a drive computes the digest of one page of a listing.
+//! Equal digests show that two drives have the same page.
 
 use holdfast_register::RegisterState;
 use holdfast_types::VersionId;

@@ -70,7 +70,7 @@ pub struct Issue {
 pub struct Issued {
     /// The highest ballot that the drive has promised or accepted, for any key.
     pub floor: Ballot,
-    /// Its purge floor.
+    /// Its *purge floor*: the ballot up to which it may have purged entries.
     pub purge_floor: Ballot,
     /// The stamps of all buckets that it knows.
     pub buckets: Vec<BucketStamp>,
@@ -127,8 +127,8 @@ pub struct IndexEntry {
     pub operation: OperationId,
     /// The ballot under which the drive holds it.
     pub ballot: Ballot,
-    /// The shards needed to restore its data: its own `k_v`, or the highest among its parts. 0 if
-    /// it has no data.
+    /// The shards needed to restore its data: the number of its own data shards, or the highest
+    /// such number among its parts. 0 if it has no data.
     pub data_shards: u8,
     /// Whether the drive has marked it as settled.
     pub settled: bool,
@@ -226,8 +226,8 @@ pub enum MemberRequest {
     Ranges,
     /// Open the hidden ranges of registers that were recorded under an older epoch than this one.
     /// Before that, min(W, n - 1) other drives must have adopted this epoch (INV-FILL-1). Safe to
-    /// repeat. Fails as `Overloaded` while the drive is writing a memtable, or is still copying the
-    /// ranges' intact records. -> `Done`
+    /// repeat. Fails as `Overloaded` while the drive is writing a memtable, or is still copying
+    /// those records of the ranges that are provably current. -> `Done`
     Fill(Issue),
     /// Declare open ranges of registers filled, so that their keys count from now on. A range that
     /// has changed since the comparison began is ignored. -> `Done`

@@ -10,7 +10,7 @@ use holdfast_types::{
 
 use crate::{DriveError, DriveRequest, Gap, MemberReply, ScrubStatus};
 
-/// A shard that is stored in the log, and is sent along with a view.
+/// A shard that is stored in the log, and is sent along with a [`DriveReply::View`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InlineShard {
     /// The operation that identifies the body.
@@ -144,8 +144,8 @@ pub struct DeviceFacts {
     /// Bytes that background work may add to the log without stopping clients' writes. Small shards
     /// cannot use the free blocks of volumes. `None` from older releases.
     pub log_spare_bytes: Option<u64>,
-    /// The footprint of the drive's objects. `None` while the drive is still adding it up, and from
-    /// older releases.
+    /// The sums that explain the space which the drive's objects take beyond their size and the
+    /// usual parity. `None` while the drive is still adding it up, and from older releases.
     pub footprint: Option<Footprint>,
     /// For how long its log or its reads have waited for the device without any completion. `None`
     /// from older releases.
@@ -159,7 +159,7 @@ pub enum DriveReply {
     Accepted(ShardStatus),
     /// The drive's state of one key.
     View {
-        /// The registers, the drive's bound, and its memory of operations.
+        /// The registers, the drive's bound, and the operations that it remembers accepting.
         view: KeyView,
         /// The inline shards, if they were requested.
         inline: Vec<InlineShard>,

@@ -62,7 +62,7 @@ pub struct DriveOptions {
     pub scrub_every_micros: Option<u64>,
     /// The store for the index. Without one, all listings are served from the sorted runs.
     pub index: IndexBackend,
-    /// Sizes of volumes, and the reserve.
+    /// Sizes of volumes, and the space of the file system that they leave free.
     pub volumes: VolumeSizes,
     /// Whether an operator has accepted that the drive is outdated or that its log has a gap.
     pub accepts_loss: bool,

@@ -1,4 +1,9 @@
 //! The fabric's limits and timeouts, each with its reason.
+//!
+//! An *exchange* is a long-lived stream of *calls*, and a call is a batch of requests to drives. A
+//! *read stream* is a long-lived stream that carries many shard reads. A reader's *credit* is the
+//! number of blocks that it allows the peer to send. A *bulk connection* carries uploads and large
+//! reports. A *first message* is the one that a request's signature covers.
 
 use std::time::Duration;
 

@@ -1,7 +1,11 @@
 //! [`Adopting`]: the round of Accept that writes a register's value again under a new ballot.
 //!
-//! Unconditional writes, conditional writes and resolutions all use it, both to adopt an entry and
-//! to seal a register.
+//! A *round* is one command to each of several drives, with their replies. The *grace time* is a
+//! short wait for slower drives, once enough have replied. `k_v` is the number of shards that are
+//! needed to read the entry's body.
+//!
+//! Unconditional writes, conditional writes and resolutions all use `Adopting`, both to adopt an
+//! entry and to seal a register.
 //!
 //! ```text
 //! begin -> Accept on every online drive, with restored shards where they are missing
@@ -137,8 +141,9 @@ impl Adopting {
         Fallback::Send(full.iter().map(|drive| (drive, accept.clone())).collect())
     }
 
-    /// Whether a [firm](Candidate::is_firm) entry was chosen again. That seals its register, even
-    /// if too few drives are online for the `A_v` holders that the entry once had.
+    /// Whether the round has again chosen a [firm](Candidate::is_firm) entry: a settled one that
+    /// has or had `A_v` holders. That seals its register, even if too few drives are online for the
+    /// `A_v` holders that the entry once had.
     pub(crate) fn has_sealed(&self, quorum: Quorum) -> bool {
         self.candidate.is_firm(quorum)
             && self.round.accepted.count() >= quorum.chosen(self.candidate.entry.data_shards())

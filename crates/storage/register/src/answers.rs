@@ -11,7 +11,8 @@ use crate::conditional::{Decided, Decision};
 /// The decisions so far, each with the result to return if it takes effect.
 #[derive(Debug)]
 pub struct DecisionResults<T, E> {
-    /// Each decision to write, with the operation IDs of all its encodings.
+    /// Each decision to write, with the operation IDs of all its encodings. A retry may
+    /// erasure-code the same content again for fewer drives.
     written: Vec<(Vec<OperationId>, T)>,
     kept: Option<Result<T, E>>,
 }

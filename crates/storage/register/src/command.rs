@@ -101,8 +101,8 @@ pub enum Source {
     Own,
     /// The drive holds it already.
     Held,
-    /// The caller must first restore the shard from `k_v` others. If that fails, it does not send
-    /// the command, and replies with [`Reply::Silent`] or [`Reply::Full`].
+    /// The caller must first restore the shard from other shards of the body. If that fails, it
+    /// does not send the command, and replies with [`Reply::Silent`] or [`Reply::Full`].
     Restore,
     /// The drive has no space for it, and stores only the entry.
     Omitted,
@@ -125,8 +125,8 @@ pub enum Command {
     Prepare {
         /// The ballot.
         ballot: Ballot,
-        /// The time of the sender's first ballot. The reply says whether the drive's memory is
-        /// complete from then on.
+        /// The time of the sender's first ballot. The reply says whether the drive remembers all
+        /// operations that it has accepted since then.
         since: HybridTime,
     },
     /// Read the registers of [`Machine::extent`].
@@ -154,7 +154,8 @@ pub enum Reply {
     Refused(Refusal),
     /// The drive did not reply in time, or failed. It may have carried out the command.
     Silent,
-    /// The drive has no space. This counts as silence, except that a retry would not help.
+    /// The drive has no space. This counts as [`Reply::Silent`], except that a retry would not
+    /// help.
     Full,
 }
 
@@ -245,7 +246,7 @@ pub enum Failure {
     Short {
         /// The operation whose shards are missing.
         operation: OperationId,
-        /// Shards needed, `k_v`.
+        /// The number of shards that are needed to read the body, `k_v`.
         need: u8,
         /// Shards available.
         have: u8,

@@ -118,7 +118,7 @@ pub struct Conditional {
     failed: FailedRounds,
     /// The operations that may have left traces, oldest first. The last one may be in flight.
     attempts: Vec<Attempt>,
-    /// The current encoding, after [`Self::again`].
+    /// The erasure coding with which the write continues after [`Self::again`].
     shape: Option<again::RetryEncoding>,
     /// The last operation that this machine adopted before a decision. Adopting that operation
     /// again would add no shard.

@@ -136,8 +136,8 @@ pub(crate) fn effect(
 /// whether the entry was chosen under the earlier ballot. A failed adoption is therefore evidence
 /// only if its own Prepare had shown that the entry was not chosen.
 ///
-/// For a withdrawn write, an empty register proves nothing, because the key may have moved to
-/// another set.
+/// For a write that its caller has withdrawn (`Machine::withdraw`), an empty register proves
+/// nothing, because the key may have moved to another set.
 pub(crate) fn is_unchosen(
     quorum: Quorum,
     answers: &[Answer],
@@ -193,7 +193,7 @@ pub(crate) fn is_unchanged_since(
     let is_older = |head: Ballot| {
         version.is_null() && order >= *first && head.generation > 0 && head.time < first.time
     };
-    // Evaluated like reads, which never skip a lost entry: such an entry may have been chosen.
+    // As in a read, an entry with too few shards is not skipped, because it may have been chosen.
     match judge(Basis::Reads, quorum, answers, version) {
         Judgement::Found(Candidate { entry, .. }) => {
             entry.ballot < *first || is_older(entry.order) || entry.operation == seal

@@ -17,8 +17,9 @@ use crate::{
 /// is returned instead, because it must be resolved first.
 ///
 /// Replies have a *common bound* if each drive's bound reaches the highest ballot evaluated. The
-/// result is also reported as open if too few replies have one, or reach far enough down the
-/// versions. The caller then resolves the key, and the resolution's Prepare fixes both problems.
+/// result is also reported as open if too few replies have such a bound, or if too few reach far
+/// enough down the versions. The caller then resolves the key, and the resolution's Prepare fixes
+/// both problems.
 #[must_use]
 pub fn judge_latest(basis: Basis, quorum: Quorum, answers: &[Answer]) -> Judgement {
     judge_latest_without(basis, quorum, answers, &[])

@@ -8,7 +8,7 @@
 //!                 `- still open or thin -----------------------> Open: wait a moment, then Resolve
 //! ```
 //!
-//! A drive that fails or does not count is replaced by the next one.
+//! A drive that fails, or does not count towards read quorums, is replaced by the next one.
 
 use holdfast_types::{Ballot, VersionId};
 

@@ -1,8 +1,8 @@
 //! Installing an entry below a drive's purge floor (INV-PURGE-2).
 //!
-//! The purge floor covers the whole drive, so the drive also refuses old entries that were never
-//! deleted. To install such an entry, a healer proves that it has missed no purge of the entry's
-//! register:
+//! The *purge floor* is the ballot up to which the drive may have purged entries. It covers all
+//! keys, so the drive also refuses old entries that were never deleted. To install such an entry, a
+//! healer proves that it has missed no purge of the entry's register:
 //!
 //! ```text
 //! 1 Install, Begin(id)   refused as purged; the drive notes the id

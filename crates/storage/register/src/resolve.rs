@@ -2,6 +2,7 @@
 //! ballot. Readers, the resolver, the healer and rebuilds use it.
 //!
 //! The *remains* of a failed write are its entries on a few drives, above the register's value.
+//! `k_v` is the number of shards that are needed to read an entry's body.
 //!
 //! ```text
 //! start -> Ballot -> Prepare, evaluate the replies

@@ -1,4 +1,6 @@
-//! Builds the commands of one round, and collects the drives' replies to them.
+//! Builds the commands of one *round*, in which each of several drives gets one command, and
+//! collects the replies. A drive is *silent* if it failed or did not reply in time. A *view* is a
+//! drive's state of the key, in reply to a Prepare or a Read.
 
 use holdfast_types::{Ballot, Entry, HybridTime, Quorum, VersionId, note::note_in};
 
@@ -83,7 +85,7 @@ impl AcceptRound {
 }
 
 /// The state of a machine that has returned its outcome. Late replies to its last round still add
-/// holders to the settlement.
+/// holders to the Settle that its caller may send.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct LateReplies {
     round: AcceptRound,

@@ -67,8 +67,8 @@ pub struct UnconditionalWrite {
     version: VersionId,
     entry: Entry,
     own: HolderMask,
-    /// The operation IDs of this write's earlier encodings. If one of them took effect, so did this
-    /// write.
+    /// The operation IDs of this write's earlier *encodings*: the same content, erasure-coded for
+    /// another number of online drives. If one of them took effect, so did this write.
     earlier: Vec<OperationId>,
     /// The ballots under which this machine sent an Accept of its own write.
     own_ballots: Vec<Ballot>,

@@ -57,7 +57,7 @@ const TICKS_PER_LISTING: u64 = 5;
 const RESOLVE_AGE_MICROS: u64 = 5_000_000;
 const TOMBSTONE_AGE_MICROS: u64 = 140_000_000;
 
-/// Requests that reach the drive together, and are decided in one turn.
+/// Requests that reach the drive together, and are processed without releasing its lock in between.
 type Message = Vec<DriveRequest>;
 
 /// Messages that are all sent before their replies are awaited.

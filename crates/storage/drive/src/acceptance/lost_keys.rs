@@ -38,8 +38,8 @@ const NAMES_MAX: usize = 100_000;
 /// points to them, because the locations of their shards may have been in the corrupt block too.
 const NEWEST_SEGMENTS: usize = 64;
 
-/// The filter of operations that readable registers refer to is sized for at most this many, and
-/// then takes 96 MiB. On a drive with more, some lost shards are overlooked.
+/// The Bloom filter of operations that readable registers refer to is sized for at most this many,
+/// and then takes 96 MiB. On a drive with more, some lost shards are overlooked.
 const OPERATIONS_MAX: u64 = 64 << 20;
 
 const CACHE_BYTES: usize = 1 << 20;
@@ -89,7 +89,8 @@ impl From<RunError> for SearchEnd {
     }
 }
 
-/// The runs of the newest manifest, or none if it has no range to accept.
+/// The runs of the newest manifest, or none if it has no corrupt range whose loss could be
+/// accepted.
 fn open_runs(disk: &Arc<dyn Disk>, drive: DriveId) -> Result<RunSet, SearchEnd> {
     loop {
         let manifest = newest_readable(&**disk, Some(drive));

@@ -149,7 +149,7 @@ pub struct DeviceCalls {
 }
 
 /// Times the calls to one drive's device. It also holds the supervisor's verdict on whether the
-/// drive is suspect, which the drive reports in its facts.
+/// drive is suspect, which the drive reports in its `DriveFacts`.
 pub struct Meter {
     clock: Arc<dyn Clock>,
     delay: Delay,

@@ -1,6 +1,9 @@
 //! [`Drive`]: the state machine of one drive. It is synchronous, has one owner at a time, and has
 //! no threads. It returns its blocking work as jobs, which the owner runs elsewhere.
 //!
+//! A request is *parked* when it is set aside until its data is in memory or the log has another
+//! segment.
+//!
 //! ```text
 //! handle       evaluates a request (holdfast-register), appends a log record and applies it;
 //!              a request whose data is not in memory is parked first (requests::parked)
@@ -208,8 +211,8 @@ impl Drive {
         self.parts.lsm.begin_checkpoint(&mut self.parts.core);
     }
 
-    /// Gives the drive its meter and its I/O pools. The drive's facts use them to report whether
-    /// the drive is suspect, and how many jobs wait for its device.
+    /// Gives the drive the timer of its device calls, and its I/O pools. [`Self::facts`] uses them
+    /// to report whether the drive is suspect, and how many jobs wait for its device.
     pub(crate) fn set_meter_and_pools(&mut self, meter: Arc<Meter>, threads: Vec<IoPool>) {
         self.parts.meter = Some(meter);
         self.parts.threads = threads;
@@ -245,7 +248,7 @@ impl Drive {
         }
     }
 
-    /// The facts that a checkpoint would store now.
+    /// The counters, floors and epoch that a checkpoint would store now.
     #[must_use]
     pub const fn durable_facts(&self) -> DurableFacts {
         self.parts.core.table.facts

@@ -74,8 +74,8 @@ impl Drive {
         Self::format_as(disk, identity, options, Standing::Counting)
     }
 
-    /// As [`Self::format`], with a given standing, such as that of a drive that joins an existing
-    /// set.
+    /// As [`Self::format`], with a given stage in joining a set, for example for a drive that joins
+    /// an existing set.
     ///
     /// # Errors
     /// [`DriveFault::Formatted`]; when the device fails.
@@ -204,8 +204,8 @@ fn recover(
         table.footprints.reset();
     }
     table.layers.set_base(saved.base());
-    // Block and segment usage come from the manifest, so any recount after corruption has to start
-    // again.
+    // Block and segment usage come from the manifest, so any scan that corrects them after
+    // corruption (see `maintenance::recount`) has to start again.
     (table.tallied, table.are_references_verified) = (None, false);
     syncs.fetch_add(replayed.visited.len() as u64, Ordering::Relaxed);
     let has_lost_volumes = adopt_volumes(&volumes, &table, &identity, level);
@@ -335,7 +335,7 @@ fn identify(
 }
 
 /// Loads the newest readable manifest and the runs that it lists. If a loss was accepted, it also
-/// cuts the log off at its gap.
+/// cuts the log off at the first missing batch.
 fn load(
     disk: &Arc<dyn Disk>,
     identity: &Identity,
@@ -419,7 +419,7 @@ fn classify_segments(
         }
         let path = segment_path(*id);
         let bytes = match looked_at.map_or_else(|| files.file(&path, Access::Direct).len(), Ok) {
-            // A lost segment never becomes free.
+            // A segment whose file is missing or unreadable never becomes free.
             Ok(0) => continue,
             Err(error) if error.means_corruption() => continue,
             length => length?,
@@ -440,7 +440,7 @@ fn classify_segments(
     Ok(())
 }
 
-/// Creates the drive's upload port.
+/// Creates the drive's entry point for streamed shards.
 fn port(
     identity: &Identity,
     open: u64,

@@ -1,5 +1,6 @@
-//! [`Parts`]: a drive's core and the components around it. They process requests, while
-//! [`super::Drive`] parks the requests that have to wait.
+//! [`Parts`]: a drive's shared state ([`Core`]) and the components around it. They process
+//! requests, while [`super::Drive`] *parks* the requests that have to wait: it keeps them for a
+//! later retry.
 
 use std::sync::{Arc, atomic::Ordering};
 

@@ -21,7 +21,7 @@ use crate::{
 /// The content of a reply.
 pub(super) enum ReplyBody {
     Whole(DriveReply),
-    /// A view whose inline shards may still have to be read.
+    /// The reply to a Read or a Prepare, whose inline shards may still have to be read.
     View(ViewReply),
     Scan(Box<ScanReply>),
 }

@@ -150,7 +150,7 @@ impl SimDrive {
         self.core().promises.floor
     }
 
-    /// The corrupt ranges of registers that are not filled yet.
+    /// The corrupt ranges of registers that are not yet refilled from other drives.
     #[must_use]
     pub fn ranges(&self) -> Vec<CorruptRange> {
         let all = self.core().table.layers.corruption().all().iter();
@@ -221,7 +221,8 @@ impl SimDrive {
         self.core().uploads.shared.finished.lock().len()
     }
 
-    /// The number of pins, one for each lease and operation.
+    /// The number of *pins*, with which readers keep shards from being freed: one for each reader's
+    /// lease and each operation in it.
     #[must_use]
     pub fn pin_count(&self) -> usize {
         self.core().pins.count()

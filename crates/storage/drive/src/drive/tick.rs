@@ -1,5 +1,9 @@
 //! Runs the components in `maintenance`. This module collects their jobs for the I/O threads,
 //! delivers the outcomes, and runs the steps that may have to wait for a lookup.
+//!
+//! A *tick* is one call of the drive's maintenance timer, which fires five times a second. A
+//! request is *parked* when it is set aside until its data is in memory or the log has another
+//! segment.
 
 use std::sync::Arc;
 
@@ -164,8 +168,9 @@ impl Drive {
     }
 
     /// Runs a component's step. If the step needs data that is not in memory, it is parked and run
-    /// again after the lookup. A parked step can also be abandoned, and this method then runs no
-    /// cleanup. A step that needs a cleanup must call `Parked::work` directly.
+    /// again after the lookup. A parked step can also be abandoned, for example if its lookup
+    /// fails, and this method then runs no cleanup. A step that needs a cleanup must call
+    /// `Parked::work` directly.
     fn work(&mut self, work: impl FnMut(&mut Parts) -> Result<(), Rejection> + Send + 'static) {
         self.parked.work(&mut self.parts, work, |_, _| ());
     }

@@ -345,8 +345,9 @@ impl Rig {
         }
     }
 
-    /// Checks that an excerpt has its own checksum (INV-BLOCK-1), and that a request for an empty
-    /// or out-of-range excerpt returns the whole block.
+    /// Checks that an excerpt (a requested range within one block) has its own checksum
+    /// (INV-BLOCK-1), and that a request for an empty or out-of-range excerpt returns the whole
+    /// block.
     async fn check_excerpts(&self, sample: &SampleVersion, shard: usize) {
         let read = self.shard_read(sample, shard, 1, 1);
         let fetch = async |excerpt| {
@@ -489,7 +490,7 @@ impl Rig {
 
 type UploadEnd = Result<UploadHandle, DriveError>;
 
-/// The entries a view shows.
+/// The entries in the reply to a Read or a Prepare.
 fn entries_of(reply: &DriveReply) -> Vec<&Entry> {
     let DriveReply::View { view, .. } = reply else { panic!("not a view: {reply:?}") };
     let held = view.registers.values().flat_map(|register| &register.entries);

@@ -1,4 +1,5 @@
-//! [`IndexKeeper`]: manages one drive's index, and decides whether scans may use it.
+//! [`IndexKeeper`]: manages one drive's index (a disposable copy of some keys of the sorted runs),
+//! and decides whether scans may use it.
 //!
 //! An index's *certificate* is the log position up to which the index is complete. The index
 //! becomes *trusted* when it is opened with a certificate at or after the manifest's log position,
@@ -410,7 +411,8 @@ fn reach(set: &RunSet) -> Lsn {
 }
 
 /// Feeds the merged content of all runs to the index. It skips the recorded corrupt ranges, which
-/// is safe: the index is not used for them, and is rebuilt before they are retired.
+/// is safe: the index is not used for them, and is rebuilt before they are removed from the drive's
+/// list.
 fn feed_all(index: &dyn MetaIndex, set: &RunSet, progress: &AtomicU64) -> Result<(), IndexError> {
     let corruption = Arc::new(set.corruption().clone());
     for span in SPANS {

@@ -1,6 +1,9 @@
 //! [`MemoryIndex`]: the index for simulations and property tests. It has the same records,
 //! certificate and checks as the index in sled. Its [`MemoryMedium`] stands for the disk: it
 //! outlives the index, and tests can crash, wipe and corrupt it.
+//!
+//! The *certificate* stores the log position up to which the index is complete, and a digest of all
+//! its records.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,5 @@
-//! The formats of an index's records and of its certificate (docs/internals/format/index.md). A
-//! record is:
+//! The formats of an index's records and of its *certificate*, which says up to which log position
+//! the index is complete (docs/internals/format/index.md). A record is:
 //!
 //! ```text
 //! format u8 = 1 | form u8: 1 value, 2 in runs | lsn u64 | value | checksum 16

@@ -3,8 +3,9 @@
 //! [`disagreement`] compares the index's page for that stretch with the page from the runs. This
 //! module does no I/O.
 //!
-//! The index's digest is verified only when it is opened. If sled later loses a record or returns a
-//! stale leaf, all checksums are still valid, so only a comparison with the runs detects it.
+//! The digest of all the index's records is verified only when the index is opened. If sled later
+//! loses a record or returns a stale leaf, all checksums are still valid, so only a comparison with
+//! the runs detects it.
 
 use bytes::Bytes;
 
@@ -19,7 +20,8 @@ pub(crate) const SAMPLE_RECORDS: usize = 512;
 /// A cursor that cycles through all keys of the index, one stretch at a time.
 #[derive(Debug, Default)]
 pub struct Sampler {
-    /// The current span, as an index into [`SPANS`] modulo its length.
+    /// The current *span* (one of the key ranges that the index contains), as an index into
+    /// [`SPANS`] modulo its length.
     span: usize,
     /// The start of the next stretch. If it is empty, the stretch starts where the span does.
     next: Bytes,

@@ -20,7 +20,7 @@ use std::{
 /// Segment numbers in one group of a [`SegmentMap`].
 const GROUP: u32 = 1024;
 
-/// Bytes that a Move record takes in addition to the shard.
+/// Bytes that the log record of a moved shard takes in addition to the shard.
 const MOVE_BYTES: u64 = 40;
 
 /// The share of a completely live segment. Shares are in units of 1/1024.

@@ -1,6 +1,10 @@
 //! The records of the log, from which all of a drive's state is derived
 //! (docs/internals/format/log.md). `lsm::corruption` defines the states of corrupt ranges.
 //!
+//! After corruption, three scans repair the drive's state: the *recount* recreates shard locations
+//! and pending items, the *census* corrects reference counts, and the *tally* recomputes the
+//! counters and the used space.
+//!
 //! ```text
 //! record   type u8 | length varint | payload
 //! 1 Accept   register key blob | held (see `value`) | location; inline bytes come last:
@@ -163,7 +167,7 @@ pub enum Record {
         floor: Ballot,
     },
     /// Marks these open ranges as filled. The record can also name a hidden range, which is then
-    /// opened and keeps its intact keys: see `CorruptRanges::fill`.
+    /// opened and keeps the keys whose values are provably current: see `CorruptRanges::fill`.
     Filled(Vec<CorruptRange>),
     /// These filled ranges have no void item left in the runs or the index, and are forgotten.
     Healed(Vec<CorruptRange>),

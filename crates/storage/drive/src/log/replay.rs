@@ -1,5 +1,8 @@
 //! Replay: reads the chain of batches from a manifest's position, finds its end, and checks that no
 //! records were lost after that end (INV-LOG-3, INV-LOG-4).
+//!
+//! The batches form a *chain*: each contains the checksum of the previous batch's header, which is
+//! that batch's *chain value*.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

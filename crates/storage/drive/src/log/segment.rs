@@ -1,5 +1,8 @@
 //! The segment files of the log, `log/00000001.seg` and so on. Each is filled with zeros before
 //! use.
+//!
+//! A segment is *free* if nothing in it is needed any more. A file is *lost* if it is missing or
+//! its inode cannot be read.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The batches after a gap in the log's chain. This module lists them, and erases them once an
-//! operator has accepted their loss.
+//! The batches after a *gap*: a missing or corrupt batch, which breaks the log's chain of
+//! checksums. This module lists them, and erases them once an operator has accepted their loss.
 
 use std::{collections::BTreeSet, sync::Arc};
 

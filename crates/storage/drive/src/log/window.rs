@@ -35,7 +35,7 @@ pub struct Window {
     pub found: Vec<WindowShard>,
     /// The offset of the next window; `None` at the end of the segment.
     pub next: Option<u64>,
-    /// Whether the segment's file is lost, with all shards in it.
+    /// Whether the segment's file is *lost* (missing or unreadable), with all shards in it.
     pub is_lost: bool,
 }
 

@@ -1,5 +1,8 @@
 //! [`LogWriter`] collects records into pending batches, and a [`BatchJob`] makes one batch durable.
 //! Only one job is in flight at a time.
+//!
+//! The batches form a *chain*: each contains the checksum of the previous batch's header, which is
+//! that batch's *chain value*.
 
 use std::{
     collections::VecDeque,

@@ -1,5 +1,9 @@
 //! [`Base`]: the layer below the memtables. It consists of the sorted runs, and the index that
 //! serves some of their scans.
+//!
+//! An *encoded key* is a register's key without the version at its end. A *removed key* is one
+//! whose newest record in the runs says that it was deleted. A *corrupt range* is a range of keys
+//! that the drive has lost to a corrupt block of a sorted run.
 
 use std::sync::Arc;
 
@@ -64,7 +68,7 @@ pub enum BaseError {
     Waits(Missing),
 }
 
-/// What must be loaded before a decision can be made.
+/// What must be loaded before a request can be processed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Missing {
     /// The values of single keys.

@@ -16,8 +16,8 @@
 //! | 0x81 | An operation ID | Its shard's location, and the number of entries that refer to it |
 //! | 0x82..=0x84 | A pending item, see `value::PendingPrefix` | Empty |
 //!
-//! A removed key stays in a run as a removal while an older run may hold it. Keys have at most a
-//! few KiB, and values at most `VALUE_BYTES_MAX`.
+//! A removed key stays in a run as a *removal* (a record without a value) while an older run may
+//! hold it. Keys have at most a few KiB, and values at most `VALUE_BYTES_MAX`.
 
 use bytes::Bytes;
 use holdfast_drive_api::member::Standing;
@@ -71,7 +71,8 @@ pub struct DurableFacts {
     pub set_epoch: SetEpoch,
     /// The drive's stage in joining its set.
     pub standing: Standing,
-    /// The floor of a rebuilt or refilled drive. Every key counts as promised at this or higher.
+    /// The floor of a drive that was rebuilt, or whose corrupt ranges were refilled. Every key
+    /// counts as promised at this or higher.
     pub floor: Ballot,
     /// No promise is above this ballot. After a restart, every key counts as promised at it.
     pub ceiling: Ballot,

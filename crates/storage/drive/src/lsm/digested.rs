@@ -1,4 +1,5 @@
-//! [`DigestedPage`]: a page of the base, reduced to what the digest of a listing needs.
+//! [`DigestedPage`]: a page of a scan of the sorted runs or the index, reduced to what the digest
+//! of a listing needs.
 //!
 //! All drives of a read quorum but one send only a digest. Keeping a decoded value for each key
 //! would be most of the work of those drives, so this page keeps only the digest's input.

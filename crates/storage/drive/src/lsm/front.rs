@@ -22,7 +22,8 @@ const FRONT_VERSIONS_MAX: usize = 16;
 /// Finds the last register of each front, given the registers of a scan in order.
 #[derive(Default)]
 pub(crate) struct FrontEnds {
-    /// The encoded key of the last version that was not `null`.
+    /// The *encoded key* (a register's key without its version) of the last version that was not
+    /// `null`.
     key: Vec<u8>,
     versions: usize,
 }

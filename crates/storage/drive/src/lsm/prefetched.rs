@@ -19,13 +19,14 @@ use crate::{
     value::Value,
 };
 
-/// The base's results for the decisions of one request.
+/// The base's results for all attempts to evaluate one request.
 #[derive(Default, Debug)]
 pub struct Prefetched {
     /// The generation that the base had before it was read.
     generation: u64,
     keys: BTreeMap<Bytes, Option<Arc<Value>>>,
-    /// The loaded spans. Each attempt to decide the request adds at most one.
+    /// The loaded *spans*, which are consecutive registers of one key. Each attempt to decide the
+    /// request adds at most one.
     spans: Vec<(VersionSpan, BasePage)>,
     pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
     /// The start and end of a range, and its first page.
@@ -142,7 +143,7 @@ impl Prefetched {
         self.pages.len() + usize::from(self.digested.is_some())
     }
 
-    /// The digested page of a range, if one was loaded.
+    /// The page of a range that was loaded for a listing's digest, if there is one.
     pub(crate) fn digested(&self, start: &[u8], end: Option<&[u8]>) -> Option<&DigestedPage> {
         let (from, to, page) = self.digested.as_deref()?;
         (from[..] == *start && to.as_deref() == end).then_some(page)

@@ -1,4 +1,7 @@
 //! [`PublishedBase`]: the base and its generation, for threads that do not hold the drive's lock.
+//!
+//! The *base* is the layer below the memtables: the sorted runs and the index. Its *generation* is
+//! a number that rises when a flushed memtable becomes part of it, or the corrupt ranges change.
 
 use std::sync::Arc;
 

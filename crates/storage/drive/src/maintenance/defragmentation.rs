@@ -13,6 +13,9 @@
 //! After a crash, the shard is at its old location unless the `Move` was durable, and the blocks of
 //! an unrecorded copy are free (INV-VOL-2). One job runs at a time, and the next follows as soon as
 //! the configured rate allows. A *run* in this module is a range of allocated blocks.
+//!
+//! The *table* is the drive's durable state (`state::table`). A *pin* is a reader's request to keep
+//! a shard from being freed (`state::pins`).
 
 use std::collections::HashMap;
 

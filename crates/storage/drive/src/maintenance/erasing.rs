@@ -2,7 +2,8 @@
 //! (INV-BUCKET-4).
 //!
 //! A bucket is queued when the drive learns of its deletion, and again whenever the drive opens.
-//! Each tick logs an `Erase` record for some of the queued buckets' registers.
+//! Each *tick* of the drive's maintenance timer logs an `Erase` record for some of the queued
+//! buckets' registers.
 
 use std::collections::BTreeMap;
 

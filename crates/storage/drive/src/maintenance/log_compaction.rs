@@ -150,7 +150,8 @@ impl LogCompaction {
         self.pace.is_ahead(core.micros()) && !core.is_full()
     }
 
-    /// Handles the outcome of a job. Returns its token if [`Self::move_part`] must be called next.
+    /// Handles the outcome of a job. Returns its token, which marks the work as still in progress,
+    /// if [`Self::move_part`] must be called next.
     pub fn done(&mut self, core: &mut Core, step: CompactionStep) -> Option<TurnToken> {
         let token = match step {
             CompactionStep::Rest(token) => token,
@@ -318,8 +319,8 @@ struct Emptying {
     next: Option<u64>,
     /// The shards of the current window that are still to be moved.
     left: Vec<WindowShard>,
-    /// Set while a call of `move_part` is outstanding. If it is still set when the turn is free,
-    /// that call was abandoned.
+    /// Set while a call of `move_part` is outstanding. If it is still set when no work of this
+    /// component is in progress, that call was abandoned.
     is_moving: bool,
     /// Copies that were not read back yet.
     copies: Vec<CopiedShard>,

@@ -17,8 +17,8 @@ use crate::{
 
 use super::{job::Job, space::SPACE_MICROS};
 
-/// The most segments that one tick frees. That is over a thousand a second, and takes less than a
-/// millisecond.
+/// The most segments that one *tick* of the drive's maintenance timer frees. That is over a
+/// thousand a second, and takes less than a millisecond.
 const FREED_AT_ONCE: usize = 256;
 
 /// Prepares or deletes one segment at a time.

@@ -6,8 +6,8 @@ use crate::state::core::Core;
 /// The lowest value of [`rate`], in bytes per second.
 const LEAST: u64 = 8 << 20;
 
-/// How far work may get ahead of its rate. This must be longer than a tick, or the work would fall
-/// short of the rate.
+/// How far work may get ahead of its rate. This must be longer than the interval of the drive's
+/// maintenance timer, or the work would fall short of the rate.
 const AHEAD_MICROS: u64 = 1_000_000;
 
 /// A rate limiter.

@@ -65,15 +65,16 @@ const RECORD_BYTES: u64 = 350;
 /// The number of records in one piece of work. The drive does other work between two pieces.
 const RECORDS_AT_ONCE: usize = 24 * PAGE;
 
-/// Runs the recount, the census and the tally. The table holds the state of the census and the
-/// tally, because it has to tell them about every change while they run.
+/// Runs the recount, the census and the tally. The drive's `Table` holds the state of the census
+/// and the tally, because it has to tell them about every change while they run.
 #[derive(Default)]
 pub(crate) struct Recount {
     walk: Option<RecountWalk>,
     /// The ranges that were filled when the last recount began. Any other filled range of registers
     /// requires a recount of the pending items.
     pending_of: Vec<CorruptRange>,
-    /// The batch with the tally's record, and the leaked blocks to free once it is durable.
+    /// The batch with the tally's record, and the *leaked* blocks (allocated, but used by no shard)
+    /// to free once it is durable.
     leaked: Option<(u64, Vec<Extent>)>,
     unlocated: UnlocatedShards,
     turn: Turn,
@@ -104,7 +105,7 @@ impl Recount {
         })
     }
 
-    /// Whether the next piece of work can start without waiting for a tick.
+    /// Whether the next piece of work can start without waiting for the drive's maintenance timer.
     pub(crate) fn has_more_work(&self) -> bool {
         self.has_more_work && !self.turn.is_taken()
     }

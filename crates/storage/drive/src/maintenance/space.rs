@@ -39,7 +39,8 @@ pub(crate) enum SpaceOutcome {
 
 impl SpaceUpkeep {
     /// The job that measures free space, if it is due. The call can hang with the device, so it
-    /// must not run on the tick's thread, which may serve other drives too (INV-ACTOR-1).
+    /// must not run on the thread of the drive's actor, which may serve other drives too
+    /// (INV-ACTOR-1).
     pub fn ask(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let now = core.micros();
         let is_due = now.saturating_sub(self.asked_at) >= SPACE_MICROS;
@@ -94,8 +95,9 @@ impl SpaceUpkeep {
     }
 
     /// The job that deduplicates the block maps in memory, once for each manifest. The allocator's
-    /// map and the table's map are nearly equal, and share their equal leaves. Each change makes a
-    /// private copy of a leaf, and this job shares the equal ones again.
+    /// map is nearly equal to the map of the blocks that records refer to. The two share their
+    /// equal *leaves*, which are pieces of 65,536 blocks. Each change makes a private copy of a
+    /// leaf, and this job shares the equal ones again.
     fn share_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let last = &core.saved.last;
         if core.volumes.is_shared(last.sequence) {

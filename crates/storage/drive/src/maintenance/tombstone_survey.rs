@@ -1,5 +1,9 @@
 //! [`TombstoneSurvey`]: walks over new tombstones in the background, so that even the first listing
 //! after a mass delete finds them in [`crate::lsm::layers::deleted::DeletedRanges`].
+//!
+//! That cache has the ranges of deleted keys that listings can skip. A *survey* reads the new
+//! tombstones of one bucket. A *tick* is one call of the drive's maintenance timer, which fires
+//! five times a second.
 
 use bytes::Bytes;
 

@@ -2,8 +2,9 @@
 //! them to the healer.
 //!
 //! The bytes of such an *unlocated* shard are still on the drive, where a salvage can find them.
-//! The census and the tally (see `recount`) would free those bytes, so both wait until each of
-//! those entries is healed or deleted (INV-FILL-2).
+//! The *census* and the *tally*, two scans that correct reference counts and used space (see
+//! `recount`), would free those bytes, so both wait until each of those entries is healed or
+//! deleted (INV-FILL-2).
 
 use bytes::Bytes;
 use holdfast_drive_api::CorruptRange;
@@ -25,7 +26,7 @@ const UNCOUNTED: u64 = 1 << 40;
 /// Repeats passes over all registers, until a pass finds no entry with an unlocated shard.
 #[derive(Default)]
 pub(crate) struct UnlocatedShards {
-    /// The drive's ranges when the pass began.
+    /// The drive's corrupt ranges when the pass began.
     ranges: Vec<CorruptRange>,
     /// Where the pass continues; `None` after its end.
     next: Option<Bytes>,
@@ -58,7 +59,7 @@ impl UnlocatedShards {
             return self.check_page(core, &start).map(ShardNeed::Unknown);
         }
         let Some(register) = &self.lacking else {
-            // The entries of a range that is not filled yet are unknown.
+            // The entries of a range that is not refilled yet are unknown.
             let is_open = self.ranges.iter().any(CorruptRange::is_unfilled);
             return Ok(if is_open { ShardNeed::Needed } else { ShardNeed::Unneeded });
         };
@@ -136,7 +137,8 @@ fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, R
 }
 
 /// Whether an unlocated shard's reference count still has to be set to [`UNCOUNTED`]. A drive that
-/// keeps no intact keys never needs that, because its recount restores the counts.
+/// voids its corrupt ranges as a whole (see `Core::keeps_intact_keys`) never needs that, because
+/// `recount` then restores the counts.
 fn is_uncounted(core: &Core, operation: OperationId) -> Result<bool, Rejection> {
     Ok(core.keeps_intact_keys() && core.table.location(operation)?.0.references < UNCOUNTED / 2)
 }

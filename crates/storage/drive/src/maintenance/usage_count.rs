@@ -1,6 +1,9 @@
 //! [`UsageCount`]: counts the usage and the footprints (see `Table::footprints`) of all buckets in
 //! the background when those counts are unknown. That is the case after corruption, and when the
 //! manifest has no counts.
+//!
+//! A *footprint* explains the space that a bucket takes beyond its size and the usual parity. A
+//! *tick* is one call of the drive's maintenance timer, which fires five times a second.
 
 use holdfast_types::BucketPhase;
 

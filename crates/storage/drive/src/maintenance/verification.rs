@@ -1,4 +1,5 @@
-//! [`Verification`]: checks the shards that a reader, the scrub or a move has reported as corrupt.
+//! [`Verification`]: checks the shards that a reader, the scrub or a move between volumes has
+//! reported as corrupt.
 //!
 //! The drive does not trust the report. It queues the shard as a *suspect*, and a job on an I/O
 //! thread reads every block of it:

@@ -1,4 +1,8 @@
 //! Opens a stopped drive, and keeps track of what its damage may hide.
+//!
+//! The *tail* is the part of the log that the sorted runs do not cover. A *search* reads whole
+//! segments or volumes to find what damage hides. A *lost range* is a range of keys whose records
+//! may be unreadable.
 
 use std::{
     cell::{OnceCell, RefCell},

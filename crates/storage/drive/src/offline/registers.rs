@@ -80,7 +80,8 @@ impl<'a> OfflineRegisters<'a> {
         add_lost(&mut self.lost.borrow_mut(), self.recorded, range);
     }
 
-    /// Whether a completed refill has replaced this state of the key (INV-FILL-1).
+    /// Whether a completed repair of a corrupt range has replaced this state of the key
+    /// (INV-FILL-1).
     fn is_void(&self, key: &[u8], position: Lsn) -> bool {
         self.recorded.voids(key, position)
             && self.recorded.first_unfilled_in(key, Some(&behind(key))).is_none()

@@ -24,7 +24,8 @@ use crate::{
 /// little.
 const CACHE_BYTES: usize = 256 << 10;
 
-/// The size of a read while a run's separators are rebuilt from its blocks.
+/// The size of a read while a run's *separators* (the lower bound of each block's keys) are rebuilt
+/// from its blocks.
 const READ_BYTES: usize = 256 << 10;
 
 /// The runs of a drive.

@@ -1,4 +1,4 @@
-//! Reads the log after the runs. Unlike a replay, it continues after a gap.
+//! Reads the log after the runs. Unlike a replay, it continues after a missing or corrupt batch.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The manifest's facts, brought up to date with the log.
+/// The manifest's drive-wide state, brought up to date with the log.
 #[derive(Default)]
 pub(super) struct OfflineTail {
     pub facts: DurableFacts,

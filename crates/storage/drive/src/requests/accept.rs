@@ -1,5 +1,8 @@
 //! The requests that change registers and bucket stamps: Accept, Install, Settle, Purge and
 //! `InstallBucket`.
+//!
+//! The *reserve* is the space of the file system that is kept free for deletes, repairs and
+//! maintenance (see `state::room`).
 
 use holdfast_drive_api::{
     Accept, DriveReply, Guard, Install, Purge, Scope, Settle, SettleBatch, SettleItem, ShardSource,
@@ -63,7 +66,7 @@ impl DecideKey for Accept {
         }
         core.check_write_backlog()?;
         // Completing a multipart upload may use the space reserve, because it only refers to parts
-        // that are stored already. If it were refused, the upload would stay frozen for this
+        // that are stored already. If it were refused, the upload would stay locked by this
         // completion, and could not be aborted for a while.
         let is_completion = self.guard.is_some() && !entry.parts.is_empty();
         // An adoption that adds no shard may use the reserve too, because reads, listings and
@@ -105,7 +108,8 @@ impl DecideKey for Install {
         basis: &mut BasisBatch,
     ) -> DriveDecision {
         let decision = install_entry(self, derived, core, basis);
-        // Discard an unused upload now. Otherwise, it would occupy its blocks until it expires.
+        // Discard an unused *upload* (a shard that was streamed in advance) now. Otherwise, it
+        // would occupy its blocks until it expires.
         if let ShardSource::Upload(handle) = self.source
             && is_last_attempt(self, &decision)
             && core.uploads.find(handle).is_some_and(|up| up.operation == self.entry.operation)
@@ -188,7 +192,8 @@ impl DecideKey for Settle {
 }
 
 /// Settles the items whose data is in memory, and then waits once for the lookups of all others.
-/// When the batch is decided again, the items that are already settled change nothing (INV-WAIT-1).
+/// When the request is evaluated again, the items that are already settled change nothing
+/// (INV-WAIT-1).
 impl Decide for SettleBatch {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         let quorum = admit_settle(core, &self.scope, self.set_size)?;

@@ -103,8 +103,8 @@ impl IncomingShard {
         Ok(self)
     }
 
-    /// Logs and applies an accepted or installed entry. Its upload, if any, becomes its shard.
-    /// `known` is the register as this decision has looked it up.
+    /// Logs and applies an accepted or installed entry. A shard that was streamed in advance
+    /// becomes the entry's shard. `known` is the register as the caller has looked it up.
     pub fn store(
         self,
         core: &mut Core,

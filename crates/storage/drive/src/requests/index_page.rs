@@ -35,7 +35,8 @@ impl Decide for ListIndex {
         let end = self.end.as_deref().unwrap_or(&[LOCATION_SPACE]).min(&[LOCATION_SPACE]);
         let page = core.table.layers.scan(&self.start, Some(end), limit)?;
         basis.add(page.basis);
-        // A range that is being refilled is a gap too: it has valid registers, but may lack others.
+        // A corrupt range that is being refilled is also reported as a gap in the page: it has
+        // valid registers, but may lack others.
         let mut gaps: Vec<Gap> = page.gap.into_iter().collect();
         let behind = page.next.as_deref().unwrap_or(end);
         gaps.extend(core.table.layers.corruption().open_in(&self.start, behind));

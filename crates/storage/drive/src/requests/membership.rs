@@ -28,7 +28,7 @@ use super::Decide;
 /// The maximum size of a membership document, which is enough for 16 drives with the longest paths.
 const MEMBERSHIP_BYTES_MAX: usize = 256 << 10;
 
-/// The membership state that exists only in memory. The durable part is in the table.
+/// The membership state that exists only in memory. The durable part is in the drive's `Table`.
 #[derive(Default)]
 pub(crate) struct DriveMembership {
     /// The epoch of the last document that was adopted since the drive opened. A different document
@@ -92,7 +92,7 @@ impl DriveMembership {
         Ok(())
     }
 
-    /// Adopts a membership and, in the same decision, reports the drive's highest ballots. The
+    /// Adopts a membership and, in the same atomic step, reports the drive's highest ballots. The
     /// reply waits until the epoch is durable.
     fn issue(&mut self, core: &mut Core, issue: &Issue, basis: &mut BasisBatch) -> DriveDecision {
         self.adopt(core, issue, basis)?;

@@ -1,5 +1,7 @@
 //! [`Parked`]: the requests and background work that cannot be decided yet.
 //!
+//! A *decision* is one attempt to process a request under the drive's lock.
+//!
 //! | The decision returns | The task is parked until |
 //! |---|---|
 //! | `Rejection::Waits` | A [`LoadJob`] on an I/O thread has loaded the missing data |
@@ -7,8 +9,8 @@
 //!
 //! The task is then decided again from the start, against the state at that time. Each such attempt
 //! is a *round*. This is safe because a decision that has to wait has logged only changes that can
-//! be repeated, such as a newer bucket stamp or a higher promise ceiling (INV-WAIT-1). Requests for
-//! the same key stay in order: while one is parked, the later ones wait in the key's *line*.
+//! be repeated, such as a newer bucket stamp or a higher limit on promises (INV-WAIT-1). Requests
+//! for the same key stay in order: while one is parked, the later ones wait in the key's *line*.
 //!
 //! A request fails with `Overloaded` if the drive's limit on parked requests or their bytes is
 //! reached, or after [`ROUNDS_MAX`] rounds. It fails with `TimedOut` at its deadline.

@@ -47,8 +47,8 @@ impl Decide for ListPending {
         loop {
             // Items in corrupt ranges are left out. The other drives list the same work.
             let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
-            // Advance the start after each page, so that a retry after a wait does not read the
-            // page again.
+            // Advance the key at which listings start (`FirstPending`) after each page, so that a
+            // retry after a wait does not read the page again.
             has_met_none = has_met_none && advance_first_pending(&mut core.table, space, &page);
             let register_at = if space == REPAIR_SPACE { 1 } else { 9 };
             // Request all registers together, so that one I/O job loads them.
@@ -112,9 +112,9 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
     Ok(DriveReply::Pending(pending))
 }
 
-/// Advances the start for future listings of `space` to the first item of `page`, or past an empty
-/// page. Call it only if no item precedes the page. Returns `true` if the page is known to be
-/// empty.
+/// Advances the start for future listings of `space`, one kind of pending item, to the first item
+/// of `page`, or past an empty page. Call it only if no item precedes the page. Returns `true` if
+/// the page is known to be empty.
 fn advance_first_pending(table: &mut Table, space: u8, page: &Page) -> bool {
     if page.gap.is_some() {
         return false;

@@ -1,4 +1,8 @@
 //! Scan: a page of a bucket's keys in order, each with its front or all its versions.
+//!
+//! A *gap* is a range that the drive cannot report because of corruption. A *deleted* key still has
+//! a tombstone or a delete marker, whereas a *removed* key has no register left, only a record that
+//! hides it in older runs. An *encoded key* is a register's key without the version at its end.
 
 use std::{ops::Range, sync::Arc};
 

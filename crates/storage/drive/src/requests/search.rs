@@ -1,10 +1,10 @@
 //! [`RunSearcher`]: searches the runs for a request before the drive is locked, on the caller's
 //! thread. Any number of callers can do that at once.
 //!
-//! The result only saves the decision some lookups. The decision still reads the memtable, and
-//! looks up whatever the result lacks. It ignores the result if a memtable was flushed or a corrupt
-//! range changed meanwhile (INV-SEARCH-1). A search can therefore simply stop at an error, or at a
-//! block that is not in memory.
+//! The result only saves some lookups in the *decision*, which processes the request under the
+//! lock. The decision still reads the memtable, and looks up whatever the result lacks. It ignores
+//! the result if a memtable was flushed or a corrupt range changed meanwhile (INV-SEARCH-1). A
+//! search can therefore simply stop at an error, or at a block that is not in memory.
 
 use bytes::Bytes;
 use holdfast_drive_api::DriveRequest;

@@ -120,7 +120,8 @@ impl DecideKey<ViewReply> for Prepare {
         found.state.promise = self.ballot;
         let remembers = remembers_since(&found.state, &drive, self.since);
         let view = KeyView { remembers, ..view_of(core, key, found, self.extent) };
-        // This lookup may park the request, so it must precede the promise (INV-WAIT-1).
+        // This lookup may make the request wait and start again, so it must precede the promise
+        // (INV-WAIT-1).
         let shards = InlineShards::of(core, &view, self.inline, basis)?;
         basis.add(core.raise_ceiling(self.ballot)?);
         core.promises.promise(key.clone(), self.ballot);
@@ -149,7 +150,7 @@ impl DecideKey<ViewReply> for Read {
     }
 }
 
-/// The reply about `extent`, from the registers that were read for it.
+/// The reply about the registers that `extent` selects, from those that were read.
 fn view_of(core: &Core, key: &[u8], found: KeyFound, extent: KeyExtent) -> KeyView {
     let mut view = found.state.into_view(core.promises.floor, core.counts_for(key), false);
     match extent {

@@ -1,5 +1,6 @@
-//! The checks that precede every decision: the set epoch, the bucket stamp, and whether the drive
-//! has joined its set. Also maintains the *promise ceiling*, a durable upper limit on all promises.
+//! The checks that precede the evaluation of a request: the set epoch, the bucket stamp, and
+//! whether the drive has joined its set. Also maintains the *promise ceiling*, a durable upper
+//! limit on all promises.
 
 use holdfast_drive_api::{DriveRequest, MemberRequest, Scope, Standing};
 use holdfast_register::{DriveContext, decide};

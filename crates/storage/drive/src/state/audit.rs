@@ -137,7 +137,8 @@ impl AuditCount {
         same("footprints of buckets", &kept.into_iter().collect(), &counted)
     }
 
-    /// Checks that the scrub's ledger equals the shards that the pass has not reached yet.
+    /// Checks that the scrub's count of unread shards equals the shards that its current pass has
+    /// not reached yet.
     fn compare_ledger(&self, table: &Table) -> Result<(), String> {
         if table.usage.scrub.phase != ScrubPhase::Shards {
             return Ok(());

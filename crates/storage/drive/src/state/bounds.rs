@@ -11,7 +11,7 @@ use holdfast_register::KeyState;
 use holdfast_types::{Ballot, VersionId};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The number of keys in one generation of the map. Both generations together take about 6 MB.
+/// The number of keys in each of the two maps, `newer` and `older`. Both together take about 6 MB.
 const KEYS_MAX: usize = 50_000;
 
 /// Ballots of the writes to existing versions.

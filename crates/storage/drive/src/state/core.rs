@@ -1,6 +1,9 @@
 //! [`Core`]: the state that all requests and background jobs of a drive share. It logs and applies
 //! records, sends replies once they are durable, and frees the space of dropped shards.
 //!
+//! The *table* is the drive's durable state (`state::table`). A reader *pins* a shard to keep it
+//! from being freed (see `pins`).
+//!
 //! A shard is *dropped* when a record removes its last reference or replaces its location. Its
 //! space is freed only after that record is durable and no reader has pinned it (INV-VOL-1).
 
@@ -60,7 +63,7 @@ pub(crate) struct DeviceSpaceState {
     /// Why the last attempt to prepare a log segment failed, such as a full disk or a lack of file
     /// descriptors. `None` if it succeeded.
     pub no_segment: Option<DiskErrorKind>,
-    /// Whether compaction was emptying a segment at the last tick.
+    /// Whether compaction was emptying a segment when the drive's maintenance last ran.
     pub is_compacting: bool,
 }
 
@@ -267,7 +270,7 @@ impl Core {
         let source = match &record.location {
             ShardLocation::None => return None,
             ShardLocation::Inline { segment, offset, len } => HeldLocation::Inline {
-                // A lost segment causes an error only when it is read.
+                // A missing or unreadable segment causes an error only when it is read.
                 file: self.log_files.lease(*segment),
                 offset: *offset,
                 len: u64::from(*len),
@@ -308,7 +311,8 @@ impl Core {
         decision.map_err(|stop| match stop {
             Rejection::Refused(refusal) => DriveError::Refused { drive: self.id(), refusal },
             Rejection::Failed(class, message) => DriveError::failed(self.id(), class, message),
-            // These requests should have been parked. If one was not, its sender retries.
+            // These requests should have been queued for a retry (`requests::parked`). If one was
+            // not, its sender retries.
             Rejection::Waits(_) | Rejection::WaitsForLogSegment => {
                 debug_assert!(false, "a request that must wait should have been parked");
                 let message = "it is waiting for its device";

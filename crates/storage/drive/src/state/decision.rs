@@ -25,7 +25,7 @@ impl Rejection {
         Self::Failed(ErrorClass::Invalid, message.into())
     }
 
-    /// Whether the request is to be parked and retried, instead of getting a reply now.
+    /// Whether the request is to be set aside and retried, instead of getting a reply now.
     pub(crate) const fn must_retry(&self) -> bool {
         matches!(self, Self::Waits(_) | Self::WaitsForLogSegment)
     }

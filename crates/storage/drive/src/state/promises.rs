@@ -1,7 +1,8 @@
 //! [`Promises`]: the drive's promises, and its memory of the operations that it recently accepted.
 //!
 //! A restart loses both, and that is safe. The drive then treats every key as promised at the
-//! durable promise ceiling, and replies "unknown" about operations from before [`Promises::since`].
+//! *promise ceiling*, a durable upper limit on all promises, and replies "unknown" about operations
+//! from before [`Promises::since`].
 
 use std::collections::HashMap;
 

@@ -1,7 +1,8 @@
 //! Free space on the device, and which writes may use it.
 //!
 //! A write is refused once the file system's free bytes fall below its *floor*, which here is not a
-//! ballot. Each floor is a share of the reserve, plus what a merge of all runs would write:
+//! ballot. Each floor is a share of the *reserve* (a configured number of bytes), plus what a merge
+//! of all runs would write:
 //!
 //! | floor | share of the reserve | what is refused below the floor |
 //! |---|---|---|
@@ -215,10 +216,10 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a range has been opened with its intact keys, but no manifest records that yet. The
-    /// previous release ignores the log record that opens such a range, so a rollback now would
-    /// lose new writes to it. This can be true only if the set has a single drive and the cluster
-    /// level is below `ClusterLevel::INTEGRITY`.
+    /// Whether a range has been opened while keeping its provably current keys, but no manifest
+    /// records that yet. The previous release ignores the log record that opens such a range, so a
+    /// rollback now would lose new writes to it. This can be true only if the set has a single
+    /// drive and the cluster level is below `ClusterLevel::INTEGRITY`.
     fn is_opening_range(&self) -> bool {
         let mut hidden = self.saved.last.corruption.of_data().filter(|range| range.is_hidden());
         self.options.is_only_drive

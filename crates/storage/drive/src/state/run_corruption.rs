@@ -1,9 +1,10 @@
 //! Handles corrupt blocks that the drive has found in its sorted runs (INV-RUN-1).
 //!
 //! A lookup, scan, merge or replay that hits a corrupt block reports the block's key range. The
-//! next tick logs a `Record::Corruption`, which hides that range. Nothing needs the block after
-//! that, and merges skip it once a manifest has the range. This module also removes the stale shard
-//! locations that a replay over a corrupt block can leave behind.
+//! drive's next round of maintenance logs a `Record::Corruption`, which *hides* that range:
+//! requests for its keys fail. Nothing needs the block after that, and merges skip it once a
+//! manifest has the range. This module also removes the stale shard locations that a replay over a
+//! corrupt block can leave behind.
 
 use holdfast_drive_api::{CorruptRange, Gap};
 use holdfast_types::OperationId;

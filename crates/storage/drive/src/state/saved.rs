@@ -110,7 +110,8 @@ pub(crate) struct Saved {
     pub last: Checkpoint,
     /// A replay from either manifest needs no log segment below this number.
     pub first_segment: u32,
-    /// The hidden ranges whose intact keys are in runs that both manifests name (INV-FILL-3).
+    /// The hidden ranges whose *intact keys* (those with provably current values) are in runs that
+    /// both manifests name (INV-FILL-3).
     pub copied: Vec<CorruptRange>,
     /// The total size of the newest manifest's runs.
     run_bytes: u64,

@@ -1,9 +1,9 @@
 //! Recomputes the usage of volume blocks and log segments when a drive opens with a corrupt
 //! manifest page.
 //!
-//! Both manifests share the pages that store this usage, so one bad sector can affect both. The
-//! usage at the manifest's log position follows from the shard locations in the runs, and replay
-//! then adds the later changes (INV-MANIFEST-2).
+//! A drive keeps two manifests. They share the *pages* that store this usage outside the manifest
+//! files, so one bad sector can affect both. The usage at the manifest's log position follows from
+//! the shard locations in the runs, and replay then adds the later changes (INV-MANIFEST-2).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -47,8 +47,8 @@ pub(crate) fn complete(
     if !manifests.lacks_blocks() && !manifests.lacks_segments() {
         return Ok(());
     }
-    // Only the table's layers are used here. They do not depend on the parity, so any value will
-    // do.
+    // The table is used only to scan the runs. That does not depend on the parity, so any value
+    // will do.
     let base = Arc::new(RunsBase::new(runs.clone()));
     let mut layers = Table::restore(checkpoint, base, holdfast_types::Parity::DEFAULT).layers;
     let uncounted = |cause: String| {

@@ -1,6 +1,9 @@
 //! Copy-on-write maps of taken blocks: [`VolumeBlocks`] for one volume, and [`RecordedBlocks`] for
 //! all.
 //!
+//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. A *run* is a
+//! range of consecutive blocks, not a sorted run.
+//!
 //! ```text
 //! RecordedBlocks -> groups of 64 volumes -> VolumeBlocks -> leaves of 65,536 blocks
 //!                   shared                   shared          shared

@@ -6,8 +6,8 @@
 //!   | register key blob (without version) | XXH3-128 of all before, 16 | zeros up to 4096
 //! ```
 //!
-//! Headers exist for salvage. Freed extents keep theirs, so a header never proves that its shard is
-//! live.
+//! Salvage and defragmentation use the headers to find the shard of an extent. Freed extents keep
+//! theirs, so a header never proves that its shard is live.
 
 use holdfast_types::{
     DriveId, Geometry, OperationId, RegisterKey, ShardIndex,

@@ -1,6 +1,9 @@
 //! [`FreeRunTree`]: a max segment tree that finds the first free run of a given length without
 //! scanning the volumes.
 //!
+//! A *free run* is a range of consecutive free 4 KiB blocks. A *leaf* is the part of a volume's
+//! allocation map that covers 65,536 blocks.
+//!
 //! The *room* of a volume's leaf is the length of its longest free run. The bottom row of the tree
 //! has one *slot* with the room of each leaf, in the order of the volumes.
 //!
@@ -62,7 +65,8 @@ impl FreeRunTree {
         true
     }
 
-    /// Updates the room of a leaf. The caller passes 0 for the leaves of a closed volume.
+    /// Updates the room of a leaf. The caller passes 0 for the leaves of a volume that is closed to
+    /// allocations.
     pub fn set(&mut self, volume: u32, leaf: usize, room: u32) {
         let at = self.firsts.partition_point(|first| first.1 < volume);
         let mut node = self.width + self.firsts[at].0 + leaf;

@@ -1,5 +1,8 @@
 //! Returns free blocks to the file system by punching holes, and allocates them again.
 //!
+//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. A *run* is a
+//! range of consecutive blocks, not a sorted run.
+//!
 //! ```text
 //! free --taken, then punched--> hole --fallocate--> free
 //! ```

@@ -1,6 +1,9 @@
 //! [`Leaf`]: records which of 65,536 consecutive blocks are taken, in the more compact of two
 //! forms.
 //!
+//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. A *run* is a
+//! range of consecutive blocks, not a sorted run.
+//!
 //! If long stretches are taken or free, as on an empty or a full drive, a leaf is a list of taken
 //! runs of four bytes each. If it is fragmented by many small shards, it is a bitmap. The
 //! memory for tracking a drive's blocks therefore depends on the stored data, not on the size of

@@ -1,5 +1,9 @@
 //! [`VolumeMaps`]: the allocator for the blocks of volumes. It does no I/O.
 //!
+//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. A *run* is a
+//! range of consecutive blocks, not a sorted run. A *leaf* is the part of a volume's allocation map
+//! that covers 65,536 blocks.
+//!
 //! Allocation is first fit: [`FreeRunTree`] finds the first leaf with a free run that is long
 //! enough, and that leaf finds its first such run. Blocks are therefore taken from the front, the
 //! last volumes tend to empty, and no allocation scans the whole drive. An allocated extent never
@@ -80,8 +84,9 @@ pub struct VolumeMaps {
 }
 
 impl VolumeMaps {
-    /// Creates the maps for volumes with these `lengths` in blocks, with the recorded blocks taken.
-    /// A volume that is too short for its recorded blocks is left out.
+    /// Creates the maps for volumes with these `lengths` in blocks, in which the *recorded* blocks
+    /// (those that the drive's records assign to shards) are taken. A volume that is too short for
+    /// its recorded blocks is left out.
     #[must_use]
     pub fn new(lengths: &[(u32, u32)], recorded: &RecordedBlocks) -> Self {
         let mut all = Self::default();

@@ -1,7 +1,8 @@
 //! [`Fullness`]: tracks how full the volumes are, and chooses the volume to remove or to empty. It
 //! does no I/O, and is updated at each change, so that no query has to scan all volumes.
 //!
-//! The parameter `tight` means that the file system has no space for another volume.
+//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. The parameter
+//! `tight` means that the file system has no space for another volume.
 //!
 //! INV-VOL-3: the volume with the highest number is never chosen. The next volume's number is
 //! derived from that number, so no number is used twice. That volume also serves as the

@@ -56,7 +56,7 @@ impl Medium {
 /// A shard's location, held against reuse. Extents are released by dropping the [`ShardReader`]
 /// that owns this value, not by dropping the value itself.
 pub(crate) enum HeldLocation {
-    /// In a segment of the log; `file` is a lease of that segment.
+    /// In a segment of the log; `file` keeps that segment from being reused.
     Inline { file: Arc<dyn DiskFile>, offset: u64, len: u64 },
     /// In volumes.
     Extents { volumes: Arc<VolumeSet>, extents: Vec<Extent>, len: u64 },
@@ -338,8 +338,9 @@ impl ShardReader {
         file.try_read_at(at, buffer.as_mut()).ok()?.then(|| buffer.freeze())
     }
 
-    /// Verifies a block, and returns an excerpt with its own checksum. `None` if the block is
-    /// corrupt, or if the excerpt is empty, is the whole payload, or extends beyond the payload.
+    /// Verifies a block, and returns an *excerpt*, a range of its payload, with its own checksum.
+    /// `None` if the block is corrupt, or if the excerpt is empty, is the whole payload, or extends
+    /// beyond the payload.
     pub(crate) fn cut_excerpt(&self, block: u64, sealed: &[u8], excerpt: Excerpt) -> Option<Bytes> {
         let payload = open_block(&self.salt, block, sealed).ok()?;
         let is_proper = |part: &&[u8]| (1..payload.len()).contains(&part.len());

@@ -1,4 +1,5 @@
-//! The space limits of a [`VolumeSet`], and the closing and removal of its volumes.
+//! The space limits of a [`VolumeSet`], and the closing and removal of its volumes. A volume is
+//! *closed* if nothing may be allocated in it, because it is being emptied.
 
 use std::sync::atomic::Ordering;
 
@@ -23,8 +24,9 @@ impl VolumeSet {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Call this when an upload found no free run and growing the volumes failed with `error`. If
-    /// the error is a lack of space, [`Self::has_refused_upload`] becomes true.
+    /// Call this when an upload found no range of free blocks that is long enough, and growing the
+    /// volumes failed with `error`. If the error is a lack of space, [`Self::has_refused_upload`]
+    /// becomes true.
     pub(super) fn refused(&self, error: &DiskError) {
         if error.kind == DiskErrorKind::Full {
             self.upload_refused.store(true, Ordering::Relaxed);
@@ -108,8 +110,8 @@ impl VolumeSet {
         goes
     }
 
-    /// Stops allocations in a volume whose file is lost. Its shards count as corrupt when they are
-    /// read.
+    /// Stops allocations in a volume whose file is gone or corrupt. Its shards count as corrupt
+    /// when they are read.
     pub(super) fn lose(&self, volume: u32) {
         self.inner.lock().maps.remove(volume);
     }

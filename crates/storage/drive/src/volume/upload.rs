@@ -105,8 +105,8 @@ impl PortShared {
         }
     }
 
-    /// As [`Self::report`], for a disk call on one volume. If the error shows that the volume is
-    /// lost, allocations in that volume stop.
+    /// As [`Self::report`], for a disk call on one volume. If the error shows that the volume's
+    /// file is gone or corrupt, allocations in that volume stop.
     fn report_of(&self, volume: u32, error: &DiskError, fence: bool) -> DriveError {
         if error.means_corruption() {
             self.volumes.lose(volume);
@@ -247,7 +247,8 @@ impl VolumeUpload {
         Self { shared, header, extents: Vec::new(), at: 0, len: 0, assembler, announced, grows }
     }
 
-    /// An assembler for [`Self::write_blocks`], which may work on another thread.
+    /// Creates the assembler that turns arriving bytes into verified blocks for
+    /// [`Self::write_blocks`]. It may work on another thread.
     pub(crate) const fn assembler(&self) -> BlockAssembler {
         assembler_for(&self.header)
     }

@@ -1,5 +1,5 @@
-//! A call to another node. A large batch is sent as several messages, one after the other, and the
-//! reply to each message may arrive in parts.
+//! A *call*: a batch of requests to the drives of another node. A large batch is sent as several
+//! messages, one after the other, and the reply to each message may arrive in parts.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Connections to a peer, which count their bytes.
 //!
-//! A busy node replies late, but it still sends bytes, such as other replies and window updates. A
-//! node that is paused, cut off or stopped sends nothing. [`PeerActivity`] distinguishes the two
-//! cases by counting the traffic on all connections to the peer.
+//! A busy node replies late, but it still sends bytes, such as other replies and HTTP/2 window
+//! updates. A node that is paused, cut off or stopped sends nothing. [`PeerActivity`] distinguishes
+//! the two cases by counting the traffic on all connections to the peer.
 
 use std::{
     io,

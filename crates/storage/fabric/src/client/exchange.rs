@@ -276,7 +276,7 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
 
 const _: () = assert!(EXCHANGE_MESSAGE_BYTES_MAX > limits::CONTROL_MESSAGE_BYTES_MAX);
 
-/// Encodes the refusal of call `number` as a part of a frame.
+/// Encodes the refusal of call `number` for the stream (see `wire::sealed`).
 pub fn refused(number: u64, status: &Status) -> FramePart {
     let class = holdfast_proto::status::class_named(status).unwrap_or(ErrorClass::Internal);
     let error = holdfast_drive_api::DriveError::failed(

@@ -1,4 +1,8 @@
 //! [`RemoteNode`]: the drives of another node, over the fabric.
+//!
+//! A *call* is a batch of requests to drives. A *session* is the connections to the node, and the
+//! key from their handshake. The *link* keeps one session open. A *bulk connection* carries uploads
+//! and large reports.
 
 pub mod call;
 pub mod dial;
@@ -85,7 +89,8 @@ pub struct RemoteConfig {
     pub random: Arc<dyn Random>,
     /// The network.
     pub dialer: Arc<dyn Dialer>,
-    /// The chunk size that frames and windows are sized for. Chunks of other sizes work, too.
+    /// The chunk size that HTTP/2 frames and flow-control windows are sized for. Chunks of other
+    /// sizes work, too.
     pub read_chunk_bytes: usize,
     /// The progress marks that this process stores, if it has drives.
     pub progress: Option<Arc<dyn ProgressWitness>>,

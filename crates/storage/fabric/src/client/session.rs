@@ -1,4 +1,8 @@
 //! One session with one peer: its connections and its key.
+//!
+//! An *exchange* is a long-lived stream of *calls*, and a call is a batch of requests to drives. A
+//! *read stream* is a long-lived stream that carries many shard reads. A *bulk connection* carries
+//! uploads and large reports.
 
 use std::sync::{
     Arc,

@@ -1,7 +1,11 @@
-//! The server's side of an exchange. One task for each stream reads the calls, runs them on the
-//! drives concurrently, and sends results as they become ready, so a slow drive does not delay the
-//! results of others. Scans and large batches get their own tasks, so that executing and encoding
-//! them delays no other call of the peer.
+//! The server's side of an *exchange*, a long-lived stream of *calls*, each of which is a batch of
+//! requests to drives. One task for each stream reads the calls, runs them on the drives
+//! concurrently, and sends results as they become ready, so a slow drive does not delay the results
+//! of others. Scans and large batches get their own tasks, so that executing and encoding them
+//! delays no other call of the peer.
+//!
+//! A *frame* is one signed message of the stream, with one or more calls or replies (see
+//! `wire::sealed`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,7 +44,7 @@ use super::{
     streams::grpc_response,
 };
 
-/// Passes replies through, because they are already encoded as parts.
+/// Passes replies through, because they are already encoded for a frame.
 struct EncodedReplies;
 
 impl PartMaker for EncodedReplies {

@@ -1,5 +1,8 @@
 //! [`Host`]: the state that all connections of the fabric server share. It has the node's identity,
 //! its drives once they are open, the sessions of its peers, and the limits on their requests.
+//!
+//! An *exchange* is a long-lived stream of *calls*, and a call is a batch of requests to drives. A
+//! *read stream* is a long-lived stream that carries many shard reads.
 
 use std::sync::{Arc, OnceLock};
 

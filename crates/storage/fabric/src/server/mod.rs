@@ -1,7 +1,10 @@
 //! The server: a tower service that gives peers access to the drives of this node.
 //!
-//! It authenticates every request, and passes handshakes and `Startup` calls to tonic's generated
-//! servers. Exchanges, read streams and uploads are encoded and decoded by hand.
+//! An *exchange* is a long-lived stream of *calls*, and a call is a batch of requests to drives. A
+//! *read stream* is a long-lived stream that carries many shard reads.
+//!
+//! The server authenticates every request, and passes handshakes and `Startup` calls to tonic's
+//! generated servers. Exchanges, read streams and uploads are encoded and decoded by hand.
 
 pub mod exchange;
 pub mod first_messages;

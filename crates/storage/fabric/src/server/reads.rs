@@ -1,6 +1,7 @@
-//! The server's side of a read stream. The response's body polls all reads of the stream in turn,
-//! so blocks are read only when the connection can take them. A read that waits for its drive or
-//! for credit is skipped, and delays no other.
+//! The server's side of a *read stream*, a long-lived stream that carries many shard reads. The
+//! response's body polls all reads of the stream in turn, so blocks are read only when the
+//! connection can take them. A read that waits for its drive or for *credit* (the reader's
+//! permission to send more blocks) is skipped, and delays no other.
 
 use std::{
     collections::{HashMap, VecDeque},

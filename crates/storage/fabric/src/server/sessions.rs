@@ -21,8 +21,9 @@ const HANDSHAKES_MAX: usize = 65_536;
 /// refused. A session never has that many requests in flight.
 const WINDOW_CALLS: u64 = 65_536;
 
-/// The process that opened a session. Each open exchange or read stream holds a reference to this
-/// value, so the reference count shows whether the peer is connected.
+/// The process that opened a session. Each open *exchange* (stream of calls) or stream of shard
+/// reads holds a reference to this value, so the reference count shows whether the peer is
+/// connected.
 #[derive(Debug, Default)]
 pub struct SessionPeer {
     /// The name that it reports.

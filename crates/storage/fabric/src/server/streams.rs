@@ -43,7 +43,8 @@ where
     let (queue, outgoing) = mpsc::channel(MESSAGES_IN_FLIGHT);
     let mut draining = host.draining();
     let taking = async move {
-        // A draining node serves no Accept, so the sender has to continue without this node anyway.
+        // A node that is shutting down serves no Accept, so the sender has to continue without this
+        // node anyway.
         let drained = async { draining.wait_for(|draining| *draining).await.is_ok() };
         let reply = tokio::select! {
             reply = take(upload, count, messages) => reply,

@@ -17,8 +17,9 @@
 //! Other nodes do reply to a captured handshake, but the reply does not reveal the session's key.
 //! So only a request within a session proves that its sender is a peer.
 //!
-//! The first message authenticates a stream. The frames of an exchange and the commands of a read
-//! stream have their own MACs. Only TLS protects the other messages against tampering.
+//! The first message authenticates a stream. The messages (*frames*) of an *exchange*, which is a
+//! stream of calls, and the commands on a stream of shard reads have their own MACs. Only TLS
+//! protects the other messages against tampering.
 
 use hmac::{Hmac, KeyInit, Mac};
 use holdfast_types::limits;

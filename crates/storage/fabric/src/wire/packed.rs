@@ -1,5 +1,6 @@
-//! The packed form of calls that only accept, settle or read. A request is encoded and decoded once
-//! for all drives of the node.
+//! The *packed* form of a batch of requests that only accept, settle or read: a compact encoding
+//! that replaces one protobuf message for each request. A request is encoded and decoded once for
+//! all drives of the node.
 //!
 //! ```text
 //! request  drive 16 | kind u8 | body, unless it repeats the previous one | shard, for an Accept

@@ -1,5 +1,5 @@
-//! The packed form of the results of a packed call. Registers on which a node's drives agree are
-//! encoded and decoded once.
+//! The packed form of the results of a call whose requests were in the compact encoding of
+//! `packed`. Registers on which a node's drives agree are encoded and decoded once.
 //!
 //! ```text
 //! result    kind u8: the shard status of Accepted, Done, or a view | view

@@ -1,7 +1,7 @@
-//! The frames of an exchange, and of the commands on a read stream. A *part* is one call, reply or
-//! command. Whenever the stream can send, the queued parts, up to a size limit, are joined into one
-//! *frame*, which is one gRPC message. A frame's *seal* is the sender's time and a MAC, and is
-//! unrelated to the sealing of a register.
+//! The frames of an *exchange* (a stream of calls to drives), and of the commands on a stream of
+//! shard reads. A *part* is one call, reply or command. Whenever the stream can send, the queued
+//! parts, up to a size limit, are joined into one *frame*, which is one gRPC message. A frame's
+//! *seal* is the sender's time and a MAC, and is unrelated to the sealing of a register.
 //!
 //! ```text
 //! 0 | length u32 | 1: time fixed64 | 2: mac 32 bytes | 3: content = parts

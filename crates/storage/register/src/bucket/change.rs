@@ -116,7 +116,7 @@ pub struct BucketChange<E> {
     goal: BucketGoal,
     state: BucketStep<E>,
     rounds: u32,
-    /// Whether the current steps only settle the bucket, so that the goal is still to come.
+    /// Whether the current steps only settle the bucket, before the requested change begins.
     is_settling: bool,
 }
 

@@ -1,4 +1,5 @@
-//! [`FollowedBucket`]: the stamp that a machine's commands carry while their bucket changes.
+//! [`FollowedBucket`]: the bucket stamp that the commands of a state machine ([`crate::Machine`])
+//! carry while the bucket changes.
 //!
 //! If a drive refuses a command and names a newer stamp, the next round uses that stamp. A client's
 //! write must first be authorized and decided again under the new stamp. If that fails, the write
@@ -51,7 +52,7 @@ impl<E> FollowedBucket<E> {
         }
     }
 
-    /// The reason why the write may not continue. If set, the caller treats all drives as silent.
+    /// The reason why the write may not continue. If set, the caller acts as if no drive replied.
     pub const fn refused(&self) -> Option<&E> {
         self.refused.as_ref()
     }

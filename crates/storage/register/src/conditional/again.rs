@@ -1,4 +1,5 @@
-//! Retries a conditional write that lost drives, in an encoding that the remaining drives can hold.
+//! Retries a conditional write that lost drives, in an *encoding* (the numbers of data and parity
+//! shards) that the remaining drives can hold.
 
 use holdfast_types::{Ballot, Entry, OperationId};
 

@@ -2,9 +2,9 @@
 //! newest ones.
 //!
 //! A key may have any number of versions between the newest ones and the written one, so each
-//! ballot has two Prepares: the first for the versions down to the anchor, and the second for the
-//! written register. A promise covers the whole key, so the result of the first Prepare is still
-//! valid when the Accept is chosen (INV-VERSION-7).
+//! ballot has two Prepares: the first for the versions down to the *anchor* (the version that the
+//! subject names), and the second for the written register. A promise covers the whole key, so the
+//! result of the first Prepare is still valid when the Accept is chosen (INV-VERSION-7).
 
 use holdfast_types::{Ballot, Quorum, VersionId};
 

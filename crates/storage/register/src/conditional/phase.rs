@@ -40,7 +40,7 @@ pub(super) enum AfterAdoption {
     Kept,
     /// Decide again: the entry was another writer's open or thin head.
     Resolved,
-    /// The entry is a seal, so no trace of this write can be adopted. Decide again, unless the
-    /// write was overtaken or withdrawn.
+    /// The entry is a seal, so no entry that this write has left on a drive can be adopted. Decide
+    /// again, unless the write was overtaken, or its caller has withdrawn it.
     Sealed,
 }

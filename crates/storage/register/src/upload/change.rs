@@ -2,7 +2,8 @@
 //! upload.
 //!
 //! To *settle* an upload is to wait until no completion is in progress, and to end one that is
-//! overdue ([`SETTLE_AFTER_MICROS`]). It is unrelated to the Settle of a register.
+//! overdue ([`SETTLE_AFTER_MICROS`]). It is unrelated to the Settle of a register. A completion
+//! first *freezes* the upload, so that drives accept no more parts from clients.
 //!
 //! ```text
 //! part:     WritingPart --accepted--> PartWritten

@@ -1,5 +1,6 @@
 //! Selects the parts that form a completed object. The client names them by number, and each number
-//! is looked up on the drives that have frozen the upload.
+//! is looked up on the drives that have *frozen* the upload, and so accept no more parts from
+//! clients.
 //!
 //! The errors `InvalidPart` and `InvalidPartOrder` of S3's `CompleteMultipartUpload` arise here.
 
@@ -20,7 +21,7 @@ pub enum FreezeStatus {
     /// freeze could still accept a part that others accepted earlier, and so make it chosen after
     /// the parts were determined.
     By(HolderMask),
-    /// Another request treated the completion as overdue, or the upload has ended.
+    /// Another request treated the completion as timed out, or the upload has ended.
     Not,
     /// Too few drives replied, which does not prove that the upload is gone (INV-UPLOAD-5).
     Unheard {

@@ -55,8 +55,8 @@ pub enum SweepReply {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct RemainingPart {
     number: u16,
-    /// The operation that wrote the part. `None` while the register is unresolved: the remains of
-    /// a failed write may then hide the part that the object uses.
+    /// The operation that wrote the part. `None` while the register is unresolved: the entry of a
+    /// failed write may then hide the part that the object uses.
     operation: Option<OperationId>,
 }
 

@@ -1,5 +1,5 @@
 //! What simulations of whole nodes need from a [`SimDisk`]: latency, faults that require no
-//! knowledge of its files, and a digest for comparing runs.
+//! knowledge of its files, and a digest for comparing two runs of a simulation.
 
 use std::{ops::RangeInclusive, time::Duration};
 

@@ -116,7 +116,8 @@ fn flush_and_checkpoint(mut drive: Drive) {
     }
 }
 
-/// Receives the parts of a released drive, or `None` if there was no drive.
+/// Receives the [`DriveParts`] of a drive that was *released* (taken from its actor to be closed),
+/// or `None` if there was no drive.
 pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 
 /// The most requests to one drive that a caller processes on its own thread. For a larger batch,
@@ -136,7 +137,7 @@ pub struct DriveHandle {
     queue: Arc<ActorQueue>,
 }
 
-/// The batches on their way to a drive's actor.
+/// The batches of requests on their way to a drive's actor.
 #[derive(Default)]
 struct ActorQueue {
     len: AtomicUsize,
@@ -271,9 +272,9 @@ impl DriveHandle {
         Self { shared, queue: Arc::default() }
     }
 
-    /// Records a health check that is about to be queued. Returns how long an earlier health check
-    /// has waited without the actor taking any batch, or 0 if there is no such check. This needs no
-    /// lock.
+    /// Records a health check (a `Facts` request) that is about to be queued. Returns how long an
+    /// earlier health check has waited without the actor taking any batch, or 0 if there is no such
+    /// check. This needs no lock.
     pub(crate) fn begin_health_check(&self, now_micros: u64) -> u64 {
         let checked = &self.queue.checked_micros;
         let earlier = checked.compare_exchange(0, now_micros, Ordering::Relaxed, Ordering::Relaxed);

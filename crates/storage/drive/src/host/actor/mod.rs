@@ -75,11 +75,11 @@ pub(crate) struct OpenShard {
 }
 
 /// Takes the drive from its actor, so that it can be closed on a thread that may block. The actor
-/// refuses requests from then on, and stops when the last route to it is dropped.
+/// refuses requests from then on, and stops when the last copy of its address is dropped.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Release {
-    /// Gets the parts once no batch is being written.
+    /// Gets the drive and its threads once no log batch is being written.
     pub done: Released,
 }
 

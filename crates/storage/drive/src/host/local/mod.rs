@@ -5,7 +5,8 @@
 //! Work is limited here, because actor mailboxes give no back-pressure. There are permits for
 //! operations, for bytes on their way into the log, and for bytes of streams. A request holds its
 //! permits until the caller takes its reply or stops waiting, and fails with `Overloaded` if it
-//! does not get them in time. A *health check* is a `Facts` request.
+//! does not get them in time. A *health check* is a `Facts` request, which returns a drive's
+//! status. A *batch* here is the requests of one call.
 
 mod reading;
 mod uploading;

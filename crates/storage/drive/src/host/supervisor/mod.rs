@@ -96,8 +96,8 @@ pub struct NodeLimits {
     pub io_threads: usize,
     /// The minimum length of each of a drive's job queues: see [`Self::waiting_max`].
     pub io_depth: usize,
-    /// How long a drive's sled may make no progress before the drive stops using it. With `None`,
-    /// sled is not turned on, and listings use the sorted runs.
+    /// How long sled, the database of a drive's index, may make no progress before the drive stops
+    /// using it. With `None`, sled is not turned on, and listings use the sorted runs.
     pub index_timeout: Option<Duration>,
 }
 
@@ -168,10 +168,11 @@ struct SeatState {
     actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
     failures: u32,
-    /// Whether the next opening, and only that one, accepts a loss (INV-ACCEPT-1).
+    /// Whether the next opening, and only that one, uses the drive even if it has lost writes
+    /// (INV-ACCEPT-1).
     accepts_loss: bool,
-    /// Incremented at each opening, reseating and removal from service, so that late messages about
-    /// an earlier drive can be ignored.
+    /// Incremented at each opening, each [`Reseat`] and each removal from service, so that late
+    /// messages about an earlier drive can be ignored.
     incarnation: u64,
     /// The number of [`DirectoryHold`]s. A reopening waits until there is none, because it would
     /// overwrite the log that another thread is still writing.

@@ -45,8 +45,8 @@ pub enum SeatProblem {
     /// device failed once.
     #[default]
     Other,
-    /// Reopening does not help. For example, the drive died too often, belongs to another cluster,
-    /// or has an unknown format.
+    /// Reopening does not help. For example, the drive panicked too often, belongs to another
+    /// cluster, or has an unknown format.
     Lasting,
     /// The directory is missing or contains no drive.
     Blank,
@@ -108,7 +108,8 @@ impl From<DriveFault> for OpenRefusal {
 pub struct OpeningResult {
     /// The seat.
     pub seat: usize,
-    /// The seat's incarnation when the opening began.
+    /// The seat's change counter when the opening began. If it has risen since, the result is
+    /// outdated.
     pub incarnation: u64,
     /// The drive, or why there is none.
     pub result: Result<DriveParts, OpenRefusal>,

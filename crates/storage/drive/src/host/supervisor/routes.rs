@@ -131,7 +131,7 @@ impl SeatView {
         Self { drive: Some(drive), ..self }
     }
 
-    /// The facts to report when the drive itself cannot be asked.
+    /// The status to report when the drive itself cannot be asked.
     pub fn facts(&self) -> DriveFacts {
         DriveFacts {
             drive: self.drive.unwrap_or(DriveId::NIL),
@@ -240,7 +240,7 @@ impl NodeShared {
         Arc::clone(&self.routes.read())
     }
 
-    /// Whether every seat has a view, and none is being opened.
+    /// Whether every seat has a [`SeatView`], and none is being opened.
     pub fn is_settled(&self) -> bool {
         let settled = |seat: &Option<SeatView>| seat.as_ref().is_some_and(|seat| !seat.is_opening);
         self.routes().seats.iter().all(settled)

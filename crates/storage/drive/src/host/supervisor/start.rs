@@ -203,7 +203,7 @@ impl NodeHandle {
         tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
-    /// The facts of every seat, in the order of the configuration. A drive that does not reply
+    /// The status of every seat, in the order of the configuration. A drive that does not reply
     /// within `timeout` is listed as suspect, with only the supervisor's information.
     #[dyn_async]
     pub async fn drives(&self, timeout: Duration) -> Vec<DriveFacts> {

@@ -1,5 +1,8 @@
 //! The directory of a sled index. sled opens its files itself, so this module uses `std::fs`
 //! directly instead of the `Disk` trait.
+//!
+//! The *certificate* file stores the log position up to which the index is complete, and a digest
+//! of all its records.
 
 use std::{
     fmt,

@@ -1,7 +1,10 @@
 //! [`SledIndex`]: the index on a real disk. It is stored in sled, but verifies everything that sled
 //! returns (docs/internals/drive.md).
 //!
-//! It works around these problems of sled 0.34:
+//! The *certificate* stores the log position up to which the index is complete, and a digest of all
+//! its records.
+//!
+//! This module works around these problems of sled 0.34:
 //!
 //! - A flush is not an fsync, and `flush_async` deadlocks. [`MetaIndex::certify`] therefore flushes
 //!   and then syncs every file itself, and background flushes are off.

@@ -1,5 +1,8 @@
 //! [`ContestedBlocks`]: volume blocks that two shards seem to own after a replay past corrupt
 //! ranges.
+//!
+//! A *corrupt range* is a range of keys that the drive has lost to a corrupt block of a sorted run.
+//! A *location* is the record of where a shard is stored.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! [`CorruptRanges`]: the key ranges that a drive has lost to corrupt blocks of its sorted runs.
 //!
+//! An *item* is a key with its value, or with the record of its deletion. Its *log position* is the
+//! number of a batch.
+//!
 //! A drive that finds a corrupt block logs the range of keys that the block covers, from its
 //! separator (the lower bound of its keys) to that of the next block. From then on the drive does
 //! not need the block: requests for keys of the range fail, whatever other layers contain

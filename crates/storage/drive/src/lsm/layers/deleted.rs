@@ -1,5 +1,9 @@
 //! Skipping deleted keys in scans.
 //!
+//! An *encoded key* is a register's key without the version at its end. The *basis* of a value is
+//! the log batch that must be durable before a reply may depend on the value. A *cut* is the
+//! register at which a page ends a key's front, and leaves out the older versions.
+//!
 //! Tombstones cannot be purged while a drive of the set is offline, so millions may precede the
 //! first live key. [`DeletedRanges`] caches the ranges in which a scan found only tombstones. A
 //! [`LiveWalk`] is a scan that jumps over these ranges and adds new ones.
@@ -93,8 +97,8 @@ pub(crate) enum WalkItem {
     Deleted { start: Bytes, end: Bytes },
 }
 
-/// A walk over the registers of one bucket. It reports no gaps, so it must not be used while the
-/// drive has corrupt ranges.
+/// A walk over the registers of one bucket. It cannot report corrupt ranges, so it must not be used
+/// while the drive has any.
 pub(crate) struct LiveWalk {
     depth: Depth,
     /// Where the next step begins; `None` once the walk has reached its end.

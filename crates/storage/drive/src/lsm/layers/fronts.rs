@@ -1,5 +1,8 @@
 //! Reading the newest versions of keys from all layers, without the older ones behind them.
 //!
+//! The *base* is the layer below the memtables: the sorted runs and the index. There are two
+//! memtables while the older one is being written to a run.
+//!
 //! In a scan, the base decides where a front ends from its own content. If a memtable has deleted
 //! the version at that end, the merged front still ends there, before it reaches a live version.
 //! Such a short front is valid, because the reply tells the reader that older versions were left

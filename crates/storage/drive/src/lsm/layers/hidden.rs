@@ -129,7 +129,7 @@ impl Layers {
             return Ok(None);
         }
         // Keys that need no corrupt block are looked up normally. Their replay is then exact, so
-        // the drive can keep them as intact keys (INV-FILL-3).
+        // the drive can keep them when their range is opened (INV-FILL-3).
         match self.note_if_corrupt(self.base.get(key)) {
             Err(BaseError::Corrupt(_)) if self.is_met(key) => Ok(None),
             other => other,

@@ -1,4 +1,5 @@
-//! [`KeyOrder`]: the numbers of a memtable's slots, sorted by their keys.
+//! [`KeyOrder`]: the numbers of a memtable's *slots*, each of which stores one key and its value,
+//! sorted by key. The list is divided into short *leaves*.
 //!
 //! The keys of a bucket share long prefixes, and reading a key is a cache miss. Each leaf therefore
 //! stores, for each key, the four bytes that follow the leaf's common prefix. This module calls

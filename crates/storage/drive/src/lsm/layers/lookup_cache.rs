@@ -2,6 +2,10 @@
 //! registers, and all others. Once the decision has written any key of one kind, lookups of that
 //! kind search the memtables first, and use the cached result only if no memtable has the key.
 //!
+//! A *decision* is one attempt to process a request under the drive's lock. The *base* is the layer
+//! below the memtables: the sorted runs and the index. An *encoded key* is a register's key without
+//! the version at its end.
+//!
 //! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
 //! record is in the log, it must be applied without waiting for the device.
 

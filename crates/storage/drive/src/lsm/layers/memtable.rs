@@ -1,5 +1,10 @@
 //! [`Memtable`]: the net effect of the log's tail on each key, with a hash index and a sorted
 //! index.
+//!
+//! Each key and its entry occupy a numbered *slot*. A *space* is all keys with the same first byte.
+//! An *unsettled item* is the pending item of an unsettled head. A *removal* is the record of a
+//! deleted key, which hides the key's values in older runs. An *encoded key* is a register's key
+//! without the version at its end.
 
 use std::{
     collections::BTreeSet,

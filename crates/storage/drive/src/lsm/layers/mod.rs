@@ -1,6 +1,11 @@
 //! [`Layers`]: reads the memtable, the flushing memtable and the [`Base`] as one ordered map, in
 //! which the newest layer that has a key wins (docs/internals/drive.md).
 //!
+//! The *base* is the layer below the memtables: the sorted runs and the index. A *decision* is one
+//! attempt to process a request under the drive's lock. The *basis* of a value is the log batch
+//! that must be durable before a reply may depend on the value. A *removal* is the record of a
+//! deleted key, which hides the key's values in older runs.
+//!
 //! Once replay is over, lookups never wait for the device. If the base lacks something in memory,
 //! they return [`BaseError::Waits`], and the request is decided again after an I/O thread has
 //! loaded it.
@@ -115,7 +120,7 @@ impl Page {
     }
 
     /// Ends the page at `next`, and adds the removed keys of the base's page `below`. All of them
-    /// are counted, but only the marks before `next` are kept.
+    /// are counted, but only the elements of `removed_marks` before `next` are kept.
     fn end_at(mut self, next: Option<Bytes>, below: &DecodedPage) -> Self {
         let is_inside = |(key, _): &&(Bytes, usize)| next.as_ref().is_none_or(|next| key < next);
         self.removed += below.removed.count;

@@ -1,7 +1,11 @@
 //! The short path of a listing: a page of keys that are neither deleted nor versioned.
 //!
-//! The page borrows from the layers. Reading a register of a memtable causes several cache misses,
-//! and reference counting would make the CPU wait for each miss in turn.
+//! Such a page is *plain*. The *general path* handles all other pages. The *base* is the layer
+//! below the memtables: the sorted runs and the index. A *digested* page has only the input for a
+//! listing's digest, instead of decoded values.
+//!
+//! A plain page borrows from the layers. Reading a register of a memtable causes several cache
+//! misses, and reference counting would make the CPU wait for each miss in turn.
 
 use std::sync::Arc;
 

@@ -3,8 +3,9 @@
 //! Every Accept adds such an item, and its Settle removes it within about 100 ms. Their keys start
 //! with the time of the Accept, so a queue keeps them in order without the memtable's indexes.
 //!
-//! Each queued item has a later time than the one before it, and than all keys of its space in the
-//! indexes. The memtable keeps that true by moving items from the front into its indexes.
+//! Each queued item has a later time than the one before it, and than all keys of its *space* (the
+//! keys with the same first byte) in the indexes. The memtable keeps that true by moving items from
+//! the front into its indexes.
 
 use std::{
     collections::VecDeque,

@@ -71,7 +71,7 @@ const FORM_ORDERED: u8 = b'7';
 /// The first form with patches.
 const FORM_PATCHES: u8 = b'6';
 
-/// The first form in which corrupt ranges have an epoch and a standing.
+/// The first form in which corrupt ranges have an epoch and a state (hidden, open or filled).
 const FORM_STANDING: u8 = b'5';
 
 /// The oldest form that is read.

@@ -1,5 +1,9 @@
-//! The manifest: the runs, allocated blocks and facts that make up a drive's state up to a position
-//! of its log (docs/internals/drive.md).
+//! The manifest: the runs, allocated blocks, counters and floors that make up a drive's state up to
+//! a position of its log (docs/internals/drive.md).
+//!
+//! A *page* is a piece of a volume's allocation bitmap, or of the table of log segments. A *patch*
+//! lists later changes to bitmap pages. Both are stored in *slots*, which are fixed-size ranges of
+//! a file.
 //!
 //! This module owns the files and their encoding (docs/internals/format/index.md). The drive
 //! supplies their content as a [`Checkpoint`].

@@ -1,6 +1,10 @@
 //! Reads the allocation bitmaps of the volumes from their [`super::pages`] and patches when a drive
 //! opens.
 //!
+//! A *page* is 32 KiB of a bitmap, and a *patch* lists later changes to pages. Both are stored in
+//! *slots*, which are fixed-size ranges of one file. In memory, a page becomes *leaves* of 65,536
+//! blocks each.
+//!
 //! A full 15 TB drive has 14,000 pages, or 460 MB. They are read in slot order, many at a time. The
 //! reads bypass the page cache, because filling it would cost more CPU than building the bitmaps.
 

@@ -1,6 +1,10 @@
 //! The scrub of the retained manifests and of the pages and patches that they refer to. Both
 //! manifests share the pages and patches, and nothing else reads them while the drive runs. The
 //! next manifest rewrites corrupt ones from the state in memory.
+//!
+//! A drive retains its two newest manifests. A *page* is a piece of a volume's allocation bitmap,
+//! or of the table of log segments. A *patch* lists later changes to bitmap pages. Both are stored
+//! in *slots*, which are fixed-size ranges of a file.
 
 use std::collections::BTreeMap;
 

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A page holds the segments whose number divided by 1,024 equals its *group*. It is written to a
-//! slot of `manifest/segments` that no retained manifest refers to (INV-MANIFEST-1).
+//! *slot* (a fixed-size range) of `manifest/segments` that neither of the drive's two retained
+//! manifests refers to (INV-MANIFEST-1).
 
 use std::collections::{BTreeMap, BTreeSet};
 

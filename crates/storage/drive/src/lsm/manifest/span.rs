@@ -8,7 +8,7 @@ use crate::{
     volume::read::Medium,
 };
 
-/// The location and checksum of a page or patch.
+/// The location and checksum of a manifest's page or patch (see `pages` and `segments`).
 #[derive(Clone, Copy, Debug)]
 pub struct SlotSpan<'a> {
     /// The slots that hold its parts, in order.

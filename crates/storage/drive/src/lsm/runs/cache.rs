@@ -1,4 +1,4 @@
-//! Verified blocks in memory, within a byte budget shared by all runs of a drive.
+//! A cache of the verified blocks of sorted runs, with one byte budget for all runs of a drive.
 
 use std::collections::{HashMap, VecDeque};
 

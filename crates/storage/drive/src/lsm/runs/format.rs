@@ -1,5 +1,8 @@
 //! The encoding of a run (docs/internals/format/index.md).
 //!
+//! A block's *separator* is the lower bound of its keys. A *removal* is the record of a deleted
+//! key, which hides the key's values in older runs.
+//!
 //! ```text
 //! file   | block 0 | block 1 | ... | separators | filter | copies, on a single drive | footer 160
 //! block  | item ... | checksum 16 |

@@ -1,8 +1,8 @@
-//! The items of a corrupt range that are provably current (INV-FILL-3).
+//! The items (keys with their values) of a corrupt range that are provably current (INV-FILL-3).
 //!
 //! An item is current if a lookup reaches it without needing a corrupt block: either the item is in
-//! a run that is newer than the damaged ones, or the filter of each newer, damaged run excludes its
-//! key.
+//! a run that is newer than the damaged ones, or the Bloom filter of each newer, damaged run
+//! excludes its key.
 //!
 //! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
@@ -30,7 +30,7 @@ impl RunSet {
     }
 
     /// The newest readable value of each key. A value may be outdated, because a corrupt block may
-    /// have held a newer value or a removal.
+    /// have held a newer value or the key's deletion.
     pub(crate) fn readable_items(
         &self,
         start: &[u8],

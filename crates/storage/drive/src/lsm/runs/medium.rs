@@ -1,5 +1,9 @@
 //! Verifies a run by reading it from the medium, past all caches. The scrub does this, and so does
 //! the writer of a new run before anything that the run replaces is deleted (INV-RUN-2).
+//!
+//! A block's *separator* is the lower bound of its keys. A run's *frame* is its separators, its
+//! Bloom filter and its footer. Only a drive that is alone in its set stores second *copies* of the
+//! separators and of some blocks (see `spare`).
 
 use crate::device::{DiskError, DiskErrorKind, bad_sectors::tried};
 

@@ -1,5 +1,6 @@
-//! The separators of a run, read from its file for each lookup. A salvage opens the drives of a
-//! whole cluster on one machine, so it cannot keep them in memory as a node does.
+//! The *separators* of a run (the lower bound of each block's keys), read from its file for each
+//! lookup. A salvage opens the drives of a whole cluster on one machine, so it cannot keep them in
+//! memory as a node does.
 
 use std::sync::{
     Arc,
@@ -66,7 +67,7 @@ impl PagedSeparators {
         }
     }
 
-    /// Takes the next piece of the section. Returns false if it is malformed.
+    /// Takes the next piece of the stored separators. Returns false if it is malformed.
     pub(super) fn take(&mut self, piece: &[u8]) -> bool {
         self.rest.extend_from_slice(piece);
         let mut rest = &self.rest[..];

@@ -1,4 +1,9 @@
 //! [`Run`]: one open run, and [`RunCursor`] over its items.
+//!
+//! A block's *separator* is the lower bound of its keys. A run's *frame* is its separators, its
+//! Bloom filter and its footer. A *removal* is the record of a deleted key, which hides the key's
+//! values in older runs. A *probe* is the hash of a key for the filter. `spare` describes the
+//! second *copies* that some runs have.
 
 use std::sync::{
     Arc,

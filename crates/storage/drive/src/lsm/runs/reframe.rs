@@ -1,4 +1,5 @@
-//! Rebuilds a run's separators and filter from its blocks, if its footer or separators are corrupt.
+//! Rebuilds a run's *separators* (the lower bound of each block's keys) and its Bloom filter from
+//! its blocks, if its footer or separators are corrupt.
 //!
 //! Blocks are contiguous from offset 0, and each ends with a checksum that covers its number. A
 //! block therefore ends after the first item that is followed by the checksum of the bytes so far.

@@ -1,8 +1,9 @@
 //! Removals in sorted runs: which of them a merge can drop, and when dropping them is worth a
 //! merge.
 //!
-//! A removal only hides the items of its key in older runs. Scans have to read past it and past
-//! those items, so a run with many removals is merged before its size tier requires it.
+//! A *removal* is the record of a deleted key. It only hides the items of its key in older runs.
+//! Scans have to read past it and past those items, so a run with many removals is merged before
+//! its size tier requires it.
 
 use std::{
     ops::Range,
@@ -41,8 +42,9 @@ pub(crate) struct RemovalLoad {
     pub needless: u64,
 }
 
-/// Chooses a window of adjoining runs whose removals pay for its merge, at [`BYTES_PER_REMOVAL`]
-/// each. It prefers the window that starts at the newest run, and then the longest.
+/// Chooses a *window* (a range of adjoining runs) whose removals pay for its merge, at
+/// [`BYTES_PER_REMOVAL`] each. It prefers the window that starts at the newest run, and then the
+/// longest.
 ///
 /// In a window's oldest run, only the removals that scans have found to hide nothing are counted,
 /// because the merge would keep the others. A removal therefore pays at most once for each run that

@@ -1,5 +1,5 @@
-//! Reads a *section* of a run, which is its separators or its filter, in pieces. A section grows
-//! with the run, and only the file's length limits it.
+//! Reads a *section* of a run, which is its separators (the lower bound of each block's keys) or
+//! its Bloom filter, in pieces. A section grows with the run, and only the file's length limits it.
 //!
 //! These reads bypass the page cache. An open run keeps its sections in memory anyway, and filling
 //! the cache would cost more CPU time than all the rest of opening the run.

@@ -1,4 +1,8 @@
 //! [`RunSet`]: the runs of a drive as one ordered map. [`MergeIter`] iterates over several runs.
+//!
+//! A *removal* is the record of a deleted key, which hides the key's values in older runs. An
+//! *item* is a key with its value or its removal. A *corrupt range* is a range of keys that the
+//! drive has lost to a corrupt block of a sorted run.
 
 use std::sync::Arc;
 
@@ -149,7 +153,8 @@ impl RunSet {
     }
 
     /// Calls `take` with each register of one key, from version `from` on, until `take` returns
-    /// false. `prefix` is the encoded key. Runs whose filters exclude the key are not read.
+    /// false. `prefix` is the registers' key without the version at its end. Runs whose filters
+    /// exclude the key are not read.
     ///
     /// # Errors
     /// As [`Self::get`].

@@ -1,5 +1,6 @@
-//! The second copy of a run's separators, and of the blocks whose loss would hide *cluster
-//! records*: buckets and cluster documents. Only a drive that is alone in its set writes it.
+//! The second copy of a run's *separators* (the lower bound of each block's keys), and of the
+//! blocks whose loss would hide *cluster records*: buckets and cluster documents. Only a drive that
+//! is alone in its set writes it.
 //!
 //! The copy has the checksums of the original, so it can never be outdated (INV-RUN-1). It is
 //! stored between the filter and the footer, where older releases do not look.

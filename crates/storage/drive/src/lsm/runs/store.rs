@@ -1,8 +1,9 @@
 //! [`RunStore`]: writes, merges, swaps and removes the run files of one drive.
 //!
 //! Writing and merging are slow and belong on I/O threads, while swapping the set of runs is quick.
-//! A new run serves reads as soon as it is installed. The files of merged runs are removed once no
-//! retained manifest refers to them and no reader holds them ([`RunStore::collect`]).
+//! A new run serves reads as soon as it is added to that set. The files of merged runs are removed
+//! once neither of the drive's two retained manifests refers to them and no reader holds them
+//! ([`RunStore::collect`]).
 
 use std::sync::{
     Arc,
@@ -246,7 +247,8 @@ impl RunStore {
         removed.map(|()| retired.len())
     }
 
-    /// The memory of the separators, filters and cached blocks, in bytes.
+    /// The memory of the runs' block indexes (`separators`), Bloom filters and cached blocks, in
+    /// bytes.
     #[must_use]
     pub fn resident_bytes(&self) -> usize {
         let runs: usize = self.set().runs().iter().map(|run| run.resident_bytes()).sum();

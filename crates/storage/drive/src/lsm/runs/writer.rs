@@ -1,4 +1,7 @@
 //! [`RunWriter`]: writes a run from items in key order.
+//!
+//! A block's *separator* is the lower bound of its keys. A *section* is the list of separators or
+//! the Bloom filter.
 
 use std::{ops::Range, sync::Arc};
 

@@ -156,8 +156,8 @@ impl Checkpoints {
             // No segment is recycled until a manifest says that segment numbers are in log order.
             || !last.log.is_ordered
             || last.corruption != *table.layers.corruption()
-            // Filled ranges are retired only after a manifest has the result of the tally, which
-            // recomputes the drive's counters.
+            // Filled ranges are removed from the drive's list only after a manifest has the result
+            // of the tally, which recomputes the drive's counters.
             || (!last.corruption.is_empty() && table.tallied.is_some_and(|at| at >= last.log.batch))
     }
 

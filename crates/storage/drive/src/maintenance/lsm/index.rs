@@ -1,5 +1,7 @@
 //! [`IndexUpkeep`]: schedules the jobs that open the index and, if it cannot be trusted, rebuild
 //! it. Checkpoints do not wait for these jobs.
+//!
+//! The *index* is a disposable copy of some keys of the sorted runs, which speeds up scans.
 
 use crate::state::core::Core;
 
@@ -59,7 +61,7 @@ impl IndexUpkeep {
     }
 
     /// Notes that a rebuild has ended. A failed one is retried only when the drive next opens, or
-    /// when corrupt ranges are retired.
+    /// when repaired ranges are removed from the list of corrupt ones (`retirement`).
     pub fn rebuilt(&mut self, core: &Core) {
         assert!(self.is_rebuilding, "only a running index rebuild can complete");
         let has_failed = core.saved.store.keeper.wants_rebuild();

@@ -1,15 +1,17 @@
 //! [`Merges`]: plans and runs the merges of sorted runs.
 //!
-//! A merge takes one step in each tick, on an I/O thread, so even a large one does not delay
-//! writes. When its output is complete and has been read back from the medium, a manifest replaces
-//! the inputs with it. A failed merge keeps its inputs, and is retried after a growing pause.
+//! A merge takes one step in each tick of the drive's maintenance timer, on an I/O thread, so even
+//! a large one does not delay writes. When its output is complete and has been read back from the
+//! medium, a manifest replaces the inputs with it. A failed merge keeps its inputs, and is retried
+//! after a growing pause.
 //!
 //! Merges that differ in size by at least a factor of two run concurrently, as do checkpoints. Only
 //! a merge's manifest must wait for other jobs, because it is derived from the last stored one.
 //!
 //! Two rules limit the space that merges need (INV-SPACE-1). No run is an input of two merges, so
-//! together they write no more than the size of all runs. And a large merge is followed by an extra
-//! manifest, so that its inputs are deleted without waiting for the next checkpoint.
+//! together they write no more than the size of all runs. A large merge is also followed by an
+//! extra manifest, which displaces the older of the drive's two manifests, so that its inputs are
+//! deleted without waiting for the next checkpoint.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -50,8 +52,8 @@ pub(crate) struct Merges {
     /// The backoff after a manifest could not be stored.
     unnamed: RetryBackoff,
     /// The state in which planning last found nothing to merge: the change count of the runs, the
-    /// manifest's number, the number of runs to rewrite, and how often scans have read past
-    /// removals, in units of `REMOVALS_MIN`.
+    /// manifest's number, the number of runs to rewrite, and how often scans have read past the
+    /// records of deleted keys, in units of `REMOVALS_MIN`.
     last_empty_plan: Option<(u64, u64, usize, u64)>,
     /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,

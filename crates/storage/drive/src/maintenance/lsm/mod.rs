@@ -1,5 +1,8 @@
 //! [`LsmUpkeep`]: maintains the sorted runs, the manifests that list them, and the index.
 //!
+//! A *corrupt range* is a range of keys that the drive has lost to a corrupt block of a sorted run.
+//! Its *intact keys* are those whose values are provably current.
+//!
 //! | Module | Task |
 //! |---|---|
 //! | `checkpoint` | Writes the memtable to a new run |

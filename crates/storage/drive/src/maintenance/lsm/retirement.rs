@@ -1,5 +1,7 @@
 //! [`Retirement`]: removes refilled ranges from the drive's list of corrupt ranges.
 //!
+//! The *tally* is the scan that recomputes the drive's counters after corruption.
+//!
 //! The list is what makes a range's old records void, so a range must stay on it until no file has
 //! such a record (INV-FILL-1):
 //!

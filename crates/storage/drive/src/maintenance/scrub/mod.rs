@@ -72,7 +72,7 @@ const LOOK_BYTES: u64 = 4 << 20;
 /// The interval at which the book is logged, which limits the work that a restart repeats.
 const KEEP_MICROS: u64 = 10_000_000;
 
-/// The scrub's state in memory. Its durable state is the book, which is in the table.
+/// The scrub's state in memory. Its durable state is the book, which is in the drive's `Table`.
 #[derive(Default)]
 pub(crate) struct Scrub {
     /// Taken while a step is being planned or read.
@@ -293,7 +293,8 @@ impl Scrub {
         let is_known = corruption.knows(&met.into()) || !corruption.has_room();
         let starts_here = met.start <= *from;
         if !(is_known && starts_here) {
-            // The next tick records the range, and the scan then stops before it.
+            // The next tick of the drive's maintenance timer records the range, and the scan then
+            // stops before it.
             return;
         }
         let end = met.end.clone().filter(|end| end[..] < LOCATIONS_END[..] && end > from);

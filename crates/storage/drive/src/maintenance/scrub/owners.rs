@@ -3,7 +3,8 @@
 //! A shard's location names only the operation ID and no register, so finding the registers takes a
 //! scan of all of them. Corruption is rare, and one scan searches for all shards that were reported
 //! before it began. Each register that is found goes to `verification`, which checks the shard
-//! again with the entry's geometry and records its loss. A shard without a register is only logged.
+//! again with the entry's geometry and records its loss. A shard without a register is only
+//! reported in a log message.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -28,7 +29,8 @@ const WANTED_MAX: usize = 4096;
 /// The number of registers in one page of the scan.
 const PAGE: usize = 1024;
 
-/// The most registers that are passed to `verification` in one tick.
+/// The most registers that are passed to `verification` in one *tick* of the drive's maintenance
+/// timer.
 const ACCUSED_MAX: usize = 64;
 
 /// The corrupt shards that wait for a scan, and the registers that were found for earlier ones.
@@ -67,8 +69,9 @@ impl Owners {
         self.named.len().min(ACCUSED_MAX)
     }
 
-    /// Takes the next register whose shard is to be checked, with the token for that check. Returns
-    /// `None` if there is no such register, or if its check has to wait.
+    /// Takes the next register whose shard is to be checked, with a token that marks the check as
+    /// in progress until it is dropped. Returns `None` if there is no such register, or if its
+    /// check has to wait.
     pub(crate) fn next_named(
         &mut self,
         verification: &Verification,

@@ -1,4 +1,7 @@
 //! When the scrub begins a pass, and how fast it reads.
+//!
+//! A *pass* reads all live data once, in *steps*. A *tick* is one call of the drive's maintenance
+//! timer, which fires five times a second.
 
 use holdfast_drive_api::scrub::ScrubPhase;
 
@@ -44,8 +47,8 @@ pub(super) fn rate(core: &Core) -> u64 {
 }
 
 /// The size of the next step: one second's worth of bytes. A tick's worth would be too little,
-/// because a page of locations can take three ticks: one to look it up, one to read it, and one for
-/// the rest of its last shard.
+/// because a page of shard locations can take three ticks: one to look it up, one to read it, and
+/// one for the rest of its last shard.
 pub(super) fn step_budget(core: &Core) -> u64 {
     rate(core).clamp(*STEP_BYTES.start(), *STEP_BYTES.end())
 }

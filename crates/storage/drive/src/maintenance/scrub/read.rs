@@ -106,8 +106,8 @@ pub(crate) fn read_shards(
     ScrubStep::Shards { begun, cost, queue, corrupt, token }
 }
 
-/// Verifies a run's blocks, starting at block `at`. After the last one, it verifies the run's
-/// frame: its separators, filter and footer.
+/// Verifies a run's blocks, starting at block `at`. After the last one, it verifies the run's block
+/// index, Bloom filter and footer.
 pub(crate) fn read_run(
     begun: u64,
     budget: u64,

@@ -1,5 +1,9 @@
 //! Applies log records to the [`Table`], and keeps the reference counts, pending items and counters
 //! in step with the registers.
+//!
+//! A shard is *dropped* when a record removes its last reference or replaces its location. After
+//! corruption, the *census* is the scan that corrects reference counts, and the *tally* is the one
+//! that recomputes the counters and the used space.
 
 use bytes::Bytes;
 use holdfast_drive_api::CorruptRange;
@@ -304,9 +308,9 @@ impl Table {
             self.layers.put(key, Some(Value::Location(record)), basis, was_absent);
             return Ok(None);
         }
-        // A location that was unreadable counts as absent, but the code below still stores a
-        // removal for it. Otherwise, the location would reappear if its block of the sorted run
-        // became readable again (INV-FILL-3).
+        // A location that was unreadable counts as absent, but the code below still records its
+        // deletion. Otherwise, the location would reappear if its block of the sorted run became
+        // readable again (INV-FILL-3).
         if !was_absent && self.layers.is_hidden(&key) {
             // In a corrupt range, the count may be too low, so nothing is freed.
             return Ok(None);
@@ -461,8 +465,8 @@ impl Table {
         tally.as_mut().is_some_and(|tally| tally.compare(recorded, segments, self.batch))
     }
 
-    /// Ends the tally after its `Record::Tally` was applied. Returns the leaked extents, which the
-    /// caller must free once that record is durable.
+    /// Ends the tally after its `Record::Tally` was applied. Returns the extents that are allocated
+    /// but belong to no shard. The caller must free them once that record is durable.
     pub(crate) fn end_tally(&mut self) -> Vec<Extent> {
         self.usage.end_tally()
     }

@@ -13,11 +13,12 @@
 //!                                                 at
 //! ```
 //!
-//! Unlike the recount, the census only corrects existing locations. It cannot be part of the
-//! recount, because it must wait until all registers are refilled and the shards whose locations
-//! were lost are healed. Unlike the tally, it frees no space. It ends before the tally starts, so
-//! that the tally finds the blocks of the removed locations unreferenced. `maintenance::recount`
-//! runs all three walks, and explains why they are separate.
+//! Unlike the *recount*, which recreates lost shard locations, the census only corrects existing
+//! locations. It cannot be part of the recount, because it must wait until all registers are
+//! refilled and the shards whose locations were lost are healed. Unlike the *tally*, which
+//! recomputes the drive's counters, it frees no space. It ends before the tally starts, so that the
+//! tally finds the blocks of the removed locations unreferenced. `maintenance::recount` runs all
+//! three scans, and explains why they are separate.
 
 use std::collections::HashMap;
 

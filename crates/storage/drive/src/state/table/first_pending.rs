@@ -1,8 +1,8 @@
 //! [`FirstPending`]: the key at which a listing of each kind of pending item can start.
 //!
-//! A finished pending item leaves a removal behind until the runs are merged, so a busy drive has
-//! about one for each write. Workers list the pending items every second. Starting at the first
-//! live item saves them from reading the same removals each time.
+//! A finished pending item leaves a *removal* (a record of its deletion) behind until the runs are
+//! merged, so a busy drive has about one for each write. Workers list the pending items every
+//! second. Starting at the first live item saves them from reading the same removals each time.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
 //! [`Footprints`]: the [`Footprint`] of each bucket on this drive, and where its narrow versions
 //! are.
 //!
-//! Footprints are counted like the usage (see `bucket_usage`), but a separate walk restores them,
-//! because a manifest may contain the usage and no footprints.
+//! A *footprint* explains the space that a bucket takes beyond its size and the usual parity.
+//! Footprints are counted like the usage (see `bucket_usage`). When they are unknown, a separate
+//! *walk* over all objects restores them, because a manifest may contain the usage and no
+//! footprints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

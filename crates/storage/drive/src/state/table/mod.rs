@@ -103,7 +103,7 @@ impl Deref for HeldRegister {
 pub struct Table {
     /// The registers, shard locations and pending items, in the memtable and the runs.
     pub layers: Layers,
-    /// The drive's counters, floors, set epoch and standing.
+    /// The drive's counters, floors, set epoch and stage in joining its set.
     pub facts: DurableFacts,
     /// The membership document last adopted.
     pub membership: Bytes,
@@ -115,7 +115,8 @@ pub struct Table {
     pub usage: ShardSpaceUsage,
     /// How much each bucket contains.
     pub(crate) bucket_usage: UsageCounts,
-    /// The footprint of each bucket.
+    /// The sums that explain the space which each bucket takes beyond its size and the usual
+    /// parity.
     pub(crate) footprints: Footprints,
     /// The census, while one is in progress.
     pub census: Option<CensusWalk>,
@@ -128,7 +129,8 @@ pub struct Table {
     pub first_pending: FirstPending,
     /// Repair records that the healer has not seen yet.
     pub(crate) new_repairs: NewRepairs,
-    /// The batch that recorded the promise ceiling. Promises must wait for it.
+    /// The batch that recorded the durable upper limit on promises. Promises must wait for this
+    /// batch.
     pub ceiling_basis: u64,
     /// The batch that recorded the set epoch. Replies under that epoch must wait for it.
     pub epoch_basis: u64,
@@ -192,9 +194,10 @@ impl Table {
         table
     }
 
-    /// The registers of the encoded `key` that a decision about `extent` needs. If `extent` is a
-    /// single register, the result also has `null` and the newest version. Those two have the key's
-    /// highest ballots, unless [`crate::state::bounds::BallotBounds`] knows a higher one.
+    /// The registers of the encoded `key` that are needed to evaluate a request for `extent`. If
+    /// `extent` is a single register, the result also has `null` and the newest version. Those two
+    /// have the key's highest ballots, unless [`crate::state::bounds::BallotBounds`] knows a higher
+    /// one.
     ///
     /// # Errors
     /// If the lookup fails, or has to wait for the device.

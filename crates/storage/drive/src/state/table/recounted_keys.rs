@@ -1,8 +1,9 @@
 //! Applies `Record::Named`, which recreates the shard locations and pending items that follow from
 //! one register (INV-FILL-2).
 //!
-//! The recount (`maintenance::recount`) logs this record. Only keys in the corrupt ranges that are
-//! being recounted are recreated, and the functions here call those keys *counted*.
+//! The *recount*, a scan of all registers after corruption (`maintenance::recount`), logs this
+//! record. Only keys in the corrupt ranges that are being recounted are recreated, and the
+//! functions here call those keys *counted*.
 
 use bytes::Bytes;
 use holdfast_types::{OperationId, ShardIndex};
@@ -92,7 +93,8 @@ impl Table {
         }
         let (record, _) = self.register(register)?;
         for key in self.counted_pending(register, &record) {
-            // The item may exist already, so `facts.repairs` is left for the tally to correct.
+            // The item may exist already, so `facts.repairs` is left for a later scan (`tally`) to
+            // correct.
             self.put_pending(key.into(), false);
         }
         Ok(Vec::new())

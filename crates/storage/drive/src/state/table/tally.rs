@@ -11,11 +11,12 @@
 //!                                           at
 //! ```
 //!
-//! Unlike the recount and the census, the tally changes no shard location, and it is the only one
-//! that frees space. It cannot be part of the recount, because it must wait until all registers are
-//! refilled and the shards whose locations were lost are healed. It follows the census, if one is
-//! needed, so that it counts no location that the census removes. `maintenance::recount` runs all
-//! three walks, and explains why they are separate.
+//! The *recount* recreates lost shard locations, and the *census* corrects their reference counts.
+//! The tally changes no shard location, and is the only one of the three that frees space. It
+//! cannot be part of the recount, because it must wait until all registers are refilled and the
+//! shards whose locations were lost are healed. It follows the census, if one is needed, so that it
+//! counts no location that the census removes. `maintenance::recount` runs all three scans, and
+//! explains why they are separate.
 
 use std::collections::BTreeMap;
 
