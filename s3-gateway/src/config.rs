@@ -113,7 +113,7 @@ pub struct GatewayConfig {
     pub public_host: Option<String>,
     /// Whether the node has MinIO's settings. Requests to unknown hosts are then always path-style.
     pub is_for_minio: bool,
-    /// Counts requests and reports them to listeners.
+    /// Counts requests and reports them to live traces and the audit log.
     pub activity: Arc<Activity>,
     /// The length of a day in lifecycle rules. Tests shorten it.
     pub lifecycle_day: Duration,

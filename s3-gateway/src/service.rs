@@ -257,7 +257,8 @@ impl GatewayService {
         Arc::new(RequestFacts::of(parts, client, is_tls, self.now(), region))
     }
 
-    /// Stores the request's facts in its extensions, for all of its authorization decisions.
+    /// Stores the result of [`Self::facts`] in the request's extensions, for all of its
+    /// authorization decisions.
     fn attach_facts(&self, parts: &mut Parts) -> S3Result<()> {
         let info = parts.extensions.get::<Arc<RequestInfo>>();
         let info = info.ok_or_else(|| error::denied("AccessDenied", None, &[]))?;

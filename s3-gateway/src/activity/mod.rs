@@ -250,8 +250,8 @@ impl RequestActivity {
     /// As [`Self::name`], and also counts the request under its bucket.
     pub(crate) fn set_operation_and_bucket(&self, operation: &'static str, bucket: Option<&str>) {
         self.name(operation);
-        // Take a slot only once. A second slot could not be stored, and would count as in flight
-        // forever.
+        // Count the request under its bucket only once. A second `BucketSlot` could not be stored,
+        // and would count as in flight forever.
         let bucket = bucket.filter(|_| self.bucket.get().is_none());
         if let Some(place) = bucket.and_then(|bucket| self.all.buckets.place(bucket, operation)) {
             let _ = self.bucket.set(place);

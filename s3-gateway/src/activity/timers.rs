@@ -27,7 +27,7 @@ impl RequestTimers {
         Self { clock, queued, receiving, drives }
     }
 
-    /// Awaits `turn` and counts the time as queueing.
+    /// Awaits `turn`, which yields an admission permit, and counts the time as queueing.
     pub(crate) async fn queue<T>(&self, turn: impl Future<Output = T>) -> T {
         let began = self.clock.monotonic_micros();
         let turn = turn.await;

@@ -34,7 +34,7 @@ use crate::{
 pub struct KeptSetting {
     /// Its name in the store.
     pub setting: &'static str,
-    /// Its file in an archive.
+    /// Its file in the archives that `mc` exports.
     pub file: &'static str,
     /// Its field in MinIO's import report; `None` if that report has no field for the setting.
     pub field: Option<&'static str>,

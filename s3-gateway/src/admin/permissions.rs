@@ -213,7 +213,7 @@ impl Permissions {
         rules.policy.as_ref().is_some_and(|policy| policy.names(user))
     }
 
-    /// The dialect of a bucket's policy, if it has one.
+    /// Whether AWS's or MinIO's rules evaluate a bucket's policy, if it has one.
     #[must_use]
     pub fn bucket_policy_dialect(&self, settings: &BucketSettings) -> Option<Dialect> {
         self.0.authorizer.rules.of(settings).policy.as_ref().map(Policy::dialect)

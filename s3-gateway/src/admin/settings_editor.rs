@@ -22,8 +22,8 @@ pub struct SettingsEditor {
 }
 
 impl SettingsEditor {
-    /// Stores `document` in `texts` as the setting that archives call `file`. Without a document,
-    /// removes that setting.
+    /// Stores `document` in `texts` as the setting that `mc`'s export archives call `file`. Without
+    /// a document, removes that setting.
     ///
     /// # Errors
     /// Those of the setting's PUT operation.

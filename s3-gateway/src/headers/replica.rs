@@ -1,4 +1,6 @@
 //! Parses the sender of a replica write, and the ID, times and ETag of its version.
+//!
+//! A *replica write* stores a version under the ID and time that it has in another store.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_engine_api::{

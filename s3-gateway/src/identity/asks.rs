@@ -63,7 +63,7 @@ impl RequiredAction {
         }
     }
 
-    /// Whether the action is a replica write.
+    /// Whether the action is a *replica write*, which stores a version as another store has it.
     pub(crate) fn replicates(&self) -> bool {
         matches!(self.action, "s3:ReplicateObject" | "s3:ReplicateDelete")
     }

@@ -384,7 +384,8 @@ impl RequestAuthorizer {
     }
 
     /// Makes the decisions that need no user directory: for root, the other site, anonymous
-    /// callers, rescue buckets, and buckets with unreadable settings. Returns `None` otherwise.
+    /// callers, rescue buckets (in which a former primary saves its unsent versions), and buckets
+    /// with unreadable settings. Returns `None` otherwise.
     fn decide_without_directory(
         &self,
         asked: &RequiredAction,

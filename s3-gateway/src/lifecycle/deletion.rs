@@ -197,8 +197,8 @@ impl ExpiryPass<'_> {
         (deleted, None)
     }
 
-    /// Deletes a version if it is still due when the write evaluates the rules again. So a version
-    /// that has become current since the listing is kept. Returns whether it was deleted.
+    /// Deletes a version if it is still due when the deleting write evaluates the rules again. So a
+    /// version that has become current since the listing is kept. Returns whether it was deleted.
     async fn delete(
         &self,
         store: &dyn ObjectStore,

@@ -2,9 +2,9 @@
 //!
 //! A *round* is one such pass over the buckets. A round also starts soon after the node starts, so
 //! that a machine that runs only a few hours a day still expires objects. Each round assigns a
-//! bucket to a different node, so an offline node delays a bucket's expiration by only one round.
-//! If an expiry is configured for abandoned uploads, the jobs that abort them run in separate
-//! rounds.
+//! bucket to the next node in rotation, so an offline node delays a bucket's expiration by only one
+//! round. If an expiry is configured for abandoned uploads, the jobs that abort them run in
+//! separate rounds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -112,7 +112,8 @@ struct ExpiryScheduler {
     day: Duration,
     turns: BucketAssignment,
     kind: ExpiryKind,
-    /// The last round for which the calendar was checked.
+    /// The last round for which the *calendar* was checked. That is the cluster document with which
+    /// `calendar` detects a jump of the clock.
     checked: Option<u64>,
     /// The round that is waiting to start, and the time that the calendar confirmed for it.
     next: Option<(u64, u64)>,

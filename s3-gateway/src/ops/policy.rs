@@ -11,9 +11,9 @@ use crate::{
     ops::{Gateway, setting_version},
 };
 
-/// The header that names the dialect in which a policy is evaluated. In a response, its value is
-/// `aws` or `minio`. In a request, its value is `aws`, or `keep` to use the dialect of the policy
-/// that is replaced.
+/// The header that names a policy's *dialect*, the rules by which it is evaluated. In a response,
+/// its value is `aws` or `minio`. In a request, its value is `aws`, or `keep` to use the dialect of
+/// the policy that is replaced.
 const RULES_HEADER: &str = "x-holdfast-policy-rules";
 
 pub(crate) async fn put(

@@ -83,8 +83,8 @@ pub(super) async fn of_completion(
     Ok(Box::new(sent))
 }
 
-/// Whether a listing of versions asks for the digests of their attributes, which only a bucket's
-/// replica writers may do.
+/// Whether a listing of versions asks for the digests of their attributes, which only callers that
+/// may replicate into the bucket can do.
 pub(super) async fn lists_digests(gateway: &Gateway, bucket: &str) -> S3Result<bool> {
     let query = query::pairs(gateway.authority.facts.uri.query().unwrap_or_default());
     if query::value(&query, "digests") != Some("true") {

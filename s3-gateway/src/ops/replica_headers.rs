@@ -1,4 +1,6 @@
 //! The headers with which this cluster sends a replica write to another Holdfast.
+//!
+//! A *replica write* stores a version under the ID and time that it has in another store.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,8 +19,8 @@ use crate::{
     },
 };
 
-/// The header in the response to a trial write that says how many times the cluster has abandoned
-/// an erasure set or accepted a set's loss.
+/// The header in the response to a trial write, which only checks that replica writes are allowed.
+/// It says how many times the cluster has declared an erasure set lost or accepted a set's loss.
 pub const LOSSES: &str = "x-amz-holdfast-losses";
 
 /// Describes a version or delete marker, except for its content headers, user metadata, checksum

@@ -61,7 +61,7 @@ impl VersionRecord {
 }
 
 /// Responds with the [`VersionRecord`] of a version. The caller must be allowed to read the
-/// version, and be one of the bucket's replica writers.
+/// version, and to replicate into the bucket.
 pub(super) async fn get(
     gateway: &Gateway,
     input: GetObjectInput,

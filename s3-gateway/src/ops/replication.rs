@@ -70,7 +70,7 @@ pub(crate) async fn delete(
     Ok(response)
 }
 
-/// Stores the rules and the role of `wanted`. The bucket's destinations stay.
+/// Stores the rules and the `Role` element of `wanted`. The bucket's destinations stay.
 async fn replace_rules(
     gateway: &Gateway,
     bucket: &str,

@@ -1,6 +1,9 @@
 //! Which writers a bucket accepts (INV-REPLICA-2). Policies cannot decide this, because `s3:*`
 //! includes the replication actions, and a replica write can forge history.
 //!
+//! A *replica write* stores a version under the ID and time that it has in another store. A
+//! *switch* is a planned exchange of the roles of a primary and its standby.
+//!
 //! | Bucket | Clients' writes | Replica writes |
 //! |---|---|---|
 //! | At a standby, or during a switch | Refused | Only from the other site |

@@ -46,7 +46,8 @@ const PLAIN: [&str; 11] = [
 /// new release of boto3 can read a subresource that neither list has.
 const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
 
-/// The writes that take a `versionId`, besides replica writes.
+/// The writes that take a `versionId`, besides *replica writes*, which store a version as another
+/// store has it.
 const OF_VERSIONS: [&str; 6] = [
     "DeleteObject",
     "DeleteObjectTagging",

@@ -11,7 +11,8 @@ use crate::{
     request::authentication,
 };
 
-/// Returns the caller, access key and signature facts of a request. `now` is in seconds since 1970.
+/// Returns a request's caller, its access key, and the properties of its signature that policies
+/// can test. `now` is in seconds since 1970.
 ///
 /// # Errors
 /// A message that says why authentication failed.

@@ -95,7 +95,7 @@ pub(super) async fn add_cors_headers<B>(
     }
     let known = request_info.resource.get().map(Cow::Borrowed);
     // A request that was refused before its resource was recorded may come from anybody, so the
-    // lookup needs an anonymous permit.
+    // lookup of the bucket counts towards the limit on anonymous requests.
     let (resource, _anonymous_permit) = match known {
         Some(resource) => (resource, None),
         None => {

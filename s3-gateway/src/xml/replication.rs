@@ -51,7 +51,7 @@ fn children_of(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// Reads the role and the rules, which name their destinations only by ARN.
+/// Reads the `Role` element and the rules, which name their destinations only by ARN.
 pub(crate) fn read(xml: &[u8]) -> S3Result<ReplicationConfig> {
     // The tree of a longer document would take far more memory than the request has reserved.
     if xml.len() > XML_BYTES_MAX {

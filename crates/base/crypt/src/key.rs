@@ -41,8 +41,8 @@ impl Key {
         hex::encode(&Self::derive(&self.0, "holdfast key fingerprint 1").0[..8])
     }
 
-    /// The ETag of a body whose MD5 must stay secret. The same key and body give the same ETag,
-    /// because clients send a part twice and complete the upload with the first ETag.
+    /// The ETag of a body whose MD5 must stay secret. The same key and body must give the same
+    /// ETag, because a client may send a part twice and complete the upload with the first ETag.
     #[must_use]
     pub fn keyed_etag(&self, md5_hex: &str) -> String {
         let key = Self::derive(&self.0, "holdfast etag 1");

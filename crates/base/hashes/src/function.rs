@@ -1,4 +1,7 @@
 //! The interface that MD5 and SHA-256 have in common.
+//!
+//! A *lane* is one of the streams that are hashed together. Its *chaining value* is the state of
+//! its hash between two blocks.
 
 use std::fmt::Debug;
 

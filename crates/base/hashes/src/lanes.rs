@@ -1,5 +1,8 @@
 //! The number of lanes that the processor hashes at once, and helpers that arrange lanes for vector
 //! registers.
+//!
+//! A *lane* is one of the streams that are hashed together. Its *chaining value* is the state of
+//! its hash between two blocks.
 
 /// The size of a block of MD5 and SHA-256.
 pub const BLOCK_BYTES: usize = 64;

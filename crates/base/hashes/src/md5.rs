@@ -1,4 +1,6 @@
 //! MD5 (RFC 1321): its initial value, its steps, and the form of a digest.
+//!
+//! A *lane* is one of the streams that are hashed together.
 
 use crate::{
     constants::{MD5_ROTATIONS, Md5Chain, SINES},

@@ -23,7 +23,8 @@ pub struct ReceivedRequest<'r> {
     pub path: &'r str,
     /// Decoded names and values, without `X-Amz-Signature`.
     pub query: &'r [(Cow<'r, str>, Cow<'r, str>)],
-    /// The headers that the claim covers, in the claim's order, with one element for each value.
+    /// The headers that the request lists as signed, sorted by name, with one element for each
+    /// value.
     pub headers: Vec<(&'r str, &'r [u8])>,
     /// The value of `x-amz-content-sha256`, or the text that is signed in its place.
     pub payload: &'r str,
@@ -38,7 +39,8 @@ enum Spaces {
 }
 
 impl ReceivedRequest<'_> {
-    /// Whether the claim's signature was made with `key` for this request.
+    /// Whether the signature that the request presents in `claim` was made with `key` for this
+    /// request.
     #[must_use]
     pub fn is_signed(&self, key: &SigningKey, claim: &Claim<'_>) -> bool {
         let escaped = self.escaped_path();

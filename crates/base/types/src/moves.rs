@@ -20,7 +20,7 @@ pub struct MoveStatus {
     pub bytes_moved: u64,
     /// Object versions and parts copied.
     pub versions_moved: u64,
-    /// Registers that were found equal in both pools before their hand-over.
+    /// Registers that were found equal in both pools before the new pool took over their keys.
     pub versions_compared: u64,
     /// Unreadable versions and parts that were given up.
     pub versions_lost: u64,

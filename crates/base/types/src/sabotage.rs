@@ -29,7 +29,7 @@ pub enum Bug {
     TombstoneHidesOlder,
     /// The version `null` ranks below all others, regardless of when it was written.
     NullRanksOldest,
-    /// A move hands keys over without the last comparison, which runs while the keys are frozen.
+    /// A move hands keys over without the last comparison, which runs while writes to them wait.
     MoveSkipsLastPass,
     /// A move does not copy delete markers.
     MoveDropsMarkers,
@@ -39,7 +39,7 @@ pub enum Bug {
     ReencodeOnlyLatest,
     /// The deletion of a version counts as lost only if the drives remember what they accepted.
     DeleteNeedsMemory,
-    /// Writers ignore the promise ceilings of restarted drives.
+    /// Writers ignore the ballot that a restarted drive treats as promised for every key.
     CeilingIgnored,
     /// A writer forgets which of its own rounds failed.
     FailedRoundsForgotten,
@@ -63,7 +63,7 @@ pub enum Bug {
     RestoreUnnoticed,
     /// A site does not report to the other one that it has abandoned a set.
     LostSetUnreported,
-    /// A repair removes the versions that its source has lost.
+    /// A repair of a replication destination removes the versions that its source has lost.
     RepairRemovesLost,
     /// A node does not report what its repairs wait for.
     WaitHidden,

@@ -4,7 +4,7 @@
 //! UUID version 8:  !time 48 | 0x8 | !time 12 | 0b10 | !time 4 | !writer 58
 //! ```
 //!
-//! The layout's generation is not part of an ID.
+//! The order is a ballot, whose generation is not part of an ID.
 
 use std::{fmt, str::FromStr};
 

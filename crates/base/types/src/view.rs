@@ -242,7 +242,8 @@ pub struct RebuildView {
     pub node: String,
     /// Its path on the node.
     pub path: String,
-    /// `starting`, `urgent`, `all`, `proof` or `done`.
+    /// `starting`, `urgent`, `all`, `proof` or `done`. `urgent` restores the versions that are most
+    /// at risk, and `proof` is the final check.
     pub phase: String,
     /// Registers compared in this phase.
     pub seen: u64,

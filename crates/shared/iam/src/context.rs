@@ -1,4 +1,6 @@
 //! Condition keys and variables as one policy sees them, within the budget of the decision.
+//!
+//! The budget limits the work of evaluating policies, and is counted in *steps* (see `budget`).
 
 use crate::{
     ask::PermissionQuery,

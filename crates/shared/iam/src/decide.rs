@@ -79,7 +79,7 @@ pub struct Reason {
 enum ReasonKind {
     Allows,
     Denies,
-    /// The decision ran out of steps in this policy.
+    /// The decision exceeded its budget in this policy.
     TooExpensive,
 }
 

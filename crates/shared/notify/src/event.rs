@@ -1,4 +1,6 @@
 //! An event, and its JSON.
+//!
+//! A *listener* is a client that follows events live, such as `mc watch`.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +17,7 @@ use crate::rules::{EventFormat, is_lock_event};
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
-/// The origin is stored with the object, so each of its fields is cut to this length.
+/// An [`EventOrigin`] is stored with the object, so each of its fields is cut to this length.
 const FIELD_BYTES_MAX: usize = 128;
 
 /// What events say about the cluster.

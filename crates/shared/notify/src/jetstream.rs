@@ -83,7 +83,8 @@ impl JetStreamClient {
 
     fn options(&self, host: &str) -> ConnectOptions {
         let settings = &self.route.settings;
-        // A new session looks the host up again, so the library need not keep reconnecting.
+        // The library need not keep reconnecting, because a later delivery connects again, with a
+        // new lookup of the host.
         let mut options = ConnectOptions::new()
             .name("holdfast")
             .max_reconnects(1)

@@ -1,4 +1,6 @@
 //! Event names, and the rules by which a bucket selects events.
+//!
+//! A *listener* is a client that follows events live, such as `mc watch`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Opens connections: name lookup, the address guard, a proxy, and TLS.
+//! Opens connections: name lookup, the address guard, a proxy, and TLS. The *guard* refuses
+//! forbidden addresses, such as those of cloud metadata services.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_iam::IpNetwork;
 
-/// Link-local networks, the metadata services of clouds outside of them, and multicast.
+/// Link-local networks, the cloud metadata services that have other addresses, and multicast.
 const FORBIDDEN: &str = "169.254.0.0/16 fe80::/10 100.100.100.200 168.63.129.16 192.0.0.192 \
                          fd00:ec2::/32 fd20:ce::254 224.0.0.0/3 ff00::/8";
 

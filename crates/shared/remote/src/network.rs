@@ -8,7 +8,7 @@ use tokio::{
     net::{TcpStream, lookup_host},
 };
 
-/// A connection to a target.
+/// A connection to another server.
 pub trait TargetStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> TargetStream for S {}

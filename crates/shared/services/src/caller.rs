@@ -18,7 +18,8 @@ pub enum Caller {
     Session(Arc<Session>),
     /// The other site of a pair, which signs with the link key (see [`crate::site`]).
     Site {
-        /// The term that the other site believes to be the current one.
+        /// The term that the other site believes to be the current one. A term numbers the period
+        /// in which one site is the primary.
         term: u64,
     },
 }
@@ -76,7 +77,7 @@ impl Caller {
     }
 
     /// Looks up the caller's access key or session. Returns `None` if it is not valid at
-    /// `now_micros`, and for root, the other site and anonymous callers, which are not in the
+    /// `now_micros`, and for root, the other site and anonymous callers, which are not in the user
     /// directory.
     pub fn look_up_in<'a>(
         &'a self,

@@ -138,8 +138,8 @@ impl Users {
                 sessions_end_micros: keep_micros + RECORD_RESERVE_MICROS,
                 now_micros: self.clock.wall_micros(),
             };
-            // Check again after appending, because the log entry is lost if the directory was
-            // replaced by one with another log.
+            // Check again after appending, because the entry in the sign-in log is lost if the
+            // directory was replaced by one with another log.
             let is_logged = Box::pin(self.append_to_log(&sign_in)).await?
                 && is_recorded(&self.document.read(self).await?.content);
             if !is_logged {
@@ -155,13 +155,14 @@ impl Users {
         self.directory().await
     }
 
-    /// Returns whether the log took the sign-in.
+    /// Appends to the sign-in log, which saves rewriting the directory. Returns whether the log
+    /// took the sign-in.
     async fn append_to_log(&self, sign_in: &LoggedSignIn) -> Result<bool, StoreError> {
         let mut directory = self.directory().await?;
         for _ in 0..ATTEMPTS_MAX {
             let Some(number) = sign_in_log::slot(&directory) else { break };
-            // The slot is read first, so that a write based on an outdated directory cannot replace
-            // a page that a newer one needs.
+            // The log's document is read first, so that a write based on an outdated directory
+            // cannot replace a page that a newer one needs.
             let slot = self.log.read(number).await?;
             directory = self.document.read(self).await?.content;
             if sign_in_log::slot(&directory) == Some(number) {

@@ -1,5 +1,5 @@
-//! Reads and writes the documents of the directory's sign-in log, whose format and rules are in
-//! [`sign_in_log`].
+//! Reads and writes the documents of the user directory's sign-in log, whose format and rules are
+//! in [`sign_in_log`].
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use holdfast_iam::directory::{Directory, DirectoryError, sign_in_log};
 use holdfast_types::OperationId;
 use parking_lot::Mutex;
 
-/// One document of the log's ring. It is empty, with a nil version, until it is first written.
+/// A *slot*: one of the documents that the log reuses in rotation. It is empty, with a nil version,
+/// until it is first written.
 #[derive(Clone)]
 pub(crate) struct LogSlot {
     number: u64,

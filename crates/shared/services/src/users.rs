@@ -132,7 +132,8 @@ impl Users {
         self.confirmed_since(self.clock.boottime_micros()).await
     }
 
-    /// The newest directory, and a revision that changes with the document and with its log.
+    /// The newest directory, and a revision that changes with the document and with its sign-in
+    /// log.
     ///
     /// # Errors
     /// When the store does not respond, or the directory cannot be read.
@@ -242,7 +243,8 @@ impl Users {
         let in_effect_here = tokio::time::sleep(REVOCATION_DELAY);
         let log = &self.site.revocations;
         let entry = log.add(site, revocation).await;
-        // This precedes the delay, because a whole switch of sites could take place during it.
+        // Check the site's role before waiting for `REVOCATION_DELAY`, because the sites could
+        // exchange their roles completely during that wait.
         self.site.end_change(site).await?;
         match entry? {
             Some(entry) if site.is_paired() && log.wait_for_confirmation(&entry).await => {

@@ -65,9 +65,9 @@ struct CacheReaders {
 }
 
 impl DiskCache {
-    /// Returns at once, and opens the directory in the background, with retries. Fills are dropped
-    /// while at least `queue_bytes_max` bytes wait to be written. Eviction waits for
-    /// [`Self::resume_eviction`].
+    /// Returns at once, and opens the directory in the background, with retries. Calls of
+    /// [`Self::fill`] store nothing while at least `queue_bytes_max` bytes wait to be written.
+    /// Eviction waits for [`Self::resume_eviction`].
     ///
     /// # Errors
     /// If the system refuses a thread.

@@ -1,5 +1,7 @@
 //! Which files the cache has, which are pinned, and which of the others is evicted next.
 //!
+//! A *pin* is a named group of files that are safe from eviction and expiry.
+//!
 //! B-trees are used because they never stall a request to rehash, and never double their memory.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +19,8 @@ const FILES_MIN: u64 = 1 << 16;
 /// What is known about one file.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct IndexedFile {
-    /// A bit for each block that the file may have. A scan sets all, and misses clear them.
+    /// A bit for each block that the file may have. The scan of the directory sets all bits, and a
+    /// read that misses clears those of its blocks.
     pub(crate) blocks: u64,
     /// The disk space that it takes, at most.
     pub(crate) bytes: u64,

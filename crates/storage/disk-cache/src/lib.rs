@@ -1,5 +1,7 @@
 //! A gateway's cache of data blocks on a local disk.
 //!
+//! A *fill* writes blocks to the cache. A *pin* keeps a group of files from eviction and expiry.
+//!
 //! Blocks are stored under the operation that wrote their body, as they are on the drives, so the
 //! cache never sees keys or decrypted data, and nothing is ever invalidated (INV-CACHE-1). It never
 //! syncs, and has no log: a block that fails its checksum is a miss. No call for a client fails,

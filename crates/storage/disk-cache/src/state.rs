@@ -1,5 +1,7 @@
 //! The state that requests and the cache's threads share. Nothing here does I/O.
 //!
+//! A *fill* writes blocks to the cache. A *pin* keeps a group of files from eviction and expiry.
+//!
 //! The index is changed first, and the change is queued for the disk under the same lock. All
 //! changes of a file go to the same writer thread, so the disk follows the index in order.
 
@@ -124,7 +126,7 @@ pub(crate) struct DiskCacheState {
     pub(crate) config: DiskCacheConfig,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) directory: Option<Arc<CacheDirectory>>,
-    /// Until the scan ends, any file may exist, and nothing is written.
+    /// Until the scan of the directory ends, any file may exist, and nothing is written.
     pub(crate) is_scanned: bool,
     /// How many scans have begun.
     pub(crate) scans: u64,

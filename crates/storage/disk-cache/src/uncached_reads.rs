@@ -15,8 +15,9 @@ use crate::{
 /// for that is this many bytes or an eighth of the file, whichever is more.
 const REPEATED_BYTES_MIN: u64 = 256 << 10;
 
-/// The files that were most recently read without being cached. Together they would fit the cache,
-/// so repeated scans of more than that are not recognized, and evict nothing either.
+/// The files that were most recently read without being cached. Only as many are tracked as would
+/// fit the cache. Repeated scans of more data than that are therefore not recognized, and evict
+/// nothing.
 #[derive(Default)]
 pub(crate) struct UncachedReads {
     read_bytes: BTreeMap<CacheFileId, u32>,

@@ -1,4 +1,6 @@
 //! The thread that opens and scans the directory, expires files, and watches the free space.
+//!
+//! A *fill* writes blocks to the cache. A *pin* keeps a group of files from eviction and expiry.
 
 use std::{
     io,

@@ -1,4 +1,6 @@
-//! Pins, and fills that an operator has requested.
+//! Pins, and writes to the cache that an operator has requested.
+//!
+//! A *pin* is a named group of files that are safe from eviction and expiry.
 //!
 //! These calls wait for the disk and report its errors, so nothing is dropped. They run on the
 //! writer threads, so the reader threads stay free for clients, and each call runs after the writes

@@ -1,5 +1,7 @@
 //! The erasure code: systematic Reed-Solomon over GF(2^8).
 //!
+//! A *payload* is a block without its checksum.
+//!
 //! The matrices come from the `reed-solomon-erasure` crate, but [`multiply_rows`] applies them.
 //! That function selects the CPU's vector instructions at run time, whereas the crate fixes them at
 //! build time.

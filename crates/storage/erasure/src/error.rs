@@ -1,4 +1,6 @@
 //! The errors of verifying blocks and restoring stripes.
+//!
+//! A *payload* is a block without its checksum.
 
 use holdfast_types::{DriveId, ErrorClass, OperationId, ShardIndex};
 

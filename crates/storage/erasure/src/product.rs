@@ -1,6 +1,8 @@
 //! Multiplies rows of a matrix over GF(2^8) with payloads. Encoding and restoring spend most of
 //! their time here.
 //!
+//! A *payload* is a block without its checksum.
+//!
 //! The inner loop is selected at run time. It works on vectors of 32 bytes (AVX2), on vectors of 16
 //! bytes (SSSE3, NEON), or on single bytes. All loops produce the same result.
 //!

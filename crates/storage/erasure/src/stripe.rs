@@ -1,5 +1,7 @@
 //! Encodes the bytes of a stripe into blocks, and decodes verified payloads back into those bytes.
 //!
+//! A *payload* is a block without its checksum.
+//!
 //! In a stripe of `len` bytes, data shard `i` holds the bytes `i * p .. (i + 1) * p`, where `p =
 //! ceil(len / k)`, padded with zeros. Encoding copies each byte of the body once, into its block,
 //! and computes the parity in place. Decoding copies nothing if the data shards are present.

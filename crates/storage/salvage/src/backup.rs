@@ -2,7 +2,7 @@
 //!
 //! These copies may have been taken at different times, so the progress marks on the later ones
 //! make the earlier ones look outdated. But each copy has everything that its drive had when the
-//! backup began, so it can confirm those objects.
+//! backup began, so it counts towards a read quorum for those objects.
 
 use holdfast_engine::offline::{backup_limit_micros, backup_register};
 use holdfast_types::Entry;

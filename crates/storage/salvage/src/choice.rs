@@ -1,7 +1,7 @@
 //! Chooses the value of a register within one set, and says how certain it is.
 //!
-//! A *witness* is a drive that is not outdated and whose damage cannot hide a change of the key.
-//! Unlike a read, the choice does not fail without a read quorum of witnesses.
+//! A *witness* is a drive that is not outdated (see `drives`) and whose damage cannot hide a change
+//! of the key. Unlike a read, the choice does not fail without a read quorum of witnesses.
 
 use std::cmp::Reverse;
 
@@ -45,8 +45,8 @@ struct EntryEvidence {
     witnesses: u8,
     /// The witnesses that hold it.
     holders: u8,
-    /// The witnesses that have nothing in the register, and whose purge floor is at or above the
-    /// entry.
+    /// The witnesses that have nothing in the register, and that may have purged a tombstone with
+    /// the entry's ballot or a higher one.
     purgers: u8,
 }
 

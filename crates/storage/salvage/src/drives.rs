@@ -161,8 +161,8 @@ impl SourceDrives {
         }
         let cluster = all.iter().find_map(SourceDrive::cluster);
         for path in paths.iter().flat_map(|path| aside_directories(path)) {
-            // An error here is not fatal. The operator cannot leave this directory out, and an
-            // outdated drive confirms nothing.
+            // An error here is not fatal, because the operator cannot exclude this directory, and a
+            // replaced drive does not count towards a read quorum.
             let opened = SourceDrive::open(&path, scratch, searching)
                 .inspect_err(|error| note(&format!("{}; continuing without it", error.cause)));
             let Ok(Some(drive)) = opened else { continue };

@@ -110,7 +110,8 @@ impl<'a> SalvageReport<'a> {
     /// Adds a line, which is a JSON object. It is not buffered, so the files of an interrupted run
     /// are listed too.
     pub fn add(&mut self, status: LineStatus, mut line: Value) -> io::Result<()> {
-        // If a temporary file has failed, the line could report an intact object as lost.
+        // If I/O on one of the salvage's temporary files has failed, the line could report an
+        // intact object as lost.
         self.scratch.check()?;
         let totals = &mut self.totals;
         totals.files += u64::from(line["path"].is_string());

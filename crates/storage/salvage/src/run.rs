@@ -309,8 +309,8 @@ impl SalvagePass<'_> {
         self.write_orphans(range)
     }
 
-    /// Writes the *orphans*: bodies in unknown ranges that no register refers to, and that only
-    /// their extent headers describe.
+    /// Writes the *orphans*: bodies that no register refers to, and that only their extent headers
+    /// describe, in the key ranges that no read quorum covers.
     fn write_orphans(&mut self, range: &PrefixRange) -> io::Result<()> {
         let drives = self.drives;
         let mut cursors = Vec::new();

@@ -137,9 +137,9 @@ fn across_sets(
     Some(SalvageVersion { key, id, value, others, is_latest: false })
 }
 
-/// The value that an early copy in a backup still has, if `value` is a later tombstone. A backup
-/// with such a delete is not a consistent snapshot: without this value, a renamed object could be
-/// missing under both its old and its new name.
+/// The value that is still on a drive that was copied early in a backup, if `value` is a later
+/// tombstone. A backup with such a delete is not a consistent snapshot: without this value, a
+/// renamed object could be missing under both its old and its new name.
 fn deleted_between_copies(
     drives: &SourceDrives,
     register: &RegisterCopies<'_>,

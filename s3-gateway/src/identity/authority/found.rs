@@ -11,7 +11,8 @@ use crate::identity::{facts::Sender, rules::Acl};
 pub(super) struct FoundObject {
     pub(super) acl: Acl,
     pub(super) tags: Vec<(String, String)>,
-    /// The lasting name of the guest who wrote the object (see [`super::authorship`]).
+    /// The name and creation time of the object's writer, if that was a *guest*: a user who can
+    /// write only through the bucket's policy or ACL (see [`super::authorship`]).
     writer: Option<String>,
 }
 

@@ -47,7 +47,8 @@ pub(crate) fn authorize(asked: &RequiredAction) -> AccessVerdict {
     AccessVerdict::new(if is_allowed { Effect::Allowed } else { Effect::Denied }, why)
 }
 
-/// Fails if the cluster's role forbids an S3 request. Root and the other site can always read.
+/// Fails if the cluster's role, such as standby, forbids an S3 request. Root and the other site can
+/// always read.
 pub(crate) async fn admit(
     users: &Users,
     caller: &Caller,
@@ -56,7 +57,7 @@ pub(crate) async fn admit(
     match caller {
         Caller::Root | Caller::Site { .. } if method.is_safe() => Ok(()),
         Caller::Site { .. } if users.site.recent().await?.refuses_primary => {
-            // A 503 makes the sender pause instead of trying every change.
+            // A 503 makes the primary pause instead of trying every change.
             let why =
                 "the standby refuses a primary that has lost data; see `adminctl site status`";
             Err(crate::error::rejected("ServiceUnavailable", why))

@@ -92,8 +92,8 @@ async fn require_enabled(gateway: &Gateway, bucket: &str) -> S3Result<()> {
 /// responses.
 fn retention(gateway: &Gateway, mode: RetentionMode, until: OffsetDateTime) -> S3Result<Retention> {
     let until_micros = u64::try_from(until.unix_timestamp_nanos() / 1_000_000 * 1000).unwrap_or(0);
-    // A replica write may have a date in the past, because it copies a retention even if that
-    // retention has already ended.
+    // A write by replication or an import may have a date in the past, because it copies a
+    // retention even if that retention has already ended.
     let is_replica = gateway.authority.asked.first().is_some_and(RequiredAction::replicates);
     if until_micros <= gateway.authority.facts.now_micros() && !is_replica {
         return Err(invalid("InvalidArgument", "The retain until date must be in the future!"));

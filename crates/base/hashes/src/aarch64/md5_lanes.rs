@@ -1,6 +1,8 @@
 //! MD5 of eight or sixteen lanes with NEON. A register holds one word of each of four lanes. A step
 //! has seven instructions and a latency of about ten cycles, so two registers take the same time as
 //! one, and four keep both vector pipelines busy.
+//!
+//! A *lane* is one of the streams that are hashed together.
 
 use std::arch::aarch64::{
     uint32x4_t, vaddq_u32, vbslq_u32, vdupq_n_u32, veorq_u32, vld1q_u8, vld1q_u32, vornq_u32,

@@ -1,6 +1,6 @@
-//! SHA-256 of two streams with the SHA2 instructions. Their latency is longer than the time for
-//! which they occupy the processor, so interleaving two streams is faster than hashing one after
-//! the other.
+//! SHA-256 of two streams (*lanes*) with the SHA2 instructions. Their latency is longer than the
+//! time for which they occupy the processor, so interleaving two streams is faster than hashing one
+//! after the other.
 
 use std::arch::aarch64::{
     uint32x4_t, vaddq_u32, vdupq_n_u32, vld1q_u8, vld1q_u32, vreinterpretq_u32_u8, vrev32q_u8,

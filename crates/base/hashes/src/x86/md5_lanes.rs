@@ -1,4 +1,6 @@
 //! MD5 of eight lanes with AVX2 or AVX-512, and of sixteen lanes with AVX-512.
+//!
+//! A *lane* is one of the streams that are hashed together.
 
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_loadu_si256,

@@ -1,5 +1,8 @@
 //! SHA-256 of two streams with SHA extensions. The latency of these instructions is twice the time
 //! for which they occupy the processor, so two interleaved streams cost little more than one.
+//!
+//! A *lane* is one of the streams that are hashed together. Its *chaining value* is the state of
+//! its hash between two blocks.
 
 use std::arch::x86_64::{
     __m128i, _mm_add_epi32, _mm_alignr_epi8, _mm_blend_epi16, _mm_loadu_si128, _mm_set_epi64x,

@@ -1,5 +1,5 @@
-//! SHA-256 (FIPS 180-4, section 6.2.2) of sixteen streams with AVX-512, which needs only one
-//! instruction for a rotation or for a logic function of three inputs.
+//! SHA-256 (FIPS 180-4, section 6.2.2) of sixteen streams (*lanes*) with AVX-512, which needs only
+//! one instruction for a rotation or for a logic function of three inputs.
 
 use std::arch::x86_64::{
     __m512i, _mm512_add_epi32, _mm512_loadu_si512, _mm512_ror_epi32, _mm512_set1_epi32,

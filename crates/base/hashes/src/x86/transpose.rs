@@ -1,4 +1,6 @@
 //! Transposes the blocks of many lanes, so that each register holds the same word of every lane.
+//!
+//! A *lane* is one of the streams that are hashed together.
 
 use std::arch::x86_64::{
     __m256i, __m512i, _mm256_loadu_si256, _mm256_permute2x128_si256, _mm256_setzero_si256,

@@ -55,7 +55,7 @@ pub struct SetAcceptance {
     pub set: u16,
     /// The drives that are closed because they have lost writes.
     pub drives: Vec<InspectedDrive>,
-    /// The key ranges that too few drives still know.
+    /// The key ranges for which too few drives still have their records.
     pub ranges: Vec<String>,
     /// Changes that may be lost with the logs, if no drive of the set is intact.
     pub changes: Vec<LossView>,

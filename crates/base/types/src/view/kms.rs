@@ -14,7 +14,8 @@ pub struct KmsView {
     pub keys: Vec<KmsKeyView>,
     /// The nodes, starting with the one that was queried.
     pub nodes: Vec<NodeKmsView>,
-    /// Root keys that some node has, but that neither wrap the ring nor are meant to.
+    /// Root keys that some node has, but that wrap nothing in the ring and are no node's preferred
+    /// root key.
     pub unused_root_keys: Vec<String>,
     /// Key versions that were removed, or whose root key was declared lost.
     pub inactive_keys: Vec<InactiveKeyView>,

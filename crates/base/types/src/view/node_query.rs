@@ -47,7 +47,8 @@ pub enum NodeQuery {
     /// Its list of [`DestinationView`](super::DestinationView)s, after it has read the replication
     /// destinations again.
     Destinations,
-    /// `true`, after it has started to send its share of the changes that a repair has queued.
+    /// `true`, after it has started to send its share of the changes that the repair of a
+    /// replication destination has queued.
     SendRepairs,
     /// Its list of [`NodeWorkerView`](super::NodeWorkerView)s. Nodes request this from each other.
     Workers,

@@ -42,7 +42,7 @@ pub struct PoolStatus {
     pub share_goal: f64,
     /// For a retired pool, the versions that were compared while it was emptied.
     pub compared_versions: u64,
-    /// Its erasure sets that were abandoned.
+    /// Its erasure sets that an operator has declared lost.
     pub lost_sets: Vec<u32>,
 }
 

@@ -1,4 +1,7 @@
 //! A cluster's part in a pair of sites (`docs/standby.md`).
+//!
+//! A *switch* is a planned exchange of the roles. In a *rejoin*, a site saves the versions that
+//! only it has, and then becomes the standby.
 
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +63,7 @@ impl ClusterRole {
 pub struct SiteView {
     /// This cluster's role.
     pub role: ClusterRole,
-    /// Rises whenever the primary changes.
+    /// The *term*, a number that rises whenever the primary changes.
     pub term: u64,
     /// The endpoints of the other site.
     pub peer: Vec<String>,

@@ -1,4 +1,4 @@
-//! The background workers of a node.
+//! The background workers of a node. A *round* is one run of a worker's repeated task.
 
 use serde::{Deserialize, Serialize};
 

@@ -32,7 +32,7 @@ pub(crate) enum ConditionValues {
 
 const ARN_FIELDS: usize = 6;
 
-/// Steps for parsing one value of a request.
+/// The cost of parsing one value of a request, in steps of the decision's budget (see `budget`).
 const PARSE_STEPS: usize = 64;
 
 /// The index of the account field in an ARN.

@@ -1,5 +1,5 @@
-//! Applies changes to the directory. Each function validates before it writes, so a change that
-//! fails has modified nothing.
+//! Applies changes to the user directory. Each function validates before it writes, so a change
+//! that fails has modified nothing.
 
 use std::{collections::HashMap, sync::Arc};
 

@@ -13,8 +13,8 @@ use crate::{ExplainedPolicy, Policy, Principal};
 
 /// A user, access key or session that may currently sign requests.
 ///
-/// Root's own key never gives a `DirectoryCaller`, because nodes know root without the directory. A
-/// key or session of root may do whatever [`Self::limit`] allows.
+/// Root's own key never gives a `DirectoryCaller`, because nodes know root without the user
+/// directory. A key or session of root may do whatever [`Self::limit`] allows.
 #[derive(Clone, Copy)]
 pub struct DirectoryCaller<'a> {
     /// The user's name, or the name of the owner of the key or session.
@@ -309,7 +309,8 @@ impl Directory {
                 let policies =
                     IdentityPolicies { external: Some((name, user)), ..self.no_rights() };
                 match parent.is_ldap() {
-                    // Keys that were imported from MinIO have no ID until a server confirms them.
+                    // Keys that were imported from MinIO have no ID of their owner's LDAP entry
+                    // until an LDAP server confirms that owner.
                     true => (self.has_ldap() || user.id.is_empty()).then_some(policies),
                     false => policies.under_settings(&user.claims),
                 }

@@ -1,4 +1,4 @@
-//! The changes that can be made to the directory, and their errors.
+//! The changes that can be made to the user directory, and their errors.
 
 use super::{
     records::{Parent, UserOrGroup},

@@ -234,9 +234,9 @@ pub struct ExternalUsers {
     /// when the directory is written.
     pub(super) groups: HashMap<String, Arc<ExternalGroup>>,
     pub(super) is_extended: bool,
-    /// The policies of LDAP users, by the keys of their DNs.
+    /// The policies of LDAP users, by [`DistinguishedName::key`].
     pub user_policies: BTreeMap<String, LdapPolicies>,
-    /// The policies of LDAP groups, by the keys of their DNs.
+    /// The policies of LDAP groups, by [`DistinguishedName::key`].
     pub group_policies: BTreeMap<String, LdapPolicies>,
 }
 

@@ -57,7 +57,8 @@ fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) 
 }
 
 /// See [`Directory::follow_move`]. Keys and policies that already exist under the new name are
-/// kept, because the user may have signed in with the new DN at a node that does not follow moves.
+/// kept, because the user may have signed in with the new DN at a node that does not detect changed
+/// DNs.
 pub(super) fn follow_move(directory: &mut Directory, former: &str, user: &LdapUser, now: u64) {
     let name = user.dn.key();
     let is_entry = |it: &ExternalUser| !user.id.is_empty() && it.id == user.id;

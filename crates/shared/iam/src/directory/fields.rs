@@ -1,4 +1,4 @@
-//! Encoding of the fields that the stored directory and session tokens have in common.
+//! Encoding of the fields that the stored user directory and session tokens have in common.
 
 use std::collections::BTreeMap;
 

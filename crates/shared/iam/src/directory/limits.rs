@@ -1,4 +1,4 @@
-//! The size limits of the directory, and the rules for names.
+//! The size limits of the user directory, and the rules for names.
 
 /// The size limit of the stored directory. Every change rewrites all of it, and every gateway then
 /// rereads it. 200,000 users and keys fit, and are read in less than a second.

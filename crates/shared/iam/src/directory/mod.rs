@@ -213,7 +213,7 @@ impl Directory {
         self.edit(now_micros, true, |edit| Ok(export_import::import(edit, import, None)))
     }
 
-    /// Like [`Self::import`], for a repeated import. Entries from earlier passes are updated to
+    /// Like [`Self::import`], for a repeated import. Entries from earlier imports are updated to
     /// match the other cluster.
     ///
     /// # Errors

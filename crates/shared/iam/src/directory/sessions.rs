@@ -8,9 +8,10 @@
 //!
 //! The access key is the associated data of the encryption, so a token works only with its own key.
 //!
-//! A session ends when it expires, when its parent is removed, or through
-//! [`super::Change::EndSessions`]. Only the directory knows about the last two. So every request
-//! goes through [`super::Directory::session`], which is the only way to get a token's secret key.
+//! A session ends when it expires, when its owner (its *parent*) is removed, or through
+//! [`super::Change::EndSessions`]. Only the user directory knows about the last two. So every
+//! request goes through [`super::Directory::session`], which is the only way to get a token's
+//! secret key.
 
 use std::{collections::BTreeMap, io::Read as _};
 

@@ -1,9 +1,11 @@
-//! The sign-in log, which lets a sign-in change a user's record without rewriting the directory.
+//! The sign-in log, which lets a sign-in change a user's record without rewriting the user
+//! directory.
 //!
-//! The log is a sequence of small *pages*, which are stored in a ring of documents. The stored
-//! directory has the position up to which it includes the log, and readers apply the entries after
-//! it. An entry only says what a provider reported, so it is valid after any concurrent change of
-//! the directory. Each rewrite of the directory includes the entries so far, which frees the ring.
+//! The log is a sequence of small *pages*, which are stored in a ring of cluster documents, here
+//! called *slots*. The stored directory has the position up to which it includes the log, and
+//! readers apply the entries after it. An entry only says what a provider reported, so it is valid
+//! after any concurrent change of the directory. Each rewrite of the directory includes the entries
+//! so far, which frees the ring.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Checks the size limits of the directory. Every check measures the whole directory, because a
-//! running total could drift.
+//! Checks the size limits of the user directory. Every check measures the whole directory, because
+//! a running total could drift.
 
 use std::collections::{BTreeMap, HashMap};
 

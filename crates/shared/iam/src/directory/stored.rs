@@ -1,4 +1,4 @@
-//! The stored form of the directory: docs/internals/format/directory.md.
+//! The stored form of the user directory: docs/internals/format/directory.md.
 
 use std::{collections::HashMap, sync::Arc};
 

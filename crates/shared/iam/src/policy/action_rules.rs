@@ -19,7 +19,7 @@ pub(crate) struct MinioRule {
 }
 
 /// Actions that only one operation needs. An Allow of the general action covers the operation, and
-/// a Deny that names the specific one blocks it, in both dialects.
+/// a Deny that names the specific one blocks it, in both dialects (AWS's rules and MinIO's).
 const SPECIFIC: [(&str, &str); 5] = [
     ("HeadBucket", "s3:HeadBucket"),
     ("DeleteBucketCors", "s3:DeleteBucketCors"),

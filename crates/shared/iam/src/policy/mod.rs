@@ -1,7 +1,9 @@
 //! Parses and validates policy documents, and finds the statements that apply to a request.
 //!
 //! A document from a client is read *strictly*: anything that is not understood is an error. A
-//! stored or imported document is read *leniently*, because it is already in force.
+//! stored or imported document is read *leniently*, because it is already in force. A document's
+//! *dialect* says whether AWS's or MinIO's rules evaluate it, and is stored as a *marker* of white
+//! space at its end.
 //!
 //! | Module | Contents |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! How a policy's dialect is stored: as a fixed run of white space after the document.
+//! How a policy's dialect (AWS's or MinIO's rules) is stored: as a *marker*, a fixed run of white
+//! space after the document.
 //!
 //! During a rolling upgrade, older nodes read and rewrite the same user directory and bucket
 //! settings. They reject a new format version and distrust unknown policy elements, but they keep a

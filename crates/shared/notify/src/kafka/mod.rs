@@ -18,7 +18,8 @@ use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, Tar
 /// Brokers accept batches of about 1 MiB by default.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// A session is replaced after this time, which finds partitions that were added.
+/// The connections and the topic's metadata are replaced after this time, in order to find
+/// partitions that were added.
 const SESSION_MICROS: u64 = 300_000_000;
 
 /// The pauses while a broker creates the topic.

@@ -42,7 +42,7 @@ pub(super) struct LdapConnection {
 }
 
 impl LdapConnection {
-    /// Connects, and binds as the lookup account.
+    /// Connects, and binds as the *lookup account*, with which the cluster searches.
     pub(super) async fn open(
         settings: &LdapSettings,
         connector: &Connector,

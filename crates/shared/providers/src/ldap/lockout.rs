@@ -16,7 +16,7 @@ pub(super) enum LockoutEnd {
     At(i64),
     /// Only an administrator ends it.
     Never,
-    /// The lookup account cannot read the policy.
+    /// The cluster's own LDAP account cannot read the policy.
     Unknown,
 }
 

@@ -18,13 +18,13 @@ const NO_ATTRIBUTE: &str = "1.1";
 /// How often Active Directory is asked whether a lockout has ended.
 const LOCKOUT_CHECK_SECONDS: i64 = 15;
 
-/// A connection that is bound as the lookup account.
+/// A connection that is bound as the *lookup account*, with which the cluster searches.
 pub(super) struct LdapQueries<'a> {
     pub(super) connection: LdapConnection,
     pub(super) settings: &'a LdapSettings,
     pub(super) now_seconds: i64,
-    /// Collects the missing group base DNs during a refresh. Outside a refresh this is `None`, and
-    /// a missing base DN is an error.
+    /// Collects the missing group base DNs during a *refresh*, the periodic check of known users.
+    /// Outside a refresh this is `None`, and a missing base DN is an error.
     pub(super) missing_group_bases: Option<Vec<String>>,
     /// Set when an account is found to be locked after wrong passwords.
     pub(super) lockout: Option<LockoutEnd>,

@@ -217,7 +217,7 @@ async fn store(
         for (former, user) in &moved {
             directory.follow_move(former, user, now);
         }
-        // A full directory refuses only the new records.
+        // If the cluster's user directory is at its size limit, it refuses only the new records.
         Ok(((known, directory.put_external(&new, 0, now)), false))
     });
     let (known, added) = stored.await.map_err(|error| error.to_string())?;

@@ -135,8 +135,8 @@ impl ConfiguredProviders for NodeProviders {
         {
             return Some(&[]);
         }
-        // Earlier releases set no `ASSIGNED_CLAIM`. Their workloads got policies from the settings,
-        // except for pods, whose tokens may name their own.
+        // Earlier releases set no `ASSIGNED_CLAIM`. In those releases, workloads such as CI jobs
+        // got policies from the settings, except for pods, whose tokens may name their own.
         let was_assigned = claims.contains_key(ASSIGNED_CLAIM)
             || (claims.contains_key(WebClaims::WORKLOAD_CLAIM)
                 && openid.settings.service_account_dir.is_none());

@@ -119,7 +119,7 @@ impl RemoteDestination {
     /// Whether the recovery point passes this write, because it cannot be sent and an operator has
     /// accepted that. A path that is a prefix covers only the writes that were waiting when it was
     /// unblocked. A path that is the whole key covers all versions written before then, even if a
-    /// repair queues them again.
+    /// repair of the destination queues them again.
     #[must_use]
     pub fn is_left_out(&self, change: &VersionChange) -> bool {
         let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));

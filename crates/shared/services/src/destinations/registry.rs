@@ -66,7 +66,8 @@ impl DestinationRegistry {
         self.opened.read().get(id).cloned()
     }
 
-    /// Whether this node must not send to a destination yet (INV-SITE-7).
+    /// Whether this node must wait before it sends to the other site, if that is the destination
+    /// (INV-SITE-7).
     #[must_use]
     pub fn is_held(&self, destination: &RemoteDestination) -> bool {
         destination.kind == super::DestinationKind::Site && self.users.site.holds_sender()

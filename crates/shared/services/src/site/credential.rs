@@ -30,7 +30,7 @@ pub struct RevocationCredential {
     policies_digest: String,
 }
 
-/// What a directory grants to valid credentials.
+/// What a user directory grants to valid credentials.
 struct CredentialRights<'a> {
     principal: Principal<'a>,
     identity: Vec<ExplainedPolicy<'a>>,

@@ -42,7 +42,8 @@ pub use self::{
     state::{FormerSite, SiteLink, SiteState, link_access_key},
 };
 
-/// The start of the name of each bucket in which a rejoin saves versions.
+/// The start of the name of each bucket in which a site saves the versions that only it has, before
+/// it rejoins as the standby.
 pub const RESCUE_BUCKET_PREFIX: &str = "rescue-term-";
 
 const DOCUMENT: &str = "site";
@@ -100,7 +101,8 @@ impl SiteDocument {
         self.holds_clients.load(Ordering::Acquire)
     }
 
-    /// Whether the other site has yet to confirm that this one did not go back in time.
+    /// Whether the other site has yet to confirm that this one was not restored to an earlier
+    /// state.
     #[must_use]
     pub fn holds_sender(&self) -> bool {
         self.holds_sender.load(Ordering::Acquire)
@@ -243,8 +245,8 @@ impl SiteDocument {
         if begun.role != ClusterRole::Primary {
             return Ok(());
         }
-        // A switch hands the role over only if the revision has not changed since its last round
-        // began, so raising the revision forces another round.
+        // A switch hands the role over only if the revision has not changed since its last round of
+        // sending changes began, so raising the revision forces another round.
         let repeat_round = |state: &mut SiteState| {
             state.revision += u64::from(state.role == ClusterRole::Draining);
             Ok(())

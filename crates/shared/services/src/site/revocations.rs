@@ -1,6 +1,9 @@
 //! The revocations that were made at this site, and that the other site has not confirmed
 //! (INV-SITE-10).
 //!
+//! A *revocation* is a change of the users that removes access. In a *rejoin*, a former primary
+//! becomes the standby. A *term* numbers the period in which one site is the primary.
+//!
 //! | Made at | It stays in the log until |
 //! |---|---|
 //! | The primary | The standby has the primary's users, or a rejoin has listed it as lost. |

@@ -1,5 +1,8 @@
 //! The state of a site, and how it changes in response to the other site's state. Does no I/O.
 //!
+//! A *term* numbers the period in which one site is the primary. A *switch* is a planned exchange
+//! of the roles. The sites sign their requests to each other with a shared *link key*.
+//!
 //! ```text
 //!          switch              drained, term + 1            the other took over
 //! Primary <------> Draining ---------------------> HandingOver ---------------> Standby
@@ -47,7 +50,8 @@ pub struct SiteState {
     sealed_secret: String,
     /// The operator's settings for sending to the other site.
     pub link: SiteLink,
-    /// Whether the standby may lack objects that are not in the feed, so that a repair must run.
+    /// Whether the standby may lack objects that are not in the feed, so that the sites must be
+    /// compared.
     pub needs_resync: bool,
     /// The recovery point at the promotion that began this term.
     pub promoted_from_micros: Option<u64>,

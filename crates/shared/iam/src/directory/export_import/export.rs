@@ -1,4 +1,4 @@
-//! Exports the directory to MinIO's files.
+//! Exports the user directory to MinIO's files.
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,7 @@ pub(super) fn owner_of(key: &ExportedKey) -> Option<(String, ExternalUser)> {
         user.token_micros = key.claims.get(TOKEN_TIME).and_then(Value::as_u64).unwrap_or_default();
         return Some((key.parent.clone(), user));
     };
-    // Old keys lack the login name. The next refresh finds it.
+    // Old keys lack the login name. The next refresh from the LDAP server finds it.
     let username = key.claims.get(USERNAME).and_then(Value::as_str).unwrap_or_default().to_owned();
     let groups = key.groups.iter().filter_map(|group| DistinguishedName::parse(group)).collect();
     let id = key.claims.get(ENTRY_ID).and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -28,7 +28,8 @@ pub struct ExportFiles {
     pub group_policies: BTreeMap<String, Mapping>,
     /// Policies of LDAP and OpenID users.
     pub federated_policies: BTreeMap<String, Mapping>,
-    /// The dialects of the documents. Only Holdfast writes this file, and MinIO ignores it.
+    /// The *dialects* of the policies: whether AWS's or MinIO's rules evaluate each. Only Holdfast
+    /// writes this file, and MinIO ignores it.
     pub dialects: Option<Dialects>,
     /// What is known about how the exporting cluster used LDAP. This is not stored in the archive.
     pub ldap: SourceLdap,

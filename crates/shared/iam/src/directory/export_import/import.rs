@@ -1,4 +1,4 @@
-//! Imports MinIO's files into the directory.
+//! Imports MinIO's files into the user directory.
 //!
 //! Existing entries are not replaced, except by a repeated import (see `update`). A name can mean
 //! different things in the two clusters, and an import must not give anybody more permissions than
@@ -42,7 +42,8 @@ pub struct Import {
 /// How a repeated import treats existing entries.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportUpdate {
-    /// When the first pass began. Older entries are this cluster's own, and are never replaced.
+    /// When the first of the repeated imports began. Older entries are this cluster's own, and are
+    /// never replaced.
     pub since_micros: u64,
     /// Whether newer entries that the files lack are removed. Otherwise they are reported.
     pub prunes: bool,
@@ -140,7 +141,7 @@ fn import_entries<'a, 'b>(
     to
 }
 
-/// The state of one round of an import.
+/// The state of one attempt to import all entries.
 struct Importing<'a, 'b> {
     edit: &'a mut DirectoryEdit<'b>,
     files: &'a ExportFiles,

@@ -1,5 +1,7 @@
 //! Withholds access from users whose Deny was not imported. They must not keep an Allow that this
 //! Deny limited.
+//!
+//! A *mapping* is the list of policies that an exported archive attaches to one user or group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,15 @@
 //! Removes the access that MinIO's LDAP rules did not grant. MinIO serves either local users or
 //! LDAP users but never both, and it looks up a DN by one exact spelling.
+//!
+//! A *mapping* is the list of policies that an exported archive attaches to one user or group.
 
 use std::{collections::BTreeMap, fmt::Write as _, mem};
 
 use super::{ImportedKind, ScreenedFiles, denials::BLOCKING_POLICY, has_effect, withheld};
 use crate::directory::{DistinguishedName, export_import::files::Mapping};
 
-/// Maps the key of each DN that has policies to the spelling under which MinIO looks them up, or to
-/// `None` if that spelling is not certain.
+/// Maps the case-folded form of each DN that has policies to the spelling under which MinIO looks
+/// them up, or to `None` if that spelling is not certain.
 type UsedSpellings = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {

@@ -1,7 +1,7 @@
 //! Rewrites an archive so that it grants nothing that its source refused.
 //!
 //! MinIO stores and exports entries that it does not honour. The result depends on the archive and
-//! not on earlier passes, so a repeated import finds no difference. The rules follow `policyDBGet`
+//! not on earlier imports, so a repeated import finds no difference. The rules follow `policyDBGet`
 //! and `IsAllowedServiceAccount` in minio/minio.
 
 mod denials;
@@ -43,8 +43,8 @@ impl ScreenedFiles {
         screened
     }
 
-    /// Removes the names of deleted policies from the mappings. MinIO ignores such a name, but in
-    /// this cluster it could refer to another policy.
+    /// Removes the names of deleted policies from the mappings, which attach policies to users and
+    /// groups. MinIO ignores such a name, but in this cluster it could refer to another policy.
     fn drop_deleted_policies(&mut self) {
         let files = &mut self.files;
         let exists =

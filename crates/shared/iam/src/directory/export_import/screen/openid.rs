@@ -1,5 +1,7 @@
 //! The access keys of MinIO's SSO users.
 //!
+//! A *mapping* is the list of policies that an exported archive attaches to one user or group.
+//!
 //! MinIO names such a user by a hash, under which it stores the policies of their last sign-in.
 //! Each key has the claims of the token with which it was created, but Holdfast has only one set of
 //! claims for a user. The import takes those of the user's newest key.
