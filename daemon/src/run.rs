@@ -458,7 +458,7 @@ impl Process {
         Arc::new(LevelKeeper { engine: engine.clone(), nodes, mark: self.level_mark.clone() })
     }
 
-    /// Claims the directories of this node's drives.
+    /// Locks the directories of this node's drives.
     async fn prepare_directories(
         &self,
         paths: Vec<String>,

@@ -1,4 +1,7 @@
 //! Requests to the hub's bucket.
+//!
+//! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
+//! files from another hub, the *upstream*.
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};

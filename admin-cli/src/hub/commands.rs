@@ -13,8 +13,8 @@ use url::Url;
 
 pub(super) const PUBLIC_HUB: &str = "https://huggingface.co/";
 
-/// The limit for the total length of a commit's paths. It ensures that a commit's list fits in a
-/// node's cache, even if the commit has the maximum number of files.
+/// The limit for the total length of a commit's paths. It ensures that a commit's list of files
+/// fits in a node's cache, even if the commit has the maximum number of files.
 const PATHS_BYTES_MAX: usize = 16 << 20;
 
 const TOKEN_SECONDS_MAX: u64 = 3_650 * 86_400;

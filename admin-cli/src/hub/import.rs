@@ -1,4 +1,7 @@
 //! `adminctl hub import`: selects files from a commit of another hub, and publishes them.
+//!
+//! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
+//! files from another hub, the *upstream*.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -44,7 +47,8 @@ pub(super) async fn run(
     let tag = args.tag.as_deref().or((!is_commit(revision)).then_some(revision));
     let repo = bucket.repo(repository);
     if !repo.exists().await? {
-        // A pull-through repository keeps its marker when its last commit is removed.
+        // A pull-through repository keeps its `.upstream` marker object when its last commit is
+        // removed.
         bucket.stop_pull_through(repository).await?;
     }
     let origin = repo.origin().await?;

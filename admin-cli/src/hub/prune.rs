@@ -65,7 +65,7 @@ pub(super) async fn run(
         }
     }
     for row in rows.iter_mut().filter(|row| !args.dry_run && row.has_work()) {
-        // Read the uses again, because a commit may have been used during the prompt.
+        // Read the times of last use again, because a commit may have been used during the prompt.
         let result = match read_rules(client, row.name, args).await {
             Ok(rules) => prune(bucket.repo(row.name), &rules, &row.report.revisions).await,
             Err(error) => Err(error),

@@ -1,5 +1,7 @@
 //! Stores a commit, in three steps. A command that is killed after any of them can be repeated.
 //!
+//! A commit's *list* is the stored document that names its files.
+//!
 //! 1. The files. The hub does not serve them yet.
 //! 2. The commit's list. The commit can now be loaded by its ID.
 //! 3. The tag.
@@ -187,7 +189,8 @@ impl CommitDraft<'_> {
 }
 
 /// Returns `wanted` as the commit ID, unless that ID was ever published with other files. In that
-/// case it returns the list's fingerprint, because clients cache the file list of a commit.
+/// case it returns a hash of the paths and contents, because clients cache the file list of a
+/// commit.
 async fn choose_commit(
     repo: RepoStore<'_>,
     list: &CommitList,

@@ -1,4 +1,6 @@
 //! Stores one file of a commit. The object appears only after the file's hash was verified.
+//!
+//! A commit's *list* is the stored document that names its files.
 
 use std::{cell::Cell, collections::BTreeSet};
 

@@ -1,4 +1,7 @@
 //! `adminctl hub verify`: compares the commit lists with the objects, and repairs what it can.
+//!
+//! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
+//! files from another hub, the *upstream*.
 
 use std::collections::BTreeMap;
 

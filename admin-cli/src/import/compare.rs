@@ -8,7 +8,8 @@ use super::{destination::PlacedVersion, source::SourceVersion};
 
 /// The action for one version.
 pub(super) enum KeyStep<'a> {
-    /// The version is stored with the right content and order. Its details may still differ.
+    /// The version is stored with the right content and order. Its metadata, tags and lock may
+    /// still differ.
     Check(&'a SourceVersion, &'a ImportedVersion),
     /// The version must be copied for the reason `why`. It replaces any copies with its ID.
     Copy { placed: PlacedVersion<'a>, replaces: Vec<&'a ImportedVersion>, why: &'static str },

@@ -1,4 +1,5 @@
-//! Converts a version's metadata, tags, lock and encryption to and from HTTP headers.
+//! Converts a version's *details* (metadata, tags and lock) and its encryption to and from HTTP
+//! headers.
 
 use std::{
     collections::BTreeMap,

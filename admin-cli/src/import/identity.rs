@@ -1,4 +1,7 @@
 //! Recognizes a different server behind the source's URL, and a bucket that was recreated there.
+//!
+//! A *pass* compares the source with the destination once. A *mark* here is the bucket setting that
+//! records an import's source and whether it is finished.
 
 use holdfast_remote::s3::{CallError, PageMarker, PagedLister as _};
 use holdfast_types::view::{ImportMarkView, ImportSourceIdentity};

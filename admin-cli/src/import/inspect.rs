@@ -1,4 +1,4 @@
-//! Reads the metadata, tags and lock of a version at the source.
+//! Reads the *details* (metadata, tags and lock) of a version at the source.
 //!
 //! GetObject and HeadObject omit the lock, without an error, if the access key may not read it. A
 //! missing header therefore proves nothing, so this module also calls GetObjectRetention and

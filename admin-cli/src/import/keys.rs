@@ -1,5 +1,7 @@
 //! One pass over the keys of a bucket. It handles the keys in either side's version listing, then
 //! those of `--keys`, and then those that differ in ListObjectsV2. It stores no state.
+//!
+//! A *local source* is MinIO's drives or the output of `holdfastd salvage`.
 
 use std::{
     cell::{Cell, RefCell},

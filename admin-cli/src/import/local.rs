@@ -1,5 +1,6 @@
-//! The sources that are read from this machine's files: MinIO's drives, and a salvage. Their
-//! listings omit no key, have all details, and name everything that cannot be read.
+//! The sources that are read from this machine's files: MinIO's drives, and the output of
+//! `holdfastd salvage`. Their listings omit no key, have all metadata, tags and locks, and name
+//! everything that cannot be read.
 
 use std::{ops::Range, sync::Arc};
 

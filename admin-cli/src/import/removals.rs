@@ -56,7 +56,8 @@ impl<'a> PendingRemovals<'a> {
         self.by_key.borrow().contains_key(key)
     }
 
-    /// Notes the versions of a key that a lookup has not found at the source.
+    /// Notes the versions of a key that requests for that key (see `lookup`) have not found at the
+    /// source.
     pub(super) async fn add(&self, key: &str, gone: Vec<ImportedVersion>) -> Result<(), CallError> {
         if gone.is_empty() || self.has_key(key) {
             return Ok(());

@@ -1,4 +1,6 @@
 //! The report of an import command: counts, problems and warnings.
+//!
+//! A *pass* compares the source with the destination once.
 
 use std::{
     cell::RefCell,

@@ -1,5 +1,8 @@
 //! Reads a bucket of the source. The import never changes the source: it sends a server only GET
 //! and HEAD requests, and only reads files.
+//!
+//! A *local source* is MinIO's drives or the output of `holdfastd salvage`. The *details* of a
+//! version are its metadata, tags, retention and legal hold.
 
 use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc, sync::Arc};
 

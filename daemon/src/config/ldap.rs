@@ -79,8 +79,8 @@ pub(super) fn redacted(settings: &LdapSettings) -> [(&'static str, Option<String
     all.map(|(name, value)| (name, Some(value).filter(|value| !value.is_empty())))
 }
 
-/// The settings that must be the same on all nodes, because the nodes' refreshes would otherwise
-/// undo each other's changes.
+/// The settings that must be the same on all nodes, because the nodes' periodic refreshes of LDAP
+/// users would otherwise undo each other's changes.
 pub(super) fn shared(settings: &LdapSettings) -> String {
     let search = |it: &LdapSearch| format!("{} {}", it.bases.join(";"), it.filter);
     format!("{} {}", search(&settings.users), search(&settings.groups))

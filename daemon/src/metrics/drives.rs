@@ -28,7 +28,7 @@ fn of_path(path: &str) -> Labels {
     labels([("path", path)])
 }
 
-/// A sample for each drive that serves.
+/// A sample for each drive that is in service.
 fn serving<N: Number>(
     seats: &[SeatMetrics],
     figure: impl Fn(&DriveMetrics) -> N,

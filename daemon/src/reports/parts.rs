@@ -148,7 +148,8 @@ impl NodeParts {
         one(ready(Ok(self.sources.services.workers.views())))
     }
 
-    /// Reads the layout again, and reports its generation.
+    /// Reads the layout again, and reports its generation, which counts the changes of pools and
+    /// maps.
     pub(super) fn layout_generation(&self) -> ReportStream {
         let engine = self.sources.engine.clone();
         one(async move {

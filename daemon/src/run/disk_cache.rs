@@ -1,4 +1,5 @@
-//! Starts a gateway's disk cache and its warming, and reports its problems.
+//! Starts a gateway's disk cache and the worker for `adminctl cache warm`, and reports its
+//! problems.
 
 use std::{sync::Arc, time::Duration};
 

@@ -299,7 +299,7 @@ impl ConnectionHandler {
     }
 }
 
-/// Returns when the process stops, or the connection times out or is dismissed.
+/// Returns when the process stops, or the connection times out or is told to close.
 async fn must_end(client: &ClientConnection, stop: &mut watch::Receiver<bool>) {
     tokio::select! {
         _ = stop.wait_for(|stop| *stop) => {}

@@ -50,7 +50,8 @@ pub struct HeldBody {
     answer: ResponseBody,
     /// Keeps the connection busy.
     _busy: Option<ActiveRequest>,
-    /// Counts the response as an unread refusal.
+    /// Counts the response as a *refusal* that the client has not read: an error response, or one
+    /// that the router produces itself. `connections` limits their number.
     refusal: Option<Arc<UnreadRefusal>>,
 }
 

@@ -32,8 +32,8 @@ use super::{
     unknown::UnknownKind,
 };
 
-/// For an import from a salvage, a bucket's import mark records this prefix followed by the
-/// directory, in place of a source URL.
+/// For an import from a salvage, the bucket setting that records the import has this prefix
+/// followed by the directory, in place of a source URL.
 pub(super) const SALVAGE_SCHEME: &str = "salvage:";
 
 /// The most keys in one page of a listing.

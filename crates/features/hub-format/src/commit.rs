@@ -1,4 +1,6 @@
 //! The list of a commit's files.
+//!
+//! *Pull-through* fetches missing files from another hub, the *upstream*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

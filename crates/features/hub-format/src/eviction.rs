@@ -1,5 +1,8 @@
 //! Decides which fetched files may be evicted, and deletes them under a sweep's lock (see `locks`).
 //!
+//! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
+//! the files that a writer needs from being deleted. A *sweep* deletes files under a lock object.
+//!
 //! Lists stay, so that an evicted file is fetched again instead of being reported as absent.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,8 +78,8 @@ impl FetchedFiles<'_> {
         Ok(users)
     }
 
-    /// Takes the sweep's lock, so that no writer can claim a file, and deletes those of the
-    /// `victims` that are still evictable.
+    /// Takes the sweep's lock, so that no writer can start to rely on a file, and deletes those of
+    /// the `victims` that are still evictable.
     pub async fn evict(
         &self,
         victims: Vec<String>,

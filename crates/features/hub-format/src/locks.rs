@@ -1,4 +1,4 @@
-//! Prevents the deletion of files that a commit's list is about to name.
+//! Prevents the deletion of files that a commit's list of files is about to name.
 //!
 //! A *hold* is an object that names the files that a writer needs. A *sweep* deletes unused files
 //! under a lock object.

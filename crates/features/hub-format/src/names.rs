@@ -104,7 +104,7 @@ impl Repository {
         format!("{}{directory}/", self.prefix())
     }
 
-    /// The key of a commit's list.
+    /// The key of a commit's list of files.
     #[must_use]
     pub fn commit_key(&self, commit: &str) -> String {
         self.files_prefix(COMMITS) + commit
@@ -116,7 +116,7 @@ impl Repository {
         self.files_prefix(TAGS) + tag
     }
 
-    /// The key of the fingerprint that a removed commit leaves.
+    /// The key of the object that keeps a hash of a removed commit's paths and contents.
     #[must_use]
     pub fn removed_key(&self, commit: &str) -> String {
         self.files_prefix(".removed") + commit

@@ -1,4 +1,7 @@
 //! Adds commits and tags, under a hold (see `locks`) if they rely on files that are stored already.
+//!
+//! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
+//! the files that a writer needs from being deleted.
 
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;

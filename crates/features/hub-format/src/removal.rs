@@ -1,5 +1,8 @@
 //! Deletes revisions, and the files that no list names.
 //!
+//! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
+//! the files that a writer needs from being deleted.
+//!
 //! Tags are deleted first, then lists, then files, so a killed command leaves no commit without
 //! its files. Holds are read before lists and tags, because a writer releases its hold last.
 
@@ -252,8 +255,9 @@ async fn read_tags(repo: RepoStore<'_>) -> Result<BTreeMap<String, String>, Call
     Ok(commits)
 }
 
-/// Deletes the lists of `commits`, and stores a fingerprint in place of each. Returns the key and
-/// content of the fingerprints that could not be stored because the bucket is full.
+/// Deletes the lists of `commits`, and stores in place of each a *fingerprint*, the hash of its
+/// paths and contents. Returns the key and content of the fingerprints that could not be stored
+/// because the bucket is full.
 async fn unpublish(
     repo: RepoStore<'_>,
     commits: &[String],

@@ -1,4 +1,7 @@
 //! Reads and writes the documents of one repository: commit lists and aliases.
+//!
+//! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
+//! files from another hub, the *upstream*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! The documents of the admin API about the hub. Times are in seconds since 1970.
+//!
+//! A *fetch* downloads one file, and a *pull* fetches many files of one commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,7 +15,7 @@ use url::Url;
 /// Limits the pause that a server can ask for.
 const PAUSE_SECONDS_MAX: u64 = 600;
 
-/// The longest pause for a caller that is not patient.
+/// The longest pause if `is_patient` is false.
 const SHORT_PAUSE_SECONDS: u64 = 4;
 
 /// The headers of an error response from which clients choose their exception and retry delay.
@@ -24,7 +24,7 @@ pub const REFUSAL_HEADERS: [&str; 4] =
 
 const REDIRECTS_MAX: usize = 10;
 
-/// Another hub, and how patiently it is called.
+/// Another hub, with the timeouts and retries for calls to it.
 #[derive(Clone)]
 pub struct UpstreamHub {
     /// Must have an `OutboundGuard`, because redirects are followed.

@@ -1,5 +1,8 @@
 //! The hub's own S3 requests to this node's gateway. No client is shown what they return unless
 //! its own permissions allow that.
+//!
+//! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
+//! files from another hub, the *upstream*.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -308,7 +311,8 @@ impl HubStore for ServedBucket {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<(String, Bytes), CallError> {
-        // Delete all versions, because a versioned bucket would keep each hold and lock renewal.
+        // Delete all versions, because a versioned bucket would keep one for each renewal of the
+        // hub's lock objects.
         if method == Method::DELETE && Repository::split_key(key).is_some_and(|it| it.1 == ".locks")
         {
             return self.erase(key).await.map(|()| Default::default());

@@ -1,4 +1,7 @@
 //! HEAD and GET of a file.
+//!
+//! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
+//! files from another hub, the *upstream*.
 
 use futures::TryStreamExt as _;
 use holdfast_hub_format::{CommitFile, is_commit};
@@ -31,8 +34,9 @@ pub(crate) async fn serve(
     let client = access.client;
     let mut response = match snapshot.list.files.get(path) {
         None => HubError::no_entry(path).into_response(),
-        // Clients download and resume from the URL at which their probe ends. That URL must name
-        // the commit, because a tag or a directory can change in between.
+        // Clients download and resume from the URL to which their *probe*, the request for the
+        // file's size, is redirected. That URL must name the commit, because a tag or a directory
+        // can change in between.
         Some(_) if is_probe(client) && !is_commit(revision) => {
             let repository = access.repository.url_path();
             let pinned = format!("{ROOT}{repository}/resolve/{}/{path}", snapshot.commit);

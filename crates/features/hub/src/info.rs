@@ -43,7 +43,8 @@ pub(crate) async fn fields(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> 
     }))
 }
 
-/// Plain directories and the lists of earlier releases have no metadata, so their card is read.
+/// Plain directories and the commits of earlier releases have no stored metadata, so it is read
+/// from their model card (README.md).
 async fn metadata(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> HubResult<ModelMetadata> {
     let list = &snapshot.list;
     if let Some(card) = list.files.get(CARD).filter(|_| list.created.is_none()) {

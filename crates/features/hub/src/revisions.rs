@@ -1,5 +1,7 @@
 //! Finds the files of a revision: a tag, a published commit, or a plain directory.
 //!
+//! A commit's *list* is the stored document that names its files.
+//!
 //! A directory's commit ID is a hash of its name followed by a hash of its listing. Any node can
 //! therefore find the directory of such a commit, and check that it has not changed.
 //!
@@ -194,7 +196,8 @@ impl RepoAccess<'_> {
         only_path: Option<&str>,
     ) -> HubResult<Option<Arc<RepoSnapshot>>> {
         match self.current_tag(name).await? {
-            // A site that accepts writes may get no more replicas, but can fetch what is missing.
+            // Only a standby waits for replication to bring the tag's files. At a site that accepts
+            // writes they may never arrive, but that site can fetch them from upstream.
             Some(tag) if !tag.has_arrived && self.node.check_writable().await.is_err() => {
                 return Err(HubError::unavailable(format!(
                     "this standby does not have all files of {name} (commit {}); try again, or run \

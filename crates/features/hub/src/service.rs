@@ -221,7 +221,8 @@ fn describe_caller(client: &HubClient) -> HubResult {
     Ok(json_response(json!({ "type": "user", "name": name, "orgs": [], "auth": auth }).to_string()))
 }
 
-/// Every name can move, so all of them are branches in Git's terms.
+/// Lists the tags and directories. Each can move to another commit, so all are reported as Git
+/// branches.
 async fn describe_refs(access: &RepoAccess<'_>) -> HubResult<String> {
     let mut branches = Vec::new();
     for (name, commit) in access.named_commits().await? {

@@ -1,5 +1,5 @@
 //! The JSON that describes a commit's files and directories. It is produced as the client reads it,
-//! because the tree of a commit with deep paths is hundreds of times as large as its list.
+//! because the tree of a commit with deep paths is hundreds of times as large as its list of files.
 
 use std::{collections::BTreeSet, iter, ops::Bound, sync::Arc};
 

@@ -34,7 +34,7 @@ pub(crate) struct ShardFile {
     pub(crate) inline_offset: Option<u64>,
 }
 
-/// What the spare shards say about a version, from best to worst.
+/// What the *spare* shards, which a read does not need, say about a version, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MinioParity {
     /// Every block has a spare shard, and all of them confirm the data.

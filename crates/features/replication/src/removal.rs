@@ -37,7 +37,8 @@ pub async fn discard_destination(
     let mut discarded = changes.drop_backlog(id).await?;
     services.destinations.remove(id).await?;
     announce.await;
-    // Retries and a resync may have stored more until their nodes learned of the removal.
+    // Retries and a running repair job may have queued more changes until their nodes learned of
+    // the removal.
     discarded += changes.drop_backlog(id).await?;
     let url = destination.url();
     tracing::info!(%bucket, %url, discarded, "removed a replication destination");

@@ -73,7 +73,8 @@ pub struct AdminConfig {
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
     pub other_nodes: NodeHosts,
-    /// The admin requests without a ticket that were already received, here or by a peer.
+    /// The admin requests without a ticket (see `replay_guard`) that were already received, here or
+    /// by a peer.
     pub seen_admin_requests: Arc<SeenAdminRequests>,
     /// The other nodes, which are notified of such requests first.
     pub replay_peers: Vec<Arc<dyn ReplayPeer>>,

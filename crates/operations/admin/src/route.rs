@@ -47,7 +47,7 @@ pub(crate) enum RouteAccess {
     /// Any signed request. The action depends on the user or key concerned, so the handler checks
     /// it.
     Signed,
-    /// Only the other site, with its link key.
+    /// Only the other site, with the access key that the two sites share.
     SiteLink,
 }
 

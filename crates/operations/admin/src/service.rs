@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The routes that administrators other than root can still use at a site that serves only root
-/// (INV-SITE-8), so that they can start the rejoin.
+/// (INV-SITE-8), so that they can run `adminctl site rejoin`.
 const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_admin/v1/site/rejoin"];
 
 /// Makes `gateway` serve the admin APIs.

@@ -140,7 +140,7 @@ impl HubReader for UserBucket<'_> {
     async fn get(&self, key: &str, query: &[(&'static str, &str)]) -> Result<Bytes, CallError> {
         let mut request = StoreRequest::new(Method::GET, &format!("/{}/{key}", self.bucket), query);
         if !key.is_empty() {
-            // Only tags are read.
+            // The only objects that are read this way are the hub's tags.
             request.headers.insert("range", HeaderValue::from_static(TAG_RANGE));
         }
         Ok(self.client.fetch(request, Bytes::new()).await?.into())

@@ -37,7 +37,7 @@ pub(crate) async fn with_keys(
     let address = admit(config, throttle, request, &access_key)?;
     let client = UserClient::new(config, UserKeys { access_key, secret_key, token: None }, request);
     let name = &client.keys.access_key;
-    // Root's password never leaves the cluster, not even a mistyped one.
+    // Root's password is never sent to the LDAP server, not even a mistyped one.
     let tries_ldap = config.gateway.ldap().is_some() && !client.is_root();
     let is_local = !tries_ldap || config.gateway.users().secret_key(name).await.is_some();
     if is_local {

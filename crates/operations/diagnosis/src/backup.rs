@@ -1,4 +1,5 @@
-//! Reports an unfinished backup, its hold of writes, and the pause of replication after a restore.
+//! Reports an unfinished backup, the writes that it pauses, and the pause of replication after a
+//! restore.
 
 use holdfast_types::view::{BackupView, NodeConditionView, ReplicationPause};
 

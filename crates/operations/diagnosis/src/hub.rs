@@ -1,4 +1,6 @@
 //! Reports the model hub's stale tags, and the files that it has no space for.
+//!
+//! A tag is *stale* while it fails to follow the upstream hub.
 
 use holdfast_hub_format::HubStatus;
 

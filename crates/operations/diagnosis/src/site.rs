@@ -1,4 +1,7 @@
 //! Reports two primaries, and revocations that have not reached the other site.
+//!
+//! A *revocation* is a change of the users that takes access away. A *switch* is a planned exchange
+//! of the two sites' roles.
 
 use holdfast_types::view::{ClusterRole, SiteView};
 use serde::{Deserialize, Serialize};

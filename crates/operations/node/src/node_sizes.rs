@@ -1,4 +1,6 @@
 //! The limits of this node and its drives, from the machine's size and the settings.
+//!
+//! A *widening* moves a pool's objects to a new pool on the same disks.
 
 use std::{
     sync::{

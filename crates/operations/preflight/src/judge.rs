@@ -24,8 +24,8 @@ pub use nodes::{gigabits, judge_nodes};
 /// The limit on open files that the service requests in `packaging/systemd/holdfast.service`.
 const OPEN_FILES: u64 = 1_048_576;
 
-/// The hardware file is rewritten every hour. If it is older than this many seconds, its timer is
-/// not running.
+/// The *hardware file*, with the facts that only root can read, is rewritten every hour. If it is
+/// older than this many seconds, its timer is not running.
 const ROOT_READ_AGO_MAX: u64 = 3 * 3_600;
 
 /// Runs all checks on a machine. `owner` is the user that the service runs as.

@@ -1,5 +1,7 @@
 //! The fields of a manifest in the form that a cluster stores: names and hashes, but no secrets.
 //!
+//! A *manifest* here is a parsed provisioning file.
+//!
 //! If a release computed other hashes, it would apply unchanged fields again. A test therefore pins
 //! the hashes.
 

@@ -1,5 +1,8 @@
 //! The record of applied files. It decides whether a starting node's file is new, reverted or
 //! stale, and which of its fields have changed. See docs/internals/format/directory.md.
+//!
+//! A *digest* is the hash of a file's text and secrets. An *entry* is one bucket, policy, user,
+//! group or access key. A field is *omitted* if a file once had it and no longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 

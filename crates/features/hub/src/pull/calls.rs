@@ -1,5 +1,9 @@
-//! The calls to owners and to the keeper (see the parent module). If a node's release does not know
-//! a call, the next node gets it.
+//! The calls to owners and to the keeper. If a node's release does not know a call, the next node
+//! gets it.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster. The
+//! *keeper* is the node that grants space and records when commits are used. A *fetch* downloads
+//! one file, and a *pull* fetches many files of one commit.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -27,7 +31,7 @@ pub(super) enum OwnerCall {
     Peek(FileRequest, Range<u64>, bool),
     /// Asks for space. The reply is false if the caller must wait for other fetches.
     Reserve(SpaceClaim),
-    /// Extends a granted claim, or tells a new keeper of it.
+    /// Extends a granted claim on space, or tells a new keeper of it.
     Renew(SpaceClaim),
     /// Ends the claim with this name.
     Release(String),

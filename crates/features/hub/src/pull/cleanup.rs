@@ -1,4 +1,6 @@
 //! The worker that checks stale tags again, and deletes what interrupted fetches have left.
+//!
+//! A tag is *stale* while it fails to follow the upstream hub.
 
 use std::{sync::Arc, time::Duration};
 

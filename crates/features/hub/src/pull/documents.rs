@@ -33,7 +33,8 @@ pub(super) struct UseRecord {
     pub(super) used_at: BTreeMap<String, u64>,
     /// Uses before this time may be missing.
     pub(super) known_since: u64,
-    /// The term of the pair of sites when `known_since` was set; 0 until all nodes record uses.
+    /// The *term* (the number of the period in which one site is the primary) when `known_since`
+    /// was set; 0 until all nodes record uses.
     pub(super) term: u64,
 }
 

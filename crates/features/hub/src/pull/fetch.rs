@@ -1,4 +1,5 @@
-//! A file's fetch at its owner: starting it, or joining it.
+//! Starts or joins a file's *fetch*, its download from the upstream hub. This runs at the file's
+//! *owner*, the node that fetches it for the whole cluster.
 
 use std::{
     ops::Range,
@@ -100,8 +101,8 @@ async fn open_upstream(hub: &Arc<HubNode>, request: &FileRequest) -> HubResult<A
     } else if hub.origin(repository).await? != RepoOrigin::Upstream {
         return refuse("its repository is local; add the file with `adminctl hub import`");
     }
-    // Any writer of the bucket can store a list, so a list does not prove that the upstream token
-    // may be used for this repository.
+    // Any writer of the bucket can store a commit's list of files, so a list does not prove that
+    // the upstream token may be used for this repository.
     if upstream.token.is_some() {
         let found = commits::resolve(hub, repository, commit).await;
         let found = found.map_err(|error| error.context("FetchFailed", path))?;

@@ -183,7 +183,7 @@ pub(super) async fn update(
 }
 
 /// Points a tag to upstream's commit. A new tag is created at once. An existing one moves only
-/// after a pull has stored the files that it needs.
+/// after the files that it needs are stored (see `pulls`).
 async fn follow(
     hub: &Arc<HubNode>,
     repository: &Repository,

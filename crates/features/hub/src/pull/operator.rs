@@ -1,4 +1,6 @@
 //! The operations of the admin API. Their callers check the permissions.
+//!
+//! A *fetch* downloads one file, and a *pull* fetches many files of one commit.
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 

@@ -1,4 +1,7 @@
 //! Carries out the calls that reach this process as an owner or the keeper.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster. The
+//! *keeper* is the node that grants space and records when commits are used.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -21,7 +24,7 @@ use crate::{
     response::{HubChunks, HubError, HubResult},
 };
 
-/// For this long, a fetch that has ended is shown.
+/// How long the status still shows a fetch that has ended.
 const SHOWN_MICROS: u64 = 600_000_000;
 
 pub(crate) fn create_node(bucket: ServedBucket, config: HubConfig) -> Arc<HubNode> {

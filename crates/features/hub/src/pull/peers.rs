@@ -1,4 +1,6 @@
 //! Takes a call to its owner: within the process, or as a POST to another node's S3 port.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster.
 
 use std::{cmp::Reverse, pin::pin, sync::Arc, time::Duration};
 

@@ -1,5 +1,9 @@
-//! Fetches many files of a commit, and then writes its tag. The repository's owner does that for
-//! `adminctl hub pull`, and before a tag follows upstream.
+//! A *pull* fetches many files of a commit, and then writes its tag. The repository's owner does
+//! that for `adminctl hub pull`, and before a tag follows upstream.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster. A
+//! commit's *list* is the stored document that names its files. A *hold* is an object that keeps
+//! the files that a writer needs from being deleted.
 //!
 //! A pull that is lost with its node is started again by the command or by the tag's next check,
 //! and the new pull skips the files that are already stored.

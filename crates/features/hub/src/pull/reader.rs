@@ -1,4 +1,6 @@
 //! Reads a running fetch at its owner: from memory, and from the parts of its upload.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster.
 
 use std::{
     ops::Range,

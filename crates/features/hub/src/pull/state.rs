@@ -1,4 +1,8 @@
 //! What the requests of one process share about pull-through and the use of commits.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster. The
+//! *keeper* is the node that grants space and records when commits are used. A *fetch* downloads
+//! one file, and a *pull* fetches many files of one commit.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -167,7 +171,7 @@ pub struct HubNode {
     pub(super) memory: Semaphore,
     /// The pulls by ID, each with the monotonic time of its last change of state.
     pub(super) pulls: Mutex<BTreeMap<String, (watch::Receiver<PullView>, u64)>>,
-    /// By key.
+    /// The tags that fail to follow upstream, by the key of the tag's object.
     pub(super) stale_tags: Mutex<BTreeMap<String, StaleTag>>,
 
     // The state of this process as the keeper, which grants space and records the uses of commits.
@@ -180,9 +184,9 @@ pub struct HubNode {
 
 #[derive(Default)]
 pub(super) struct OwnedFetches {
-    /// By key.
+    /// The running fetches, by the key that the file is fetched to.
     pub(super) running: BTreeMap<String, Arc<FileFetch>>,
-    /// The newest is last.
+    /// The fetches that have ended, the newest last.
     pub(super) ended: VecDeque<Arc<FileFetch>>,
 }
 

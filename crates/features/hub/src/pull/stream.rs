@@ -1,4 +1,7 @@
 //! The bytes of a file that is not stored yet, for one client.
+//!
+//! The *owner* of a repository or file is the node that fetches it for the whole cluster. A
+//! commit's *list* is the stored document that names its files.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 

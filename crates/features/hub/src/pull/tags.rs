@@ -1,4 +1,4 @@
-//! Which commit a tag stands for, and the tags that fail to follow upstream.
+//! Which commit a tag stands for, and the *stale* tags, which fail to follow upstream.
 //!
 //! Replication delivers writes in any order, so a tag can arrive before its files. A tag that is a
 //! replica therefore stands for the newest commit in its history whose files are all here.

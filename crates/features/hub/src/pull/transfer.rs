@@ -100,7 +100,8 @@ impl FileTransfer<'_> {
         Ok(self.bucket.fetched_etag(&self.key, &self.request.file).await?.is_some())
     }
 
-    /// Records an `etag` in the commit's list, for an object that would not be found otherwise.
+    /// Records an `etag` in the commit's list of files, for an object that would not be found
+    /// otherwise.
     async fn publish(&self, etag: Option<&str>) -> HubResult<()> {
         let FileRequest { repository, commit, path, .. } = self.request;
         let repo = self.bucket.repository(repository);
@@ -137,7 +138,7 @@ impl FileTransfer<'_> {
             let upload = created.text_of("UploadId").parse().map_err(HubError::unavailable)?;
             self.fetch.progress.send_modify(|progress| progress.upload = Some(upload));
         }
-        // The hash is of the bytes that clients get, also of parts from an earlier fetch.
+        // Hash the same bytes that clients get, including the parts that an earlier fetch stored.
         let chunks =
             reader::read_fetch(self.hub, self.fetch.clone(), 0..file.size, file.size, None);
         let hashing = self.hash(chunks.map_err(|it| CallError::Invalid(it.to_string())).boxed());

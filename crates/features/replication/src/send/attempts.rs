@@ -109,7 +109,8 @@ async fn unless_refused(
     let ChangeTransfer { client, destination, change, .. } = transfer;
     let is_misread = misreads_key(client, destination, &String::from_utf8_lossy(&change.key)).await;
     if is_misread.is_err() {
-        // Report a deleted version as gone instead, so that it does not hold back deletes.
+        // Report a deleted version as `SendError::Gone` instead, so that it does not hold back
+        // deletes.
         transfer.read_for_sending().await?;
     }
     if !is_misread? {

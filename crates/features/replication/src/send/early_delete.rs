@@ -32,8 +32,8 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         true => transfer.key_call(Method::HEAD),
         false => transfer.version_call(Method::HEAD),
     };
-    // The scan comes before the HEAD. A delete that has left the feed, and so is not in the scan,
-    // has then taken effect before the HEAD.
+    // The scan of the feed comes before the HEAD. A delete that has left the feed, and so is not in
+    // the scan, has then taken effect before the HEAD.
     let feed = context.feed.upgrade().ok_or(SendError::KeyReused)?;
     let scans = &link.reused_keys;
     let scan =

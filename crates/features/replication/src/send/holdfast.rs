@@ -48,8 +48,8 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
             if change.kind != ChangeKind::Repair {
                 return Ok(());
             }
-            // A repair's delete may have overwritten a new write from a node whose clock is behind,
-            // so check that the version is still absent at the source.
+            // A delete that a repair job queued may have overwritten a new write from a node whose
+            // clock is behind, so check that the version is still absent at the source.
             match transfer.read_state().await? {
                 SourceState::Present(_) => Err(SendError::Outdated),
                 _ => Ok(()),
@@ -73,7 +73,8 @@ async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
     let reading = transfer.context.store.get_object(transfer.source_request(change.version));
     let read = if change.version.is_null() {
         // Later writes and later buckets use the ID `null` too, so check that the read found this
-        // write. A `null` version also replaces an object, so the key must not be reused.
+        // write. A `null` version also replaces an object, so the key must have no unsent delete
+        // (see `reused_keys`).
         let (read, state, is_unused) =
             tokio::join!(reading, transfer.read_state(), rules_out_reuse(transfer));
         let Ok(SourceState::Present(state)) = state else { return None };

@@ -31,7 +31,7 @@ use super::{
 /// Bytes of small bodies in flight to one server.
 const SMALL_BYTES_MAX: u64 = 32 << 20;
 
-/// Changes of the small queue in flight to one server.
+/// Changes without a large body that are in flight to one server.
 const SMALL_CHANGES_MAX: u64 = 128;
 
 /// Parts in flight to one server. Each is streamed through a few MiB of memory.
@@ -49,7 +49,8 @@ const SLOW_REQUEST_MICROS: u64 = 30_000_000;
 /// For this long after such a request, bodies are sent in parts.
 const SLOW_PERIOD_MICROS: u64 = 600_000_000;
 
-/// A change that waits longer for its key goes back to the feed, and frees its slot there.
+/// A change that waits longer for its key goes back to the feed, and lets the feed send another
+/// one.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Limits for all destinations on one server, so that a hung server delays no other.
@@ -122,7 +123,7 @@ impl DestinationLink {
         tokio::time::timeout(KEY_WAIT_MAX, lock.lock_owned()).await.map_err(|_| SendError::KeyBusy)
     }
 
-    /// The largest body that the small queue sends.
+    /// The largest body that is not left to the feed's queue of large bodies.
     pub(super) fn small_body_bytes_max(&self) -> u64 {
         let rate = if self.was_slow() { 0 } else { self.bandwidth.rate().unwrap_or(u64::MAX) };
         rate.saturating_mul(SMALL_SECONDS_MAX).clamp(TINY_BYTES, LARGE_BODY_BYTES)

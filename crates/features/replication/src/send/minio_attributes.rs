@@ -167,7 +167,7 @@ fn has_tags(found: &HeaderMap, encoded: &str) -> bool {
         let pair = |pair: &str| pair.splitn(2, '=').map(|it| decode_query(it).into()).collect();
         query.split('&').map(pair).collect()
     };
-    // Older releases show only the count.
+    // Older releases of MinIO show only the number of tags.
     let is_hidden = found.contains_key("x-amz-tagging-count") && !found.contains_key(TAGS);
     !is_hidden && decoded(text(found, TAGS)) == decoded(encoded)
 }

@@ -1,5 +1,8 @@
 //! Makes a key on any S3 server equal to its current state at the source.
 //!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference. A write is *gone* if its version was deleted before it was sent.
+//!
 //! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror.
 //! A mirror without deletes follows the newest object instead, and never returns to an older one.
 
@@ -278,7 +281,7 @@ async fn delete(
 ) -> SendResult<bool> {
     let change = transfer.change;
     let was_deleted = change.kind == ChangeKind::Removed || change.is_delete_marker;
-    // The forced deletion of a bucket stays local.
+    // The forced deletion of a bucket deletes nothing at the mirror.
     if is_bucket_gone && !was_deleted {
         return Ok(false);
     }

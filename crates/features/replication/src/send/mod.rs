@@ -1,5 +1,7 @@
 //! The sender, to which the feed hands each change for each destination.
 //!
+//! A write is *unblocked* once an operator has run `adminctl replicate unblock` for it.
+//!
 //! | module | holds |
 //! |---|---|
 //! | `attempts` | one delivery: locks, limits, retries and the version's status |

@@ -63,7 +63,7 @@ pub(super) fn plan(
     let planned = |(index, part): (usize, &PartMeta)| {
         let start = meta.parts.offset_of(index);
         PlannedPart {
-            // Some servers allow no gaps.
+            // Some servers allow no gaps in the part numbers.
             number: if kind == DestinationKind::Mirror { index as u32 + 1 } else { part.number },
             range: start..start + part.size,
             md5: md5_in(&part.etag).filter(|_| meta.encryption.is_none()),

@@ -43,7 +43,7 @@ pub(super) struct ReusedKeys {
     last: tokio::sync::Mutex<Arc<ReuseScan>>,
     searches_begun: AtomicU64,
     last_search: tokio::sync::Mutex<DeleteSearch>,
-    /// On the monotonic clock.
+    /// The monotonic time until which no search is tried, because one has timed out.
     slow_until_micros: AtomicU64,
 }
 
@@ -51,9 +51,9 @@ pub(super) struct ReusedKeys {
 #[derive(Default)]
 struct DeleteSearch {
     number: u64,
-    /// On the monotonic clock.
+    /// When the pause after this search ends, on the monotonic clock.
     pause_ends_micros: u64,
-    /// The hashes of their keys.
+    /// The hashes of the keys that have an unsent delete.
     keys: BTreeSet<u64>,
 }
 
@@ -89,7 +89,7 @@ impl UnsentWrite {
 pub(super) struct ReuseScan {
     number: u64,
     pub(super) began_micros: u64,
-    /// On the monotonic clock.
+    /// When the pause after this scan ends, on the monotonic clock.
     pause_ends_micros: u64,
     /// The key's hash and the time of each unsent delete.
     deletes: BTreeSet<(u64, u64)>,

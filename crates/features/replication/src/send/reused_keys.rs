@@ -114,8 +114,9 @@ pub(super) async fn check(
     let Some(first) = scan.delete_after(key, 0) else { return Ok(()) };
     let next = scan.delete_after(key, change.time_micros);
     if scan.oldest_write_micros.is_some_and(|oldest| oldest <= next.unwrap_or(first)) {
-        // If the key was deleted again, the change is marked as gone. As a write, it would hold
-        // back the deletion of a bucket, for which the earlier writes may be waiting.
+        // If the key was deleted again, the change is marked as *gone*: deleted before it was sent.
+        // As a write, it would hold back the deletion of a bucket, for which the earlier writes may
+        // be waiting.
         let is_deleted = next.is_some() && change.gone_micros == 0;
         return Err(if is_deleted { SendError::Gone } else { SendError::KeyReused });
     }

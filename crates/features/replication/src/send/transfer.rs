@@ -73,7 +73,8 @@ pub(super) struct ChangeTransfer<'a> {
     pub(super) link: &'a Arc<DestinationLink>,
     pub(super) client: Arc<PooledClient>,
     pub(super) change: &'a VersionChange,
-    /// The key at the destination. It is that of the change, except for a spare copy.
+    /// The key at the destination. It is that of the change, except for a *spare copy*, which keeps
+    /// an object under a temporary key (see `spare_copy`).
     pub(super) key: &'a Bytes,
     pub(super) queue: ChangeQueue,
     /// The size of the body that a small change has bandwidth and memory for.

@@ -1,5 +1,8 @@
 //! Gives each bucket the role of its cluster. The role is a bucket setting, so a change raises the
 //! bucket's epoch, and drives then reject the writes that were in flight under the old role.
+//!
+//! A *local* bucket has no role, and is not copied to the other site. A *resync* compares all
+//! objects with the destination, and sends those that it lacks.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -50,7 +53,7 @@ pub(super) async fn assign_roles(site: &LocalSite) -> Result<Arc<SiteState>, Sto
     loop {
         let mut buckets = list(site).await?;
         let has_new = buckets.values().any(|settings| settings.get(SITE).is_none());
-        // The objects of a bucket without a role have no events.
+        // The objects of a bucket without a role have no changes in the feed.
         let request_resync = |state: &mut SiteState| {
             state.needs_resync |= has_new && state.role.sends();
             Ok(())

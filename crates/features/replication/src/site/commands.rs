@@ -1,4 +1,8 @@
 //! The commands that show and change the role of a paired cluster. Each can be repeated.
+//!
+//! A *term* numbers the period in which one site is the primary. A *switch* is a planned exchange
+//! of the two sites' roles. In a *rejoin*, a former primary saves what only it has, and becomes the
+//! standby. The *link key* is the access key with which the two sites call each other.
 
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;

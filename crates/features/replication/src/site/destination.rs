@@ -1,4 +1,7 @@
 //! The destination through which the primary's objects reach the standby. Each term has its own.
+//!
+//! A *term* numbers the period in which one site is the primary. A *switch* is a planned exchange
+//! of the two sites' roles.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! How two sites notice that one of them has lost data (INV-SITE-6). Pure.
 //!
+//! A *switch* is a planned exchange of the two sites' roles. A *resync* compares all objects with
+//! the destination, and sends those that it lacks.
+//!
 //! Each site stores a counter, its *position*, and the highest position that the other site has
 //! reported. A site whose position is below the one that the other has seen went back in time. The
 //! position rises when the other site has seen it, and when a loss is recorded or cleared. It never

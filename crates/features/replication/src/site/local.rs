@@ -76,7 +76,8 @@ impl LocalSite {
         Box::pin(self.progress.view(&state, &history, &self.bucket_destinations())).await
     }
 
-    /// Whether the other site runs a release that adopts a standby's revocations.
+    /// Whether the other site runs a release that applies the revocations of access that were made
+    /// at its standby.
     ///
     /// # Errors
     /// When the store does not respond.

@@ -1,5 +1,7 @@
 //! What a site does when it, or the other one, has lost data (INV-SITE-6).
 //!
+//! A *term* numbers the period in which one site is the primary.
+//!
 //! | Loss at | Consequence | It ends when |
 //! |---|---|---|
 //! | The standby | There is no recovery point. | The primary has resynchronized it. |
@@ -17,7 +19,8 @@ use super::{
     refused,
 };
 
-/// Changes the history, after adding this cluster's new losses to it.
+/// Changes the stored record of losses (see `history`), after adding this cluster's new losses to
+/// it.
 pub(super) async fn update(
     site: &LocalSite,
     state: &SiteState,

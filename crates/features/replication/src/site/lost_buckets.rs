@@ -1,4 +1,5 @@
-//! Creates the buckets that a primary has lost, so that a repair can fetch their objects.
+//! Creates the buckets that a primary has lost, so that a repair job can fetch their objects from
+//! the standby.
 
 use holdfast_engine_api::{StoreError, shared_settings::SITE_BUCKET};
 use holdfast_macros::dyn_async;

@@ -1,5 +1,8 @@
 //! `adminctl site add`, at the primary and at the standby.
 //!
+//! The *link key* is the access key with which the two sites call each other. In a *rejoin*, a
+//! former primary saves what only it has, and becomes the standby.
+//!
 //! The standby stores the pair first. If the command is interrupted, it can be repeated, because a
 //! standby accepts a new link key from the cluster that it is paired with.
 

@@ -1,4 +1,8 @@
 //! Handles the other site's requests.
+//!
+//! The *link key* is the access key with which the two sites call each other. A *term* numbers the
+//! period in which one site is the primary. A *switch* is a planned exchange of the two sites'
+//! roles. A site's *position* is a counter that reveals a restore (see `history`).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Decides when the standby may delete a bucket that the primary no longer has.
 //!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference. In a *rejoin*, a former primary saves what only it has, and becomes the standby.
+//!
 //! A client must have deleted the bucket (INV-SITE-6). All writes from before the deletion must
 //! also have arrived, because they may be the bucket's objects under new names.
 //!

@@ -1,5 +1,7 @@
 //! Moves every version that the new primary does not have out of a former primary's buckets.
 //!
+//! In a *rejoin*, a former primary saves what only it has, and becomes the standby.
+//!
 //! It compares listings instead of reading the backlog, which misses objects that no repair has
 //! reached. It deletes the originals, because a later `null` version or later tags would win over
 //! the primary's. A bucket is opened to the primary only afterwards (INV-SITE-4).

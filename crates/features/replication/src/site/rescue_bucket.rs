@@ -1,4 +1,5 @@
-//! The local bucket in which a former primary saves versions, as `BUCKET/VERSION-ID/KEY`.
+//! The *rescue bucket*, in which a former primary saves the versions that the new primary lacks, as
+//! `BUCKET/VERSION-ID/KEY`. It is not copied to the other site.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

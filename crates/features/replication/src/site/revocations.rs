@@ -1,5 +1,7 @@
 //! Carries the revocations of a read-only site to the primary, and lists those that a former
 //! primary loses (INV-SITE-10).
+//!
+//! A *revocation* is a change of the users that takes access away.
 
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
@@ -50,7 +52,8 @@ pub async fn promotion_losses(site: &LocalSite) -> Result<LossPage, StoreError> 
 }
 
 /// At a site that takes the primary's users: returns the revocations that the primary must adopt.
-/// Those that this site made as a primary belong to the state that it gave up, and become notes.
+/// Those that this site made as a primary belong to the state that it gave up, and become notes for
+/// the operator.
 pub(super) async fn sort_out(
     site: &LocalSite,
     state: &SiteState,

@@ -1,5 +1,7 @@
 //! Sends the primary's users, KMS key names and buckets to the standby.
 //!
+//! A *revocation* is a change of the users that takes access away.
+//!
 //! The primary asks for the standby's revision first, then reads its own state, and replaces only
 //! that revision. So a late request never brings back an older state (INV-SITE-5).
 

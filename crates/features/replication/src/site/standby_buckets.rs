@@ -1,4 +1,7 @@
 //! Creates, configures and deletes the standby's buckets as the primary says.
+//!
+//! In a *rejoin*, a former primary saves what only it has, and becomes the standby. A *local*
+//! bucket has no role, and is not copied to the other site.
 
 use std::sync::Arc;
 
@@ -60,7 +63,8 @@ pub(super) async fn remove(
 ) -> Result<(), StoreError> {
     let Some(settings) = find(site, state, name, Some(expected)).await? else { return Ok(()) };
     let store = while_unchanged(site, &settings);
-    // Only a bucket with an identity was at the primary, which emptied it before it deleted it.
+    // Only a bucket with the setting `SITE_BUCKET` was at the primary, which emptied it before it
+    // deleted it.
     let is_empty = match settings.get(SITE_BUCKET) {
         Some(_) => empty(site, &*store, name).await?,
         None => store.list_versions(first_page(name, 1)).await?.versions.is_empty(),

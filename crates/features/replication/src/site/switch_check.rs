@@ -1,5 +1,6 @@
-//! The comparison before a switch. An empty backlog does not show that the standby still has what
-//! it was sent, so a repair job lists both sites while clients keep writing (INV-SITE-3).
+//! The comparison before a *switch*, the planned exchange of the two sites' roles. An empty backlog
+//! does not show that the standby still has what it was sent, so a repair job lists both sites
+//! while clients keep writing (INV-SITE-3).
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, shared_settings::SITE_LOCAL};

@@ -1,5 +1,8 @@
 //! Makes all nodes start at once to copy the existing objects to a new destination. Polling does
 //! the same a few seconds later, so a lost message does no harm.
+//!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,7 @@
 //! The worker that keeps each node's cached copy of the role current.
 //!
+//! A site's *position* is a counter that reveals a restore (see `history`).
+//!
 //! A starting node holds back client requests and the sending of changes. At a primary, this worker
 //! first checks the role with the other site, because the cluster may have been replaced or
 //! restored while it was down. Clients wait only for the first attempt, but changes are sent only

@@ -1,5 +1,7 @@
 //! The worker that does what the cluster's role needs. It runs once a second, on one node.
 //!
+//! A *switch* is a planned exchange of the two sites' roles.
+//!
 //! Each round applies the role to the buckets, and exchanges roles and positions (see `history`)
 //! with the other site. A primary then sends users, settings and the recovery point, and advances a
 //! switch. A rejoining site saves the versions that only it has. A *resync* is a repair job that

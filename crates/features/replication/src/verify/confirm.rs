@@ -1,5 +1,8 @@
 //! Separates lasting differences from changes in flight.
 //!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference.
+//!
 //! Under load, most differences are changes on their way. So a key that differs is compared twice
 //! more, each time after the feed has sent everything that was written before. A difference counts
 //! if neither the source's version nor its copy changed between those two comparisons.

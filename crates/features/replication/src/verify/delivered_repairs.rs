@@ -1,5 +1,8 @@
 //! The repairs whose changes this node has seen arrive.
 //!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference.
+//!
 //! A repair's changes have arrived once the feed is delivered beyond the time at which the repair
 //! ended. If the clock then steps back, new changes are dated before that time and look like the
 //! repair's. Without this record, a destination that has lost nothing would then have no recovery

@@ -1,5 +1,6 @@
 //! Notices that a destination's bucket was deleted or recreated, or that its cluster has abandoned
-//! a set. A resync then ends the recovery point until the objects are there again (INV-REPAIR-1).
+//! a set. A *resync* then sends what the destination lacks, and the recovery point is unknown until
+//! the objects are there again (INV-REPAIR-1).
 
 use std::{collections::BTreeMap, time::Duration};
 

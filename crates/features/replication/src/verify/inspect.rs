@@ -1,4 +1,6 @@
 //! Compares the versions of keys, and sends further requests for what the listings do not show.
+//!
+//! An *extra* version is one that only the destination has.
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine_api::{
@@ -82,7 +84,7 @@ async fn compare_key(
         listed.copies = sizes.map(|size| VersionSummary { size, ..Default::default() }).collect();
     }
     let mut versions = compare_listed(&pair.scope, &listed, now);
-    // The originals come first, in their order.
+    // `versions` starts with the source's versions, in the order of `listed.originals`.
     for (index, version) in versions.iter_mut().enumerate() {
         let Some(original) = listed.originals.get(index) else {
             Box::pin(check_origin(pair, &listed.key, version, mirrored.as_ref())).await?;

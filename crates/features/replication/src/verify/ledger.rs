@@ -1,4 +1,7 @@
-//! Each destination's last repair, and when the next one is due. Pure.
+//! The *ledger*: each destination's last repair, and when the next one is due. Pure.
+//!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference. A destination's *scope* is the versions that it should have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +13,13 @@ use super::arguments::{CONTENT, UNMATCHED, Unmatched};
 pub(super) const DOCUMENT: &str = "replication-repairs";
 pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";
 
-/// Two arguments of a repair. This one is the ID of the remote bucket, if it has one. `REPEATED` is
-/// `true` if an earlier repair has made the first copy there.
+/// The argument of a repair with the ID of the remote bucket, if that has one. The argument
+/// `REPEATED` is `true` if an earlier repair has made the first copy there.
 pub(super) const REMOTE_BUCKET_ID: &str = "remote_bucket_id";
 pub(super) const REPEATED: &str = "repeated";
 
-/// The counter of the versions that need the operator's decision.
+/// The counter of the *undecided* versions: one side has deleted or lost them, so they need the
+/// operator's decision.
 pub(super) const UNDECIDED: &str = "undecided";
 
 /// The counter of those among them that the destination lacks.

@@ -1,4 +1,7 @@
 //! A destination that is known to have lost a version has no recovery point (INV-REPAIR-1).
+//!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference.
 
 use std::collections::BTreeSet;
 

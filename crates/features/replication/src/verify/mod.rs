@@ -112,7 +112,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Lets this node run verify and repair jobs. `day` is the day of lifecycle rules.
+    /// Lets this node run verify and repair jobs. `day` is the length of a day in lifecycle rules.
     #[must_use]
     pub(crate) fn new(
         jobs: Arc<Jobs>,

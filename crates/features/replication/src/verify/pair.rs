@@ -1,4 +1,7 @@
 //! A bucket and its copy at one destination.
+//!
+//! A destination's *scope* is the versions that it should have. The *ledger* stores each
+//! destination's last repair.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -90,7 +93,8 @@ pub(super) struct BucketPair {
     /// Whether the job fetches versions that only the destination has.
     pub(super) restores: bool,
     pub(super) has_object_lock: bool,
-    /// Whether no standby ever gets the bucket, such as a rescue bucket.
+    /// Whether no standby ever gets the bucket, such as the one in which a former primary saves its
+    /// unsent versions.
     pub(super) is_local: bool,
     pub(super) mirror_source: MirrorSource,
 }
@@ -121,7 +125,7 @@ impl BucketPair {
             is_two_way: false,
         };
         pair.scope.restores_kept = job.argument(UNMATCHED) == RESTORE_ALL;
-        // The rules of a standby are paused.
+        // The lifecycle rules of a standby are paused.
         if pair.scope.idle_reason.is_none() && !pair.is(DestinationKind::Site) {
             pair.scope.remote_expiry = pair.read_remote_expiry().await.map_err(remote_error)?;
             let accepts_replicas = settings.replica_writers().next().is_some();

@@ -1,4 +1,6 @@
 //! The job that queues a change for each version that a destination lacks or has in another state.
+//!
+//! A destination's *scope* is the versions that it should have.
 
 use std::{sync::Arc, time::Duration};
 
@@ -65,7 +67,8 @@ impl JobWork for RepairWork {
                 if done.count(UNDECIDED) == 0 && !has_corrupt_copy {
                     record.complete_micros.get_or_insert(now);
                 }
-                // Only a site has neither a bucket nor a scope. An idle bucket was not compared.
+                // Only a site has neither a bucket nor a scope. A bucket with an empty scope sends
+                // nothing, and was not compared.
                 let is_idle = record.scope.is_empty() && !done.bucket.is_empty();
                 if done.count(LACKING) > 0 || has_corrupt_copy {
                     record.arrived = None;

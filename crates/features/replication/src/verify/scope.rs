@@ -1,5 +1,5 @@
-//! The versions of a bucket that a destination should have, and the extra ones that it may have.
-//! Pure.
+//! A destination's *scope*: the versions of a bucket that it should have, and the extra ones that
+//! it may have. Pure.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Versions that both sides had, and only one still has.
+//! *Unmatched* versions: those that both the source and the destination had, and only one still
+//! has.
 //!
 //! No record shows whether the other side deleted or lost such a version. Copying it could restore
 //! deleted data, and removing it could destroy the last copy (INV-REPAIR-2, INV-REPAIR-3).
@@ -144,7 +145,7 @@ impl<'a> UnmatchedRepair<'a> {
         }
     }
 
-    /// Whether an extra version may be one whose delete was never sent.
+    /// Whether a version that only the destination has may be one whose delete was never sent.
     const fn may_lack_deletes(&self) -> bool {
         self.is_repeated && self.pair.scope.may_have_paused
     }

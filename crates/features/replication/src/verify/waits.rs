@@ -1,6 +1,9 @@
 //! What waits for a destination and needs an operator: expired versions that lifecycle rules keep,
 //! repairs that ended without a recovery point, and versions that were left out.
 //!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference. A write is *unblocked* once an operator has run `adminctl replicate unblock` for it.
+//!
 //! A lifecycle job stores one kept version of its bucket as an example. A status request checks the
 //! example again, so the wait is no longer shown as soon as its cause has ended.
 
@@ -69,9 +72,9 @@ struct HeldExample {
 }
 
 pub(super) struct HeldExamples {
-    /// By destination ID, the newest first.
+    /// The stored examples by destination ID, the newest first.
     stored: JsonDocument<BTreeMap<String, Vec<HeldExample>>>,
-    /// By destination ID and bucket.
+    /// The examples that this node has yet to store, by destination ID and bucket.
     unstored: Mutex<BTreeMap<(String, String), HeldExample>>,
 }
 

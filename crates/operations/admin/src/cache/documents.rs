@@ -1,6 +1,8 @@
 //! The cluster documents through which nodes and gateways communicate, because nodes may be unable
 //! to connect to gateways.
 //!
+//! A *pin* is a request whose data stays cached.
+//!
 //! The [`CachePlan`] has the requests, and a slot for each gateway. A gateway writes its reports to
 //! its slot's own document, so gateways do not contend. Slots are reused, because documents are
 //! never deleted.

@@ -1,5 +1,8 @@
 //! Warming the disk caches of gateways (`adminctl cache`).
 //!
+//! The *plan* is the cluster document with all warming requests. A *pin* is a request whose data
+//! stays cached.
+//!
 //! ```text
 //! adminctl --> any node --writes--> plan <--reads-- agent --starts--> a task for each request
 //!                  `------reads--> reports <--writes--'               (in every gateway)

@@ -1,5 +1,7 @@
 //! [`WarmTask`]: keeps the data of one request on a gateway's disk.
 //!
+//! A *pin* is a request whose data stays cached.
+//!
 //! Each *pass* finds the request's keys and their stored bodies, which change with overwrites and
 //! moves. A body is verified on the disk or fetched once. Later passes only look it up in the
 //! cache's index. Without a pin, they fetch nothing, and only report what is still cached. A task's
@@ -127,7 +129,8 @@ impl WarmTask {
         }
     }
 
-    /// Waits for the turns of the `earlier` requests to end, and never returns.
+    /// Waits for the turns of the `earlier` requests to end, and then runs passes until it is
+    /// dropped.
     pub(super) fn run(mut self, earlier: Vec<CancellationToken>) -> impl Future<Output = ()> {
         // The guard also ends the turn of a task that is dropped before it has begun.
         let guard = self.turn_ended.clone().drop_guard();

@@ -1,4 +1,4 @@
-//! The differences between a bucket and its entry in a manifest.
+//! The differences between a bucket and its entry in a provisioning file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! Reduces the provisioning file that a node starts with to its *edits*: the fields that differ
 //! from the file that was applied before. Applying only those keeps an administrator's changes.
+//!
+//! A *manifest* here is a parsed provisioning file.
 
 use std::collections::BTreeSet;
 

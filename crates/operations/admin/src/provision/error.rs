@@ -1,4 +1,6 @@
 //! The two reasons why provisioning fails.
+//!
+//! A *manifest* here is a parsed provisioning file.
 
 use holdfast_engine_api::StoreError;
 use holdfast_provision::LineError;

@@ -91,7 +91,7 @@ pub(super) async fn withdraw(
     if !has_identities {
         return Ok(());
     }
-    // Each attempt looks at the directory again, so that it keeps a concurrent change.
+    // Each attempt looks at the stored users again, so that it keeps a concurrent change.
     let edit = |directory: &mut Directory, now| {
         for grant in of_identities(omitted, directory).into_iter().filter(|it| !it.has_deny) {
             if let Withdrawal::Identity(change) = grant.withdrawal {

@@ -1,4 +1,7 @@
 //! Edits a copy of the user directory until it matches a manifest.
+//!
+//! The *directory* is the cluster document with all users, groups, policies and access keys. A
+//! *manifest* here is a parsed provisioning file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! Adds a destination to a bucket, or changes the one that has the same address.
+//!
+//! A *resync* compares all objects with the destination, and sends those that it lacks.
 
 use std::collections::BTreeMap;
 

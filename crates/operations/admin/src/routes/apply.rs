@@ -1,6 +1,8 @@
 //! `POST /minio/admin/holdfast/v1/apply?dry-run=&file=&omitted=`, which takes a
 //! [`Manifest`] or `null`, and returns an
 //! [`ApplyReport`](holdfast_provision::ApplyReport).
+//!
+//! A *manifest* here is a parsed provisioning file.
 
 use holdfast_iam::directory::Parent;
 use holdfast_provision::{Manifest, OmittedAction};

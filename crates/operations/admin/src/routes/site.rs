@@ -44,8 +44,8 @@ pub(crate) async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
 async fn describe(admin: &Admin) -> AdminResult<SiteStatusView> {
     let mut view = admin.local_site()?.status().await?;
     if view.is_comparing {
-        // Clients wait for a switch to finish for as long as they see the role `Draining`. They
-        // must also wait while the two sites are being compared.
+        // Clients wait for `site switch` to finish for as long as they see the role `Draining`.
+        // They must also wait while the two sites are being compared.
         view.role = ClusterRole::Draining;
     }
     if view.term == 0 {

@@ -1,5 +1,7 @@
 //! Users, groups, policies and access keys. A change is a [`UserAdminCommand`] as JSON, and returns
 //! one line of text or a new secret. With `format=json`, the line is the field `message`.
+//!
+//! The *directory* is the cluster document with all users, groups, policies and access keys.
 
 use bytes::Bytes;
 use holdfast_iam::{

@@ -1,8 +1,9 @@
 //! `/_admin/v1/replication/verify`. A `POST` with `bucket`, `destination`, `content` and `repair`,
 //! which are all optional, starts a job for each destination and returns the jobs. A `GET` with
-//! `id` returns that job. `repair` is `true`, or says what to do with unmatched versions:
-//! `restore`, `restore-all`, `remove` or `keep`. With `remove`, `id` names an earlier repair, and
-//! the request confirms the removal of the versions which that repair has listed.
+//! `id` returns that job. `repair` is `true`, or says what to do with versions that one side has
+//! deleted or lost: `restore`, `restore-all`, `remove` or `keep`. With `remove`, `id` names an
+//! earlier repair, and the request confirms the removal of the versions which that repair has
+//! listed.
 
 use holdfast_replication::{
     site::recreate_lost_buckets,

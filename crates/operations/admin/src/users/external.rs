@@ -1,5 +1,7 @@
 //! Finds the LDAP and OpenID users that admin requests name.
 //!
+//! The *directory* here is Holdfast's own document of users, and not the LDAP server.
+//!
 //! The caller's permission is checked before the LDAP server is queried, because its reply shows
 //! which names exist.
 

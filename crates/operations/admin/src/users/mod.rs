@@ -1,5 +1,7 @@
 //! The administration of users, groups, policies and access keys, for adminctl and MinIO's clients.
 //!
+//! The *directory* is the cluster document with all users, groups, policies and access keys.
+//!
 //! [`UserAdmin`] has the operations that both APIs call. Provisioning changes users, too.
 //!
 //! | module | holds |

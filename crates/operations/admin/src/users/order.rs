@@ -1,4 +1,6 @@
 //! [`DirectoryTransaction`]: a list of changes of the user directory that is applied atomically.
+//!
+//! The *directory* is the cluster document with all users, groups, policies and access keys.
 
 use std::fmt;
 
@@ -13,7 +15,7 @@ pub(crate) struct DirectoryTransaction {
     pub(super) expected: Vec<TransactionPrecondition>,
     /// The name and the record of the external user who gets a new access key.
     pub(super) external_owner: Option<(String, ExternalUser)>,
-    /// The dialect of the policy documents in the changes.
+    /// The dialect (AWS's or MinIO's rules) of the policy documents in the changes.
     dialect: Dialect,
 }
 

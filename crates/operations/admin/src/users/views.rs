@@ -1,4 +1,4 @@
-//! The directory as adminctl shows it.
+//! Users, groups, policies and access keys as adminctl shows them.
 
 use std::collections::BTreeMap;
 

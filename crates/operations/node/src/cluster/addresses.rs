@@ -38,7 +38,7 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// Returns the layout with this node at the address that its volumes give it. `named` has the URLs
-/// of all nodes in the volumes, and `own` is the survey of this node.
+/// of all nodes in the volumes, and `own` has the contents of this node's directories.
 ///
 /// # Errors
 /// [`FatalError`] when the node has moved, and the cluster level is too low for that or a node with

@@ -22,7 +22,7 @@ use crate::{
 const PEERS_ASKED: usize = 2;
 
 /// How long a starting node waits for the replies of those peers. It waits for `SUSPECT_WAIT`
-/// instead if most of its drives are outdated.
+/// instead if most of its drives are amnesic, as older copies would be.
 const USUAL_WAIT: Duration = Duration::from_secs(1);
 const SUSPECT_WAIT: Duration = Duration::from_secs(8);
 

@@ -1,5 +1,6 @@
-//! Finds the cluster's layout at startup: surveys the nodes, waits for missing ones, and formats a
-//! new cluster if there is none. [`crate::cluster::bootstrap`] makes the decisions.
+//! Finds the cluster's layout at startup: *surveys* the nodes (asks what their directories
+//! contain), waits for missing ones, and formats a new cluster if there is none.
+//! [`crate::cluster::bootstrap`] makes the decisions.
 //!
 //! [`LocalStartup`] handles the surveys and other startup calls that reach this node, and
 //! [`StartupNode`] sends them to any node.
@@ -79,7 +80,7 @@ pub struct LocalStartup {
     pub directories: Arc<DriveDirectories>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
-    /// The progress of all drives.
+    /// The progress marks of all drives.
     pub progress: Arc<ProgressWatch>,
     /// The sizes of its drives.
     pub sizes: Arc<NodeSizes>,

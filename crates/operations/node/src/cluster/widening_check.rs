@@ -1,4 +1,6 @@
 //! A node's check of its volumes before a pool is widened onto them. The check changes nothing.
+//!
+//! A *widening* moves a pool's objects to a new pool on the same disks.
 
 use std::{path::Path, sync::Arc};
 

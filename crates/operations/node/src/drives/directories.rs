@@ -1,6 +1,10 @@
 //! The directories of this node's drives: surveying them, formatting them, and writing the files
 //! that the node stores on every drive. The methods block, so call them on a blocking thread.
 //!
+//! A *survey* finds out what a drive's directory contains, without opening the drive. A *widening*
+//! moves a pool's objects to a new pool on the same disks. The old pool is *deletable* once it is
+//! retired and empty.
+//!
 //! [`crate::cluster::bootstrap`] explains the two steps of formatting. Between the steps, a
 //! directory contains `layout.proposed`. A formatted drive has the files `identity` and `layout`.
 

@@ -2,8 +2,8 @@
 //! that disk's file system.
 //!
 //! The path distinguishes a drive whose disk is not mounted from one that was wiped. The disk shows
-//! which drives would fail together. Nodes store and exchange both with the open counts
-//! ([`crate::drives::incarnations`]).
+//! which drives would fail together. Nodes store and exchange the disk and the path together with
+//! the open counts ([`crate::drives::incarnations`]).
 
 use std::{collections::BTreeMap, fmt::Write as _, path::Path};
 

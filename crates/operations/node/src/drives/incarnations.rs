@@ -118,7 +118,8 @@ pub struct Incarnations {
 struct KnownDrives {
     last: BTreeMap<DriveId, Incarnation>,
     sites: DiskLocations,
-    /// The mount points whose marker could not be written, so that each gets only one warning.
+    /// The mount points whose marker file (see `expected_mounts`) could not be written, so that
+    /// each gets only one warning.
     unnoted: BTreeSet<PathBuf>,
     /// Whether something changed since the files were written.
     is_dirty: bool,

@@ -165,7 +165,7 @@ impl Storage for LocalStorage {
                 return Err(failure.in_setting("HOLDFAST_VOLUMES"));
             }
             for path in paths.iter().filter(|path| !missing.contains_key(*path)) {
-                // A directory that cannot be created is surveyed as missing.
+                // A directory that cannot be created is later reported as missing.
                 let _ = self.create(path);
             }
         }

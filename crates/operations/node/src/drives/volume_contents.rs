@@ -1,6 +1,9 @@
 //! Finds the directories of a node's drives in its volumes ([`holdfast_types::drive_path`]), and
 //! those that a widening has left behind. The functions read file systems, and may block.
 //!
+//! A *widening* moves a pool's objects to a new pool on the same disks. The old pool is *deletable*
+//! once it is retired and empty.
+//!
 //! INV-WIDEN-1: a drive's files are deleted only if the layout marks its pool as deletable.
 
 use std::collections::BTreeSet;

@@ -255,7 +255,8 @@ impl OwnDrive {
         let place = format!("{node}{path}");
         let mut report = InspectedDrive { drive: self.drive, place, ..InspectedDrive::default() };
         if !self.seat.serves {
-            // Only a survey distinguishes an empty disk from one that is not mounted.
+            // Only `survey`, which checks the mounts, distinguishes an empty disk from one that is
+            // not mounted.
             let mut surveyed = directories.survey().into_iter();
             report.is_empty =
                 surveyed.any(|it| it.path == *path && it.found == DirectoryContents::Blank);

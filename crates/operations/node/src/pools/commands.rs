@@ -169,7 +169,7 @@ impl PoolManager {
         self.reweigh(&layout, &change, options).await
     }
 
-    /// Plans and checks a change of weights, and makes it the goal.
+    /// Plans and checks a change of weights, and stores it as the newest map.
     pub(super) async fn reweigh(
         &self,
         layout: &Layout,
@@ -241,7 +241,7 @@ impl PoolManager {
         Ok(())
     }
 
-    /// Retires an emptied pool despite the keys that its scan finds.
+    /// Retires an emptied pool even if the final scan still finds keys in it.
     async fn discard(&self, layout: &Layout, pool: usize) -> Result<String, StoreError> {
         let is_active = layout.pools.get(pool).is_some_and(|it| it.state == PoolState::Active);
         if !is_active || !layout.goal_map().retiring.contains(&pool) {

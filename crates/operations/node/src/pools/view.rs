@@ -193,8 +193,8 @@ fn pool_status(
     }
 }
 
-/// A message for each active set that lacks a write quorum. Movers report such sets only after
-/// several attempts, and not at all if their own node is down.
+/// A message for each active set that lacks a write quorum. The workers that move objects report
+/// such sets only after several attempts, and not at all if their own node is down.
 fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
     let is_active = |set: &&SetView| {
         layout.pools.get(set.pool as usize).is_some_and(|pool| pool.state == PoolState::Active)

@@ -213,7 +213,7 @@ impl Reconciler {
 
     /// Classifies the data on a drive that is about to be replaced. A drive with bad sectors counts
     /// as `Unread`, so that the engine checks the rest of its set again: another drive may have
-    /// failed while the nodes were surveyed.
+    /// failed while the nodes were asked what their directories contain.
     fn holdings(&self, at: usize, seat: &SeatReport, is_ordered: bool) -> ReplacedDriveData {
         if seat.serves {
             return ReplacedDriveData::Served;

@@ -1,6 +1,8 @@
 //! The contents of all drive directories in the cluster, and the choice of the slot that a new
 //! drive in an empty directory gets. Here, a drive is *missing* if no surveyed directory contains
 //! it. The functions are pure.
+//!
+//! A *survey* finds out what a drive's directory contains, without opening the drive.
 
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_types::{DriveId, NodeIndex};

@@ -52,7 +52,8 @@ pub struct History {
     pub(crate) saved_quarantine: Option<u64>,
     /// Why the open counts could not be saved the last time.
     pub(crate) unsaved_counts: Option<String>,
-    /// The number of deletable pools in the layout.
+    /// The number of *deletable* pools in the layout: those that are retired and empty, and have
+    /// left their disks to another pool.
     pub(crate) deletable_pools: usize,
     /// The time at which to close the drives of the pool that became deletable last.
     pub(crate) close_at: Option<Instant>,

@@ -1,8 +1,8 @@
 //! The worker that opens, closes and replaces this node's drives while the node runs.
 //!
-//! Every few seconds it surveys the directory of each seat, and [`action`] decides what to do.
-//! `carry_out` then asks the engine to change the membership, [`DriveDirectories`] to format the
-//! directory, or the supervisor to open or close the drive.
+//! Every few seconds it *surveys* the directory of each seat (finds out what it contains), and
+//! [`action`] decides what to do. `carry_out` then asks the engine to change the membership,
+//! [`DriveDirectories`] to format the directory, or the supervisor to open or close the drive.
 //!
 //! The same rounds store the layout, the open counts and the quarantine list on the drives.
 
@@ -95,7 +95,7 @@ pub struct Reconciler {
     pub directories: Arc<DriveDirectories>,
     /// The supervisor of the node's drives.
     pub drives: NodeHandle,
-    /// Creates the seats of the directories that a widening adds.
+    /// Creates the seats of the directories that `pool widen` adds.
     pub new_seat: SeatFactory,
     /// The engine, which owns the sets' memberships.
     pub engine: Arc<Engine>,
@@ -109,7 +109,7 @@ pub struct Reconciler {
     pub desired_states: Arc<DesiredStates>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
-    /// The progress of all drives.
+    /// The progress marks of all drives.
     pub progress: Arc<ProgressWatch>,
     /// The other nodes.
     pub peers: PeerList,

@@ -1,8 +1,8 @@
 //! The worker that deletes the old files of a drive that was replaced in place, when the new drive
 //! needs their space (INV-MEMBER-10).
 //!
-//! The files stay in `aside` while the disk has at least as much free space as they take. They
-//! always stay if their set may not know all the keys in them.
+//! The files stay in the drive's subdirectory `aside` while the disk has at least as much free
+//! space as they take. They always stay if their set may not know all the keys in them.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,8 +87,9 @@ impl OldFiles {
         found
     }
 
-    /// An old copy that takes too much space, and whose successor was itself retired by a widening.
-    /// Its set no longer exists, so nothing can check whether the copy is still needed.
+    /// An old copy that takes too much space, and whose successor was itself retired by
+    /// `pool widen`. Its set no longer exists, so nothing can check whether the copy is still
+    /// needed.
     async fn find_orphan(&self) -> Option<String> {
         let seats = self.drives.seats();
         let directories = self.directories.clone();

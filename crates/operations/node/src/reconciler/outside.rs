@@ -18,7 +18,7 @@ pub(super) fn reason(
             return Some(format!("set {} was abandoned; wipe its drives before reuse", set.index));
         }
         let is_retired = layout.pools[pool].state == PoolState::Retired;
-        // After a widening, another pool has a drive in the same volume.
+        // After `pool widen`, another pool has a drive in the same volume.
         let is_beside = |slot: &DriveSlot| {
             slot.node == me && volume_of(&slot.path) == volume_of(&directory.path)
         };

@@ -1,4 +1,6 @@
 //! Gives each of the node's directories a seat, and deletes the drives that a widening has emptied.
+//!
+//! A *widening* moves a pool's objects to a new pool on the same disks.
 
 use std::{
     collections::BTreeSet,

@@ -160,7 +160,8 @@ impl TransferSizes {
         if connections > self.large_connections {
             return self;
         }
-        // A frame is half of an upload's window, so that the next one is sent while it is read.
+        // A frame is half of an upload's HTTP/2 flow-control window, so that the next one is sent
+        // while it is read.
         let frame_bytes = UPLOAD_WINDOW_BYTES / 2;
         Self { body_read_bytes: 512 << 10, frame_bytes, tls_read_bytes: 256 << 10, ..self }
     }
@@ -261,7 +262,7 @@ impl Sizes {
                 .unwrap_or(usize::MAX),
             body_bytes_max: count(self.body_bytes),
             read_cache_bytes: self.read_cache_bytes,
-            // A stream's window is two chunks.
+            // A stream's flow-control window is two chunks.
             extra_window_bytes: 2 * (self.chunk_bytes() - CHUNK_BYTES) as u64,
             // The other half of the request permits is for requests that need little memory.
             streams_waiting_max: self.requests / 2,

@@ -35,7 +35,8 @@ const EMPTY_NOTIFICATION_FILE: (&str, &str) = (
     "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></NotificationConfiguration>",
 );
 
-/// The file that names the dialect of `policy.json`. Only Holdfast writes it.
+/// The file that says whether `policy.json` follows AWS's or MinIO's rules. Only Holdfast writes
+/// it.
 const DIALECT_FILE: &str = "policy-dialect.json";
 
 /// Each file with the files that it depends on. It is not imported if one of those failed.

@@ -55,8 +55,8 @@ fn report(imported: Vec<ImportedEntry>) -> Value {
             ImportedKind::GroupPolicies => "groupPolicies",
             ImportedKind::FederatedPolicies => "stsPolicies",
         };
-        // MinIO lists the names of the attached policies for each holder, but they are unknown
-        // here.
+        // MinIO lists the names of the attached policies for each user or group, but they are
+        // unknown here.
         let entry = if kind.ends_with("Policies") { json!({ &name: [] }) } else { json!(name) };
         let (became, entry) = match outcome {
             EntryOutcome::Added | EntryOutcome::Updated => ("added", entry),

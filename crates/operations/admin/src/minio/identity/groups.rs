@@ -1,4 +1,4 @@
-//! Groups.
+//! MinIO's admin calls for groups.
 
 use bytes::Bytes;
 use holdfast_iam::directory::{Change, ChangeError};

@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-/// The policies of the named users and groups, and the holders of the named policies. Without any
-/// name, the holders of all policies.
+/// The policies of the named users and groups, and the users and groups that have the named
+/// policies. Without any name, those of all policies.
 pub(crate) async fn entities(
     admin: &Admin,
     request: &AdminRequest<'_>,

@@ -1,4 +1,4 @@
-//! Policies, and the users and groups that have them.
+//! MinIO's admin calls for policies, and for the users and groups that have them.
 
 use std::collections::BTreeSet;
 

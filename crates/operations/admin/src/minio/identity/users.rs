@@ -1,4 +1,4 @@
-//! Users.
+//! MinIO's admin calls for users.
 
 use bytes::Bytes;
 use holdfast_engine_api::settings::BucketSettings;

@@ -23,8 +23,8 @@ use crate::{
 pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> BootstrapStep {
     let cluster = document.layout.cluster;
     let mine = std::slice::from_ref(&nodes[me]);
-    // A proposal shows that a crash interrupted formatting. The node completes the formatting when
-    // it opens its drives.
+    // A proposed layout in a directory shows that a crash interrupted formatting. The node
+    // completes the formatting when it opens its drives.
     let is_begun = proposals(mine).any(|proposed| proposed.layout.cluster == cluster);
     let has = |node: &&NodeSurvey| {
         let own = current_layout_on_drives(std::slice::from_ref(node)).ok().flatten();

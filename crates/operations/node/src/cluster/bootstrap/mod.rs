@@ -312,7 +312,7 @@ pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) {
     for warning in volume_warnings(volumes, in_force) {
         tracing::warn!("{warning}");
     }
-    // The drives that a widening has added are found without being listed.
+    // The drives that `pool widen` has added are found even if the volumes do not list them.
     if named.unnamed_drives > 0 && in_force.unretired_pools().all(|pool| pool.widens.is_none()) {
         tracing::warn!(
             missing = named.unnamed_drives,

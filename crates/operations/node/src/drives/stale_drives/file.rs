@@ -25,9 +25,9 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The state of one drive's file during one opening of that drive.
 #[derive(Default)]
 pub(super) struct ProgressFile {
-    /// The ledger's version that was saved last.
+    /// The version of this node's progress records (see `ledger`) that was saved last.
     version: u64,
-    /// The drive's own mark in that version. This mark is the first line of the file.
+    /// The drive's own progress mark in that version. This mark is the first line of the file.
     own: Option<Mark>,
     is_failing: bool,
 }

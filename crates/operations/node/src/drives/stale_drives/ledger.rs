@@ -1,8 +1,9 @@
 //! A node's records of the progress of drives, and the rules that detect a stale drive. No I/O.
 //!
-//! A *mark* here is a progress mark. A stale drive that keeps writing eventually passes any batch
-//! number. The test is therefore whether a mark is part of the drive's own history, and not whether
-//! the drive is ahead of the mark.
+//! A *stale* drive was rolled back to a copy or snapshot. An *opening* is one incarnation of a
+//! drive, and a *mark* here is a progress mark. A stale drive that keeps writing eventually passes
+//! any batch number. The test is therefore whether a mark is part of the drive's own history, and
+//! not whether the drive is ahead of the mark.
 
 use std::collections::{BTreeMap, VecDeque};
 

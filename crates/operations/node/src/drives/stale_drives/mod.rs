@@ -169,8 +169,9 @@ impl ProgressWatch {
         tasks
     }
 
-    /// Changes the ledger, and closes the drives that turn out to be stale. The lock is held until
-    /// they are closed, so that a concurrent caller cannot return while a stale drive still serves.
+    /// Changes the progress records, and closes the drives that turn out to be stale. The lock is
+    /// held until they are closed, so that a concurrent caller cannot return while a stale drive
+    /// still serves.
     fn update<T>(&self, change: impl FnOnce(&mut MarkLedger) -> T) -> T {
         let mut ledger = self.ledger.lock();
         let Some(drives) = self.drives.get() else { return change(&mut ledger) };
