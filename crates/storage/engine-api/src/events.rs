@@ -15,7 +15,7 @@ use prost::Message;
 
 use crate::meta::ObjectMeta;
 
-/// The standard headers that MinIO's events have beside Content-Type.
+/// The standard headers that MinIO's events have in addition to Content-Type.
 const EVENT_HEADERS: [&str; 4] =
     ["cache-control", "content-disposition", "content-encoding", "content-language"];
 

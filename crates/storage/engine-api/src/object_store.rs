@@ -38,8 +38,8 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// choose between two formats that both work.
     fn level(&self) -> ClusterLevel;
 
-    /// How many times an erasure set was abandoned, or an operator accepted the loss of a set's
-    /// writes, as far as this node knows.
+    /// How many times an operator has given up an erasure set as permanently lost, or accepted the
+    /// loss of a set's writes, as far as this node knows.
     fn losses(&self) -> usize;
 
     /// Waits while writes are held back for a backup. A write would wait anyway, but a request that

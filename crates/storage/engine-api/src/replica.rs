@@ -1,4 +1,6 @@
 //! How a [`Replica`] compares with the versions that are stored.
+//!
+//! A *replica* is an object version that another store has sent.
 
 use holdfast_types::{Ballot, WriterId};
 
@@ -11,7 +13,7 @@ use crate::{
 const IMPORTED_PRECISION_MICROS: u64 = 1000;
 
 impl ReplicaSender {
-    /// Whether it is MinIO's replication.
+    /// Whether the sender is MinIO's replication.
     #[must_use]
     pub const fn is_minio(self) -> bool {
         matches!(self, Self::Minio { .. })

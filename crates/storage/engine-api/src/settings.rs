@@ -28,8 +28,9 @@ pub const OBJECT_LOCK: &str = "object-lock";
 /// The name of the setting that holds a bucket's quota: a decimal number of bytes.
 pub const QUOTA: &str = "quota";
 
-/// The name of the setting that marks a bucket while it is imported. Only replica writes change
-/// its objects then, and its quota and lifecycle rules do not apply.
+/// The name of the setting that marks a bucket while it is imported. Only replica writes, which
+/// store versions from another store, change its objects then, and its quota and lifecycle rules do
+/// not apply.
 pub const IMPORTING: &str = "importing";
 
 /// The name of the setting that takes the place of [`IMPORTING`] when the import is finished.

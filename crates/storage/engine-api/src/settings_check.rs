@@ -38,8 +38,8 @@ pub fn check_change(
 }
 
 /// Whether the change ends a rejoin, in which a former primary becomes the standby of the new one.
-/// The bucket's differing versions have been removed by then, so the change may also undo
-/// versioning and object lock (INV-LOCK-3).
+/// The bucket's versions that differ from the new primary's have been removed by then, so the
+/// change may also undo versioning and object lock (INV-LOCK-3).
 fn ends_rejoin(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> bool {
     let standby_term =
         |texts| SiteSetting::of(texts).filter(|it| it.role == SiteRole::Standby).map(|it| it.term);

@@ -97,7 +97,7 @@ impl Engine {
     /// The latest version of a key, for warming the disk cache. Checks no permission.
     ///
     /// # Errors
-    /// As a HEAD request.
+    /// The same as for a HEAD request.
     #[dyn_async]
     pub async fn stored_object(
         &self,

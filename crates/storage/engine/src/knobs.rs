@@ -44,7 +44,8 @@ pub struct Knobs {
     pub hedge_min: Duration,
     /// The time after which a reply is late, while there are too few samples for a percentile.
     pub hedge_unknown: Duration,
-    /// A read's pins expire after this time unless they are renewed, for example if its node dies.
+    /// A read's pins, which make drives keep a body even if it is overwritten, expire after this
+    /// time unless they are renewed, for example if its node dies.
     pub pin_lease: Duration,
     /// A client that does not take a stripe within this time counts as paused, and gets no more
     /// read-ahead. An upload that sends nothing for this long makes way for other uploads.
@@ -76,14 +77,17 @@ pub struct Knobs {
     pub stragglers_max: usize,
     /// The limit on the bytes of shards in flight to such drives.
     pub straggler_bytes_max: usize,
-    /// The number of registers that one window of a move between pools scans, over all source sets.
+    /// The number of registers that one window (range of keys) of a move between pools scans, over
+    /// all source sets.
     pub window_registers: usize,
     /// The shortest time between two windows of a bucket.
     pub window_every: Duration,
-    /// A key with more than this many bytes left to copy is not copied during a freeze. It gets a
-    /// window of its own later, so that only the requests for this key wait for it.
+    /// A key with more than this many bytes left to copy is not copied while requests wait for its
+    /// window to change pools. It gets a window of its own later, so that only the requests for
+    /// this key wait for it.
     pub frozen_key_bytes: u64,
-    /// The least work, in bytes, that a mover offers to other nodes as one task.
+    /// The least work, in bytes, that the node which moves a bucket offers to other nodes as one
+    /// task.
     pub move_task_bytes: u64,
     /// Whether background work runs, such as the healer, the resolver, the purger and the mover.
     pub background: bool,

@@ -1,4 +1,5 @@
-//! The rules for changes of the stored list of jobs. Pure.
+//! The rules for changes of the stored list of jobs. This module does no I/O. A job's *owner* is
+//! the node that runs it, and stores its position in regular *checkpoints*.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! A running job, as its work sees it.
+//! A running bucket job, as its [`JobWork`] sees it. The job's *position* is the key up to which it
+//! is done. Its *pace* is the percentage of the time in which it works, and it *rests* for the
+//! remainder.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +14,8 @@ use parking_lot::Mutex;
 
 use crate::document::JsonDocument;
 
-/// The findings of a job are a sample, because they are stored with every checkpoint.
+/// The most findings (texts of failures and differences) that a job keeps. They are limited because
+/// they are stored each time with its position.
 const FINDINGS_MAX: usize = 50;
 const FINDINGS_BYTES_MAX: usize = 8 << 10;
 

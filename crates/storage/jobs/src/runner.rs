@@ -1,4 +1,7 @@
 //! Starts, resumes and cancels jobs, and stores the positions of those that this node runs.
+//!
+//! A job's *owner* is the node that runs it. Its *pace* is the percentage of the time in which it
+//! works.
 
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -209,7 +212,7 @@ impl Jobs {
             return Err(StoreError::InvalidArgument { message });
         }
         self.list.change(&|list| list.paces.extend([(kind.to_owned(), percent)])).await?;
-        // The jobs of this node follow the copy that was last read.
+        // Read the list again, because this node's jobs take their pace from the cached copy.
         self.list.read().await.map(drop)
     }
 

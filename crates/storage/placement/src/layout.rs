@@ -27,7 +27,7 @@ pub use maps::{MapId, MapReason, PoolMap};
 /// The value of the document's `format` field.
 const FORMAT: &str = "holdfast-layout";
 
-/// The version written while the layout uses nothing that the first release lacks.
+/// The format version that is written while the layout uses nothing that the first release lacks.
 const VERSION_FIRST: u64 = 2;
 
 /// The version with maps, pool states and changed addresses.
@@ -60,7 +60,7 @@ pub struct Layout {
     /// The set that stores the bucket registry and the cluster's documents.
     #[serde(default = "first_set_index", skip_serializing_if = "is_first_set")]
     pub registry: SetIndex,
-    /// The sets that were abandoned, oldest first.
+    /// The sets that an operator has *abandoned* (declared permanently lost), oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<SetLoss>,
 }

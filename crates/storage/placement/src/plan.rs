@@ -1,5 +1,8 @@
 //! Plans a change of the pools' weights: the new map, the bytes that move, and how full each pool
 //! ends up.
+//!
+//! A *widening* replaces a pool with a new one on the same disks. *Records* are the keys and
+//! metadata of objects.
 
 use holdfast_types::{Footprint, view::PoolTolerance};
 
@@ -36,7 +39,7 @@ pub struct PoolSpace {
     pub used_bytes: u64,
     /// How full its fullest set is.
     pub fullest_percent: u64,
-    /// The sum of its sets' footprints.
+    /// The sum of the [`Footprint`]s of its sets.
     pub footprint: Footprint,
 }
 

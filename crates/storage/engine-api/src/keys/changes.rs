@@ -1,5 +1,8 @@
 //! Changes of the key ring.
 //!
+//! The parent module defines *current*, *lost*, *unprotected* and *exposed* key versions, and what
+//! it means to *open* the ring.
+//!
 //! A write of the ring that was never acknowledged can be read, and still disappear when one drive
 //! is lost. A change therefore takes two writes: the first adds a key version, and the second
 //! activates that version once the first write is acknowledged (INV-CRYPT-3). A crash in between
@@ -311,8 +314,8 @@ impl KeyRing {
         Ok((known, ring, root))
     }
 
-    /// Fails, with a key's name and error, if the ring has regular key versions and its root key
-    /// unwraps none of them.
+    /// Fails, with a key's name and error, if the ring has active key versions that its present
+    /// root key wraps, and that root key unwraps none of them.
     pub(super) async fn opens_any(
         &self,
         ring: &RingDocument,
@@ -345,7 +348,7 @@ impl KeyRing {
         Ok(outcome)
     }
 
-    /// Replaces the document if it is still `known`.
+    /// Replaces the document if it has not changed since `known` was read.
     pub(super) async fn write(
         &self,
         known: &KnownRing,

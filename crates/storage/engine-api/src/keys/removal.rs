@@ -1,5 +1,7 @@
 //! Removes and restores keys, and starts over after a lost root key. The versions stay in the ring
 //! as they were wrapped, so none of this loses a key (INV-CRYPT-3).
+//!
+//! A node can *open* the key ring if it can unwrap the ring's key versions with its root key.
 
 use holdfast_crypt::key_ring::{RingDocument, VersionState};
 use holdfast_macros::dyn_async;

@@ -143,8 +143,9 @@ impl KeyRing {
         if has_failed { usual.min(RING_FRESH) } else { usual }
     }
 
-    /// Reads the ring and unwraps every key again. [`Self::status`] shows the keys that failed.
-    /// It also moves an unprotected ring to the root key, if the node has one.
+    /// Reads the ring and unwraps every key again. [`Self::status`] shows the keys that failed. If
+    /// the ring is wrapped by the publicly known root key, this also rewraps it with the node's own
+    /// root key, if the node has one.
     ///
     /// # Errors
     /// When the ring cannot be read.

@@ -13,7 +13,7 @@ use super::{
     root::RootKeyError,
 };
 
-/// The ring, and whether this node can open it.
+/// The ring, and whether this node can unwrap its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RingStatus {
     /// The IDs of this node's root keys, the preferred one first.
@@ -28,7 +28,7 @@ pub struct RingStatus {
     pub default_key: String,
     /// The active keys, sorted by name.
     pub keys: Vec<KeyStatus>,
-    /// The removed and lost versions.
+    /// The versions that were removed, or whose root key was declared lost.
     pub inactive_keys: Vec<InactiveKeyView>,
     /// The key that this node lacks, if it lacks one that the ring needs.
     pub missing: Option<MissingKey>,

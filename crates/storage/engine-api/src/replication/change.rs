@@ -18,7 +18,7 @@ pub const UNDATED_MICROS: u64 = 0;
 /// What happened to a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum ChangeKind {
-    /// It was created, as an object or as a delete marker.
+    /// The version was created, as an object or as a delete marker.
     Written = 0,
     /// Its tags, ACL or lock changed.
     Revised = 1,
@@ -63,8 +63,8 @@ pub struct VersionChange {
     pub is_delete_marker: bool,
     /// The last lock, attribute times and origin of a version that was deleted by its ID.
     pub removed: Option<Box<ObjectMeta>>,
-    /// The time at which a sender found that the version had been deleted, or unblocked by the
-    /// operator, before it reached the destination. 0 if that has not happened.
+    /// The time at which a sender found that the version had been deleted, or released with
+    /// `adminctl replicate unblock`, before it reached the destination. 0 if that has not happened.
     pub gone_micros: u64,
     /// The order of the current object that a lifecycle rule has deleted or hidden.
     pub expired_order: Option<HybridTime>,
@@ -89,7 +89,8 @@ pub struct LocalVersion {
 /// and so that a search for deletes does not have to read the writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeQueue {
-    /// Deletes and delete markers, from cluster level 6 on. A sender gets them as small changes.
+    /// Deletes and delete markers, from cluster level 6 on. A sender gets them as if they came from
+    /// [`Self::Small`].
     Deletes,
     /// Small bodies, and changes without a body.
     Small,
@@ -98,8 +99,8 @@ pub enum ChangeQueue {
 }
 
 impl ChangeQueue {
-    /// The prefix of the queue's targets. It cannot collide with a notification target, whose name
-    /// has no slash.
+    /// The prefix of the queue's name in the feed. That name cannot collide with the name of a
+    /// notification target, which has no slash.
     const fn prefix(self) -> &'static str {
         match self {
             Self::Deletes => "deletes/",

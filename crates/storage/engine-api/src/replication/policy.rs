@@ -169,8 +169,8 @@ impl ReplicatedWrite<'_> {
         removal: VersionChange,
     ) -> Option<ReplicationNote> {
         let ReplicationPolicy { config, site, .. } = self.policy;
-        // Mirrors and the standby also get the change of an excluded SSE-C object, because they may
-        // have the object that it replaces.
+        // Mirrors and the standby also get the change of an SSE-C object that is itself not
+        // replicated, because they may have the object that it replaces.
         let mut destinations: Vec<String> = site.iter().map(|it| it.destination.clone()).collect();
         for destination in config.destinations.iter().filter(|it| self.policy.covers(it, key)) {
             let BucketDestination { id, mirror, .. } = destination;

@@ -20,7 +20,7 @@ pub struct DueVersion<'a> {
     pub stored_micros: u64,
     /// Whether it is a delete marker.
     pub is_delete_marker: bool,
-    /// Its record.
+    /// Its metadata.
     pub meta: &'a ObjectMeta,
 }
 

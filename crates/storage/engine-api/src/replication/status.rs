@@ -33,9 +33,9 @@ impl ObjectMeta {
         state.insert_statuses(destination.to_owned(), ReplicationStatus::Pending);
     }
 
-    /// Returns this record with `status` for `destination`. `sent` is the record that the version
-    /// had when it was sent. `None` if nothing is to be written, for example because the version
-    /// has changed since, or another sender has completed it.
+    /// Returns this metadata with `status` for `destination`. `sent` is the metadata that the
+    /// version had when it was sent. `None` if nothing is to be written, for example because the
+    /// version has changed since, or another sender has completed it.
     pub fn with_status(
         &self,
         destination: &str,

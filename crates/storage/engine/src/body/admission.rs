@@ -39,7 +39,7 @@ const BYTES_PER_SLOT: usize = 6 << 20;
 /// A small node has one slot per this many bytes, up to [`SMALL_NODE_SLOTS`].
 const SMALL_NODE_BYTES_PER_SLOT: usize = 768 << 10;
 
-/// Enough for one user to have 200 uploads in progress.
+/// The most slots that a small node gets: enough for one user to have 200 uploads in progress.
 const SMALL_NODE_SLOTS: usize = 320;
 
 /// The limit on kept bodies is the memory for bodies divided by this. It comes on top of the pools.
@@ -89,7 +89,7 @@ pub(crate) enum MemoryUse {
 /// Why missing shards are restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RestorePurpose {
-    /// To adopt another coordinator's write, while a request waits for the adoption.
+    /// To adopt a write that another request began, while a request waits for the adoption.
     Adoption,
     /// To heal or rebuild a drive.
     Repair,

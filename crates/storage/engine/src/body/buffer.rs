@@ -141,9 +141,9 @@ impl Buffer {
         tokio::time::timeout(timeout, drained).await.is_ok()
     }
 
-    /// Requests that the body be pinned. Called when a stripe is taken from a cache. The streams
-    /// from the drives are closed in that case, so only pins keep the drives from freeing the rest
-    /// of the body.
+    /// Requests that the body be *pinned*, so that the drives keep it even if it is overwritten.
+    /// Called when a stripe is taken from a cache. The streams from the drives are closed in that
+    /// case, so only pins keep the drives from freeing the rest of the body.
     pub(super) fn ask_for_pins(&self) {
         self.0.unheld.notify_one();
     }

@@ -71,7 +71,8 @@ impl UploadedShards {
         stored.fold(HolderMask::default(), |mask, (shard, _)| mask.with(shard as u8))
     }
 
-    /// Makes sure that the body can be uploaded again: from `kept`, or else from pinned shards.
+    /// Makes sure that the body can be uploaded again: from `kept`, or else from its shards, which
+    /// are pinned so that the drives keep them.
     pub(super) fn keeping(self, kept: Option<Arc<KeptBody>>) -> Self {
         match &kept {
             Some(kept) => assert_eq!(kept.size(), self.geometry.size, "the whole body is kept"),

@@ -41,7 +41,8 @@ impl UploadLease {
         self.send(PIN_MICROS, false);
     }
 
-    /// Records that the entry was chosen and not outbid on any drive, so no upload is left to free.
+    /// Records that the entry was chosen and that no drive refused it because of a higher ballot,
+    /// so no upload is left to free.
     pub(crate) fn mark_stored(&self) {
         self.is_stored.store(true, Relaxed);
     }

@@ -46,8 +46,8 @@ const STRIPES_OVERLAP: u64 = 4;
 /// A client takes a response of up to this size at once, because it fits into the socket buffers.
 const SHORT_BYTES: u64 = 1 << 20;
 
-/// A range within a single [`Piece`] is pinned only if reading it takes longer than this, or if its
-/// streams are closed early.
+/// A range within a single [`Piece`] (an entry's own data, or one part) is pinned only if reading
+/// it takes longer than this, or if its streams are closed early.
 const PIN_AFTER: Duration = Duration::from_millis(250);
 
 impl Bodies {
@@ -281,8 +281,8 @@ impl BodyReader {
             reader.deliver_stripe(buffer).await?;
             let stripe = reader.stripe_bytes();
             let share = self.bodies.admission.read_ahead_share();
-            // Even if the share has shrunk, the client has to take only about one stripe within
-            // `pause`.
+            // Even if this GET's share of the read-ahead budget has shrunk, the client has to take
+            // only about one stripe within `pause`.
             let least = buffer.buffered_bytes().saturating_sub(stripe + stripe / 4).max(stripe / 2);
             if !buffer.drains_to(share.max(least).min(STRIPES_READY * stripe), pause).await {
                 return Ok(false);

@@ -1,5 +1,5 @@
-//! Receives a client's body. An inline body is collected in memory, and a larger one is streamed to
-//! the drives in constant memory.
+//! Receives a client's body. A body that is small enough for inline shards is collected in memory,
+//! and a larger one is streamed to the drives in constant memory.
 
 use std::sync::Arc;
 

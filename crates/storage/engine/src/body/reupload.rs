@@ -1,5 +1,7 @@
 //! Uploads that survive the loss of a node (`docs/internals/adr/0005-writes-begin-again.md`).
 //!
+//! The *width* of an upload is its number of data shards.
+//!
 //! ```text
 //! source --> upload at the current width --all bytes on A_v drives--> uploaded
 //!   ^              | drives are lost or full: finish with the bytes taken so far
@@ -151,7 +153,8 @@ impl Uploader<'_> {
         }
     }
 
-    /// The bytes of an upload, decoded from k verified shards. The stream holds the upload's lease.
+    /// The bytes of an upload, decoded from k verified shards. The stream holds the upload's lease
+    /// (see `lease`), so that the shards are not freed meanwhile.
     pub(crate) fn read_back(self, uploaded: UploadedShards) -> ByteStream {
         let geometry = uploaded.geometry;
         let drives = self.bodies.drives.clone();

@@ -1,6 +1,7 @@
 //! [`StoredObject`]: an object's stripes as the drives store them, for warming a disk cache.
 //!
-//! Nothing is decrypted, so no key is needed, not even for SSE-C. The read cache is left alone.
+//! Nothing is decrypted, so no key is needed, not even for SSE-C. The read cache in memory is not
+//! used.
 
 use std::ops::Range;
 

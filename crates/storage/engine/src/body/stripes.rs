@@ -305,8 +305,8 @@ impl StripeReader {
             CacheLookup::Miss(ticket) => {
                 let mut stored = None;
                 if let Some(disk) = disk() {
-                    // Pin first, because the body may be overwritten during the read from the disk
-                    // cache.
+                    // First make the drives keep the later stripes, because the body may be
+                    // overwritten during the read from the disk cache.
                     self.pin_later_stripes(stripe, buffer);
                     stored = disk.read(&on_disk).await;
                 }
@@ -561,8 +561,8 @@ impl StripeReader {
     }
 
     /// Whether slightly late blocks justify reading a spare and the `idle` sources. The client must
-    /// be waiting. Unless the same few shards were also late the last time, the hedge budget must
-    /// cover the blocks that the new streams read ahead.
+    /// be waiting. Unless the same few shards were also late the last time, the set's budget for
+    /// hedges (see `hedge_budget`) must cover the blocks that the new streams read ahead.
     fn may_hedge(
         &mut self,
         stripe: u64,

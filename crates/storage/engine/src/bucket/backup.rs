@@ -1,5 +1,5 @@
 //! Lets background work check whether a backup is in progress, which the document `move` records.
-//! Moves and re-encoding pause during a backup (INV-BACKUP-1).
+//! Moves between pools and the re-encoding of narrow versions pause during a backup (INV-BACKUP-1).
 
 use std::time::Duration;
 

@@ -29,9 +29,9 @@ pub(crate) struct LiveBucket {
     pub(crate) replication: Option<Arc<ReplicationPolicy>>,
     /// `None` if the first map places all keys.
     pub(super) routing: Option<Arc<Routing>>,
-    /// The layout's generation when the record was read. The record is read again when the
-    /// generation changes. The bucket's sets may have been retired then, so no drive would be left
-    /// to refuse the outdated stamp.
+    /// The layout's generation (its version number) when the bucket's record was read. The record
+    /// is read again when the generation changes. The bucket's sets may have been retired then, so
+    /// no drive would be left to refuse the outdated stamp.
     pub(super) generation: u32,
 }
 

@@ -208,8 +208,8 @@ impl Buckets {
         let is_gone = replacement.to.stamp.phase == BucketPhase::Deleted;
         let kind = if is_gone { EntryKind::Tombstone } else { EntryKind::Put };
         // INV-MOVE-6: a new bucket gets the newest map, the goal. The bucket's record exists by
-        // now. Any goal newer than the one read here is stored later, so the movers for that goal
-        // will find the bucket.
+        // now. Any goal newer than the one read here is stored later, so the nodes that move data
+        // towards that goal will find the bucket.
         let born_as = match from.filter(|from| from.stamp.phase == BucketPhase::Creating) {
             Some(_) => Some(Ownership::uniform(self.sets.read_layout().await?.goal().0)),
             None => None,

@@ -2,8 +2,9 @@
 //! settings, the counters, and the leases on the buckets that are being moved.
 //!
 //! A bucket has a lease here from before its first copy until its last window is closed, even if
-//! the lease has expired. That is how the purger finds the open windows (INV-MOVE-4). The `moves`
-//! module defines movers, windows and the goal.
+//! the lease has expired. That is how the worker that purges tombstones finds the open windows
+//! (INV-MOVE-4). The `moves` module explains moves: a *mover* is the node that holds a bucket's
+//! lease, and a *window* is the range of keys that it is moving.
 
 use std::{collections::BTreeMap, time::Duration};
 

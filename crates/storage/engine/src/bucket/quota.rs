@@ -1,5 +1,6 @@
 //! Bucket quotas. A node compares each write with a recent sum of the bucket's usage, plus its own
-//! writes since then. Other nodes' writes of the last second can therefore exceed the quota.
+//! writes since then. It keeps both in the bucket's *meter*. Other nodes' writes of the last second
+//! can therefore exceed the quota.
 
 use std::{
     collections::HashMap,
@@ -21,7 +22,7 @@ const SUM_AGE_MICROS_MAX: u64 = 1_000_000;
 /// At this number of meters, those without a write in progress are dropped.
 const METERS_MAX: usize = 4096;
 
-/// This node's usage meters for the buckets that have a quota.
+/// This node's meters, by bucket.
 #[derive(Default)]
 pub(super) struct QuotaMeters(Mutex<HashMap<BucketId, Arc<QuotaMeter>>>);
 

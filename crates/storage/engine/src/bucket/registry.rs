@@ -113,7 +113,8 @@ impl Buckets {
     }
 
     /// As [`Self::client_of`], for a write whose register or content depends on the settings of
-    /// `decided`. The write is withdrawn if newer settings would change its register or content.
+    /// `decided`. If newer settings would change its register or content, the write is *withdrawn*:
+    /// it succeeds only if it was already chosen, and is sealed otherwise.
     pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn WriteClient> {
         let decided = Some(decided.clone());
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
@@ -391,7 +392,7 @@ impl WriteClient for BucketClient {
         }
         // INV-MOVE-1. The key has moved, so the write must be withdrawn. The move has copied the
         // write only if the old set had chosen it. The write must also be withdrawn if the key has
-        // returned to this set, because a mover may have adopted the write while another set owned
+        // returned to this set, because the move may have adopted the write while another set owned
         // the key.
         if has_moved {
             return Err(StoreError::BucketChanged { current: stamp });

@@ -1,5 +1,6 @@
 //! Finds the set that owns a key, and makes requests wait while a move hands the key over to
-//! another set. `moves` defines *window*, *freeze* and *hand-over*.
+//! another set. A move works on one *window*, a range of keys, at a time. The window is *frozen*
+//! while its last changes are copied (see `moves`).
 
 use std::time::Duration;
 
@@ -117,8 +118,8 @@ impl Buckets {
     }
 
     /// Waits until the bucket's stamp is no longer `frozen`, and returns the error that restarts
-    /// the request. One request polls the registry for all that wait, and thaws the window if the
-    /// freeze is overdue.
+    /// the request. One request polls the registry for all that wait, and ends the freeze if it is
+    /// overdue.
     async fn wait_for_hand_over(&self, frozen: BucketStamp, routing: &Routing) -> StoreError {
         let Routing { name, ownership, .. } = routing;
         let limit = ownership.frozen_window().map(freeze_limit).unwrap_or_default();

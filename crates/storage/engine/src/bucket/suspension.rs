@@ -1,8 +1,8 @@
 //! Detects that this process was suspended, as in a paused virtual machine.
 //!
-//! An operator may have abandoned sets meanwhile. The drives of such a set do not know that, and
-//! would accept the stamps that the process has cached. The process therefore has to read the
-//! registry again (INV-LOSS-3).
+//! An operator may have declared sets permanently lost meanwhile. The drives of such a set do not
+//! know that, and would accept the stamps that the process has cached. The process therefore has to
+//! read the registry again (INV-LOSS-3).
 
 use std::{
     sync::{

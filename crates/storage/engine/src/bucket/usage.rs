@@ -70,9 +70,9 @@ async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>,
     Ok(sums)
 }
 
-/// The size of a bucket. During a move, the drives' counts include the copies that the mover has
-/// made in its current window. If the sum `is_too_much`, that window is therefore scanned, and the
-/// copies are subtracted.
+/// The size of a bucket. During a move between pools, the drives' counts include the copies in the
+/// range of keys that is being moved. If the sum `is_too_much`, that range is therefore scanned,
+/// and the copies are subtracted.
 pub(super) async fn bytes_of(
     buckets: &Buckets,
     live: &LiveBucket,
@@ -99,7 +99,7 @@ pub(super) async fn bytes_of(
             next = page.next;
         }
     }
-    // The mover may have added or removed copies during the scan, so use the lower sum.
+    // The move may have added or removed copies during the scan, so use the lower sum.
     let after = usage_of(&buckets.sets, &ids).await?[0].bytes;
     Ok(before.min(after).saturating_sub(copied))
 }

@@ -64,14 +64,14 @@ pub(crate) async fn gathered<T>(work: impl Future<Output = T>) -> T {
     let pump = cork.clone().pump();
     let work = CORK.scope(cork, work);
     futures::pin_mut!(work, pump);
-    // `work` is polled first, so it has queued all the calls that it can before the pump runs.
+    // `work` is polled first, so it has queued all the calls that it can before `pump` sends them.
     match future::select(work, pump).await {
         Either::Left((done, _)) => done,
         Either::Right((never, _)) => match never {},
     }
 }
 
-/// Whether this task's calls are being gathered.
+/// Whether this task's calls run under a cork.
 pub(crate) fn is_gathering() -> bool {
     CORK.try_with(|_| ()).is_ok()
 }
@@ -93,7 +93,8 @@ pub(crate) fn ask(
         queue.held.push(CorkedCall { batch, answers });
     }
     cork.filled.notify_one();
-    // If the pump is dropped first, the stream ends without replies, which counts as silence.
+    // If the pump is dropped first, the stream ends without replies, as if the drives had not
+    // replied.
     answered.boxed()
 }
 

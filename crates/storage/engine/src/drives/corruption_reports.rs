@@ -63,7 +63,7 @@ impl UnreadableShard {
             let found = answers.unwrap_or_default().into_iter().next();
             if matches!(found, Some(Ok(DriveReply::Done))) {
                 // The drive lacks the entry too, so it cannot record that it lacks the shard. Leave
-                // the register to read repair.
+                // the register to `repair::redundancy::read_repair`.
                 drives.missed_entries.note(&key, version);
             }
             let set = drives.index;

@@ -1,9 +1,10 @@
 //! The health of a set's drives as requests see it, and how long they wait for a drive.
 //!
 //! Health is only advice: a drive believed to be up may be silent, and one believed to be down may
-//! be back. Health affects the width of new versions and the time to a response, but no guarantee
-//! depends on it. The set's actor decides the health, and requests read the [`HealthView`] that the
-//! actor published last.
+//! be back. Health affects the number of data shards of new versions and the time to a response,
+//! but no guarantee depends on it. The set's actor decides the health, and requests read the
+//! [`HealthView`] that the actor published last. `health_view` defines the states *down*, *away*
+//! and *stuck*.
 //!
 //! Every deadline after which a drive counts as slow is a [`Wait`]:
 //!

@@ -1,5 +1,6 @@
 //! The liveness probe, which detects a node that is paused or whose machine is gone. It requests
-//! the facts of the node's drives, which takes no drive I/O.
+//! the status (`Facts`) of the node's drives, which takes no drive I/O. The drives of a silent node
+//! become *stuck*: requests leave them out until a health check finds them healthy.
 //!
 //! ```text
 //! no reply for Wait::Liveness --> request Facts --no bytes for as long--> all its drives are stuck

@@ -1,8 +1,8 @@
 //! This process's copy of a set's membership, as the set's actor last published it.
 //!
-//! A membership is decided in a register of the set and issued to its drives (`set::membership`).
-//! Requests use this copy, which may be outdated. Drives with a newer epoch then refuse them, and
-//! `SetDrives::refresh` fetches the newer membership.
+//! A membership is decided in a register of the set and then sent to its drives
+//! (`set::membership`). Requests use this copy, which may be outdated. Drives with a newer epoch
+//! then refuse them, and `SetDrives::refresh` fetches the newer membership.
 //!
 //! A drive's node and path can change without a new epoch. The node that hosts the drive reports
 //! them, and requests go there. A request to the former node finds no such drive, so it does no

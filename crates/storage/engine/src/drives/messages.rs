@@ -193,7 +193,8 @@ impl SetDrives {
             return Vec::new();
         }
         let members = self.members.now();
-        // INV-LOSS-3: the drives may have come back, with outdated objects.
+        // INV-LOSS-3: send nothing to a set that was declared lost, because its drives may have
+        // come back with outdated objects.
         if self.is_lost() {
             let refuse = |Recipient { tag, slot }| {
                 let drive = members.slots[slot].drive;
@@ -204,7 +205,8 @@ impl SetDrives {
             let replies = MessageReplies { results, more: Vec::new() };
             return vec![future::ready((round, replies)).boxed()];
         }
-        // Count each lane's requests first, because they are large and a growing `Vec` copies them.
+        // Count each message's requests first, because they are large and a growing `Vec` copies
+        // them.
         let mut lanes = [None; DRIVES_MAX as usize];
         let mut counts: BTreeMap<CorkLane, usize> = BTreeMap::new();
         for (to, _) in &requests {
@@ -311,7 +313,8 @@ struct SentMessage {
     /// Expires when the message is late. The messages of a round share the timer, because the whole
     /// runtime shares one lock for starting and cancelling timers.
     sign_due: Shared<Sleep>,
-    /// The watches of the drives that have not replied; `None` until the message is late.
+    /// The progress checks (see `stall_watch`) of the drives that have not replied; `None` until
+    /// the message is late.
     watches: Option<Vec<Arc<StallWatch>>>,
     /// Whether the last replies caused a report to the set's actor.
     has_reported: bool,
@@ -403,8 +406,8 @@ impl SentMessage {
     }
 
     /// Gives a request the newest set epoch. Requests with a ballot are never retried here, because
-    /// a promise under an older epoch must not back an Accept under a newer one. Their coordinator
-    /// picks a new ballot instead.
+    /// a promise under an older epoch must not back an Accept under a newer one. Their sender picks
+    /// a new ballot instead.
     fn renewed(&self, mut request: DriveRequest) -> DriveRequest {
         if let Some(scope) = scope_of(&mut request) {
             scope.set_epoch = self.drives.members.epoch();

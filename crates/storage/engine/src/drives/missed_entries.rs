@@ -1,4 +1,5 @@
-//! The registers in which a read found that some drive lacks the entry. Read repair checks them.
+//! The registers in which a read found that some drive lacks the entry. *Read repair*
+//! (`repair::redundancy::read_repair`) checks and heals them.
 
 use std::collections::BTreeSet;
 

@@ -103,7 +103,8 @@ pub(crate) struct SetDrives {
     healed_micros: AtomicU64,
     /// Whether the set's pool is in service. If it is not, the set's drives are not probed.
     is_active: AtomicBool,
-    /// Whether the set was abandoned. Requests for it fail without being sent.
+    /// Whether an operator has declared the set permanently lost. Requests for it fail without
+    /// being sent.
     is_lost: AtomicBool,
     /// Whether the last probe found a drive that is closed because it has lost writes.
     has_refused_drive: AtomicBool,
@@ -250,7 +251,7 @@ impl SetDrives {
         self.seen(route).up.iter().collect()
     }
 
-    /// The quorums and the drives that are up, as input for a machine of `holdfast-register`.
+    /// The quorums and the drives that are up, as input for a state machine of `holdfast-register`.
     pub(crate) fn seen(&self, route: &Route) -> register::Drives {
         let health = self.health.view();
         let up = self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard)));

@@ -30,8 +30,9 @@ pub(crate) struct Route {
     heard: Option<HolderMask>,
 }
 
-/// An upload that a completion has frozen. It has the guard under which the completion may change
-/// parts, and the drives that know of the freeze. The parts on those drives are final.
+/// A multipart upload that a completion has *frozen*, so that it accepts no more parts. This has
+/// the guard under which the completion may change parts, and the drives that know of the freeze.
+/// The parts on those drives are final.
 #[derive(Clone, Debug)]
 pub(crate) struct FrozenUpload {
     pub(crate) guard: Guard,

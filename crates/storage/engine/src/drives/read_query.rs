@@ -39,8 +39,8 @@ impl ReadQuery {
         self.version.map_or(Target::Latest, Target::Version)
     }
 
-    /// Queries all drives and waits for all of them. Returns the views of those that reply, by
-    /// shard.
+    /// Queries all drives and waits for all of them. Returns what each drive that replies holds of
+    /// the key, by shard.
     pub(crate) async fn views(
         &self,
         drives: &Arc<SetDrives>,

@@ -1,7 +1,8 @@
 //! How requests report to their set's actor.
 //!
-//! A reply causes a report only if it would change the published view. The replies of healthy
-//! drives, and the failures of drives that are known to be down, therefore stay out of the mailbox.
+//! A reply causes a report only if it would change the *view*: the drive health and membership that
+//! the actor has published. The replies of healthy drives, and the failures of drives that are
+//! known to be down, therefore stay out of the mailbox.
 
 use std::sync::{
     Arc,

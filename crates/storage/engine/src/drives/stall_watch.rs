@@ -2,8 +2,8 @@
 //!
 //! A late reply says nothing about the device: the drive may be working for other nodes, or either
 //! node may lack CPU time. While a request is late, this module therefore queries the drive's node
-//! for how long the device has completed no I/O. The drive is stuck when that reaches
-//! [`Wait::Stuck`].
+//! for how long the device has completed no I/O. The drive is stuck when that time reaches
+//! [`Wait::Stuck`], and later requests then leave it out.
 
 use std::{
     sync::{
@@ -77,9 +77,9 @@ async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWa
     }
 }
 
-/// Requests the drive's facts. While the reply is late, this asks for a liveness probe of the node
-/// and repeats the request. Repeating helps if the drive's lock hangs: the first request then waits
-/// for the lock, but the node answers a later request with an error.
+/// Requests the drive's status report, its *facts*. While the reply is late, this asks for a
+/// liveness probe of the node and repeats the request. Repeating helps if the drive's lock hangs:
+/// the first request then waits for the lock, but the node answers a later request with an error.
 async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     let mut calls = FuturesUnordered::new();
     loop {

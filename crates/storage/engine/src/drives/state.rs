@@ -1,5 +1,5 @@
 //! [`SetState`]: the membership and drive health that a set's actor owns. Only this module changes
-//! the view that requests read.
+//! the view that requests read. `health_view` defines the states *down*, *away* and *stuck*.
 
 use std::{sync::Arc, time::Duration};
 

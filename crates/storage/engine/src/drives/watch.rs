@@ -26,7 +26,8 @@ pub(crate) fn survey(drives: &Arc<SetDrives>) {
 
 async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let batch = slots.iter().map(|slot| (drives.slot(*slot).drive, DriveRequest::Facts));
-    // A prompt reply does not prove that a drive is healthy, because facts need no device I/O.
+    // A prompt reply does not prove that a drive is healthy, because a `Facts` request needs no
+    // device I/O.
     let call = drives.node_of(slots[0]).call(drives.deadline(Wait::Call), batch.collect());
     let answers = tokio::time::timeout(drives.deadline(Wait::Transport), call).await;
     for (slot, answer) in slots.into_iter().zip(answers.unwrap_or_default()) {
@@ -43,8 +44,8 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     }
 }
 
-/// Checks whether the drives that are down are back. The view includes the result when this
-/// returns.
+/// Checks whether the drives that are down are back. The published drive health includes the result
+/// when this returns.
 pub(crate) async fn probe(drives: &SetDrives) {
     let timeout = drives.knobs.probe_every;
     let down = (0..usize::from(drives.n())).filter(|slot| drives.health.is_down(*slot));

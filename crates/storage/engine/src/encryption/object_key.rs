@@ -1,4 +1,4 @@
-//! The encryption key of one object or multipart upload.
+//! The encryption key of one object or multipart upload, called its *object key*.
 
 use holdfast_crypt::{
     CryptError, Envelope, Key, Mode, ObjectName,

@@ -1,6 +1,6 @@
-//! Reads a range of an encrypted object. The range is widened to whole segments, which are
-//! authenticated, decrypted and trimmed. No byte is returned before its segment is authenticated
-//! (INV-CRYPT-2).
+//! Reads a range of an encrypted object. The range is widened to whole *segments*, the 64 KiB units
+//! of encryption, which are authenticated, decrypted and trimmed. No byte is returned before its
+//! segment is authenticated (INV-CRYPT-2).
 
 use std::{collections::VecDeque, ops::Range, sync::OnceLock};
 
@@ -24,8 +24,8 @@ use super::{
     object_key::{ObjectKey, WHOLE_OBJECT, body_binding, undecryptable},
 };
 
-/// Checks the request's customer key, and decrypts the checksums in `meta`. Returns the object key
-/// if the request needed it.
+/// Checks the request's customer key, and decrypts the checksums in `meta`. Returns the object's
+/// encryption key if the request needed it.
 ///
 /// If the ring key is unavailable, a HEAD succeeds without the checksums, because clients such as
 /// `mc rm` request them before they delete an object.

@@ -1,4 +1,5 @@
-//! Receives a body, and encrypts it if it has an object key.
+//! Receives a body, and encrypts it if its object has an encryption key. The parent module defines
+//! *stream* and *segment*.
 
 use std::{
     pin::Pin,

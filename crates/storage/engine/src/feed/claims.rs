@@ -1,9 +1,9 @@
-//! Claims keep the sweepers of all nodes from sending records that a slow target is still
-//! receiving.
+//! Claims keep all nodes from sending feed records again while a slow target is still receiving
+//! them.
 //!
-//! A claim is a record without events, whose metadata has the nonces of the claimed records. It
-//! only prevents duplicates, so one that is lost, late or left behind loses no event. Claims
-//! need cluster level 4.
+//! A claim is a record without events, whose metadata has the *nonces* (random IDs) of the claimed
+//! records. It only prevents duplicates, so one that is lost, late or left behind loses no event.
+//! Claims need cluster level 4.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -111,7 +111,7 @@ pub(super) async fn release(sets: &Sets, claim: Option<FeedRecord>) {
     }
 }
 
-/// The number that a node adds to its claims while it is cut off from their target.
+/// The number that a node adds to its claims while it cannot reach their target.
 pub(super) fn cut_off_mark(node: Option<NodeIndex>) -> u64 {
     node.map_or(u16::MAX, |node| node.0).into()
 }

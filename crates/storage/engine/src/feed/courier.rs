@@ -1,5 +1,6 @@
-//! [`Courier`]: makes one attempt to deliver the records that this process has just stored, from
-//! memory. The records that it drops or fails to deliver are left to the sweeper.
+//! [`Courier`]: makes one attempt to deliver the feed's records (batches of events) that this
+//! process has just stored, from memory. The records that it drops or fails to deliver are left to
+//! `sweeper`, which reads them from the drives.
 
 use std::{
     sync::{Arc, OnceLock, Weak},
@@ -28,8 +29,9 @@ use super::{
 /// Records of at least this age are delivered by the sweeper.
 pub(super) const DUE_MICROS: u64 = 10_000_000;
 
-/// The courier does not begin to deliver a record older than this, so that a slow delivery has its
-/// claim before a sweeper takes the record: `FRESH_MICROS` + `CLAIMED_MICROS` < `DUE_MICROS`.
+/// The courier does not begin to deliver a record older than this, so that a slow delivery has
+/// claimed the record (see `claims`) before a sweeper takes it: `FRESH_MICROS` + `CLAIMED_MICROS` <
+/// `DUE_MICROS`.
 const FRESH_MICROS: u64 = DUE_MICROS / 2;
 
 /// The most bytes that wait in memory for one target. As many again may be in delivery.

@@ -17,8 +17,9 @@ use prost::Message;
 
 use super::changes::format::changes_of;
 
-/// The offset that is added to the time in a claim's name. A claim therefore sorts after its
-/// target's records and is never due, not even for a release that does not know claims.
+/// The offset that is added to the time in the name of a claim (see `claims`). A claim therefore
+/// sorts after its target's records and is never due, not even for a release that does not know
+/// claims.
 pub(super) const CLAIM_TIME_BASE: u64 = 1 << 63;
 
 /// The name of a record. Names sort by target, and then by age.

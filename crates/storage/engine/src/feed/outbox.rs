@@ -1,9 +1,9 @@
 //! [`Outbox`]: stores the events of this process' writes.
 //!
-//! A *lane* is the queue of events for one set and one target. Each lane stores one record at a
-//! time. The events that arrive meanwhile form the next record, which also waits up to one flush
-//! for the events of other writes in flight. An event therefore costs its write about one more
-//! flush, which many writes share.
+//! A *lane* is the queue of events for one set and one target. Each lane normally stores one
+//! *record*, a register with a batch of events, at a time. The events that arrive meanwhile form
+//! the next record, which also waits up to one flush for the events of other writes in flight. An
+//! event therefore costs its write about one more flush, which many writes share.
 
 use std::{
     sync::{

@@ -58,7 +58,7 @@ impl RecordRange {
         Self { start: RecordName::bound(target, 0), end }
     }
 
-    /// The claims on the records of `target`.
+    /// The claims, which show the records of `target` that are being delivered (see `claims`).
     pub(super) fn claims_of(target: &str) -> Self {
         Self { start: RecordName::bound(target, CLAIM_TIME_BASE), ..Self::of(target, u64::MAX) }
     }
@@ -146,9 +146,9 @@ pub(super) async fn oldest_of_each_target(set: &Set) -> Result<Vec<RecordName>, 
     Ok(oldest)
 }
 
-/// Stores a record under a new nonce, and returns it with its final set and name. It is stored in
-/// `record.set`, unless that set's pool has no weight, too many of its drives are down, or the
-/// write fails there.
+/// Stores a record with a new random number in its name, and returns it with its final set and
+/// name. It is stored in `record.set`, unless that set's pool has no weight, too many of its drives
+/// are down, or the write fails there.
 pub(super) async fn store(sets: &Sets, record: FeedRecord) -> Result<FeedRecord, StoreError> {
     let layout = sets.layout();
     let goal = layout.goal_map();

@@ -1,7 +1,8 @@
-//! [`Sweeper`]: delivers the records of one set that their writers did not, oldest first.
+//! [`Sweeper`]: delivers the feed's records (batches of events) in one set that their writers did
+//! not deliver, oldest first.
 //!
 //! The set's nodes take turns by the clock, so a node that cannot reach a target holds nothing up
-//! for long. Records that another task is still delivering are claimed, and skipped.
+//! for long. Records that another task is still delivering are claimed (see `claims`), and skipped.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -32,7 +33,7 @@ use super::{
 /// How long one node sweeps a set.
 const TURN_MICROS: u64 = 30_000_000;
 
-/// The number of records in the first page of a pass, and in the first probe.
+/// The number of records in the first page of a pass, and in the first probe (see [`drain`]).
 const FIRST_PAGE_RECORDS: usize = 4;
 
 /// The size of a pass's first page if the target accepted events at the end of the previous pass. A

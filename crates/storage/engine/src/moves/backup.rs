@@ -31,8 +31,8 @@ use super::{Moves, restore::RestoreState};
 /// The time for all nodes to notice a backup, and to finish the writes that they have begun.
 const NOTICE: Duration = Duration::from_secs(3);
 
-/// The longest wait for movers to pause, after [`NOTICE`]. It is shorter than the timeout of
-/// `adminctl`.
+/// The longest wait for *movers*, the nodes that move buckets between pools, to pause, after
+/// [`NOTICE`]. It is shorter than the timeout of `adminctl`.
 const MOVERS_WAIT: Duration = Duration::from_secs(20);
 
 /// The longest time limit of a backup, so that a forgotten one cannot block a decommission forever.
@@ -293,7 +293,7 @@ impl Moves {
     }
 }
 
-/// The refusal for a set whose record was missing for some of the time.
+/// The reason for rejecting a backup if a set's [`BackupRecord`] was missing for some of the time.
 const UNRECORDED: &str = "changes were not recorded for the whole time, because the backup was \
      started by an older release, its start failed, or a pool was added";
 

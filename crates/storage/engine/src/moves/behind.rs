@@ -1,5 +1,8 @@
 //! Computes the key ranges that a hand-over leaves in the source, so that they take as few bytes of
 //! the bucket's record as possible.
+//!
+//! A *hand-over* gives the keys of a *window*, the range that is being moved, to their new sets. A
+//! key is *in sync* if its copy there is current. The parent module describes all steps of a move.
 
 use bytes::Bytes;
 use holdfast_register::bucket::{KeyRange, Ownership, PLAIN_RANGES_MAX};

@@ -1,5 +1,7 @@
 //! [`MoveLease`]: the lease of a mover or worker in the document `move`. The lease's holder reports
 //! its progress and learns of the operator's commands by renewing the lease.
+//!
+//! The parent module defines *mover*, *worker*, *window*, *blocker*, *clear* and *left behind*.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! [`Copier`]: copies one register to another set, and verifies the copy by reading it back.
 //!
-//! The record is copied as it is, so ETag, time, tags, lock and encryption envelope stay. A body is
-//! copied as it is stored, which needs no encryption key, and is encoded for the target's width.
+//! The metadata is copied as it is, so ETag, time, tags, lock and encryption envelope stay. A body
+//! is copied as it is stored, which needs no encryption key, and is encoded for the drives of the
+//! target set.
 
 use std::{collections::BTreeMap, ops::Range, sync::atomic::Ordering::Relaxed};
 
@@ -40,7 +41,8 @@ pub(super) enum PassKind {
     /// A later one. It has to copy faster than clients write, so it never waits for the rate limit,
     /// although its bytes count against the limit.
     CatchUp,
-    /// The last, during which requests wait. It therefore waits for no other work of the node.
+    /// The last, during which the window is *frozen*: requests for its keys wait. It therefore
+    /// waits for no other work of the node.
     Frozen,
 }
 

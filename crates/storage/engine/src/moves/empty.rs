@@ -1,8 +1,9 @@
 //! The shortcut for moving a bucket without registers: two writes of its record, and no lease.
 //!
-//! The first write opens a window that is already frozen. The second hands it over and closes it.
-//! The usual steps between them would have nothing to copy or clear. A node that dies between the
-//! writes leaves an ordinary frozen window.
+//! The parent module defines the lease and the steps of a *window*, the range of keys that is being
+//! moved. The first write opens a window that is already frozen. The second hands it over and
+//! closes it. The usual steps between them would have nothing to copy or clear. A node that dies
+//! between the writes leaves an ordinary frozen window.
 
 use futures::future::try_join_all;
 use holdfast_engine_api::StoreError;

@@ -1,9 +1,9 @@
 //! [`Headroom`]: keeps a move from using the space that clients need in its target.
 //!
-//! A window gets only the keys that fit ([`WindowSpace`]), and no window is open while the move
-//! waits for space. Clients and other buckets' movers fill the same set, so each copy also reserves
-//! its space. Between two measurements, a node uses only its share of the available space, so the
-//! shares shrink as the set fills up.
+//! A *window*, the range of keys that is moved next, gets only the keys that fit ([`WindowSpace`]),
+//! and no window is open while the move waits for space. Clients and the moves of other buckets
+//! fill the same set, so each copy also reserves its space. Between two measurements, a node uses
+//! only its share of the available space, so the shares shrink as the set fills up.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);
 /// The wait before a node that has used up its share measures again.
 const MEASUREMENT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The space that this node's movers may use, by target set.
+/// The space that this node's moves may use, by target set.
 #[derive(Default)]
 pub(super) struct Headroom(Mutex<HashMap<SetIndex, Arc<TargetSpace>>>);
 

@@ -1,4 +1,7 @@
 //! [`CopyLedger`]: what a node knows of the copies in a window. It is kept in memory only.
+//!
+//! A *window* is the range of keys that is being moved between pools. The parent module defines its
+//! steps, and *mover*, *worker* and *task*. A register is *in sync* if its copy is current.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

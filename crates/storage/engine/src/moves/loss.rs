@@ -1,5 +1,7 @@
 //! Versions that a move cannot read: the operator's consent to give them up, and their stored list
 //! (INV-MOVE-9).
+//!
+//! The parent module defines *mover*, *blocker* and *hand-over*.
 
 use std::collections::BTreeMap;
 

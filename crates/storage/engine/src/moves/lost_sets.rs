@@ -1,5 +1,7 @@
 //! Gives up erasure sets that are permanently lost (`docs/internals/protocol.md`, "Lost sets").
 //!
+//! A *window* is a range of keys that a node, its *mover*, is copying to another pool.
+//!
 //! 1. The layout names the sets as lost. Their keys return 503 until step 4.
 //! 2. Each bucket's record notes the loss.
 //! 3. In open windows, the copies of the lost sets' keys are removed.

@@ -2,6 +2,9 @@
 //! the subject's record, does the work that the window's state calls for, and writes the next state
 //! on condition that the record is unchanged.
 //!
+//! A *window* is a range of keys. The parent module describes its steps: open, copy, freeze, hand
+//! over, clear and close.
+//!
 //! A crash at any point leaves a state that the next mover can take over. That mover copies the
 //! window again, but reuses the verified parts of objects whose copy was not finished.
 
@@ -231,8 +234,8 @@ impl<'a> Mover<'a> {
         placed: &SubjectRecord,
         window_stamp: &WindowStamp<'_>,
     ) -> Result<Ownership, StoreError> {
-        // Confirm the lease after the window was opened and before any copy, because purgers find
-        // open windows through the leases (INV-MOVE-4).
+        // Confirm the lease after the window was opened and before any copy, because the workers
+        // that purge tombstones find open windows through the leases (INV-MOVE-4).
         self.claim.renew().await?;
         let ownership = &placed.ownership;
         self.ledger.get_mut().ownership_before = Some(ownership.clone());

@@ -1,6 +1,7 @@
 //! [`MovePace`]: a node's share of the operator's rate limit.
 //!
-//! A mover copies nothing while it plans, hands over and clears a window. It makes up for that time
+//! A *mover* moves one bucket between pools, range by range. It copies nothing while it plans a
+//! range, hands it over to the new sets, and deletes the originals. It makes up for that time
 //! afterwards by exceeding the limit for a while, so that the move as a whole keeps the rate.
 
 use std::{sync::Arc, time::Duration};

@@ -1,6 +1,9 @@
 //! [`Pass`]: one comparison of a window's registers in their source and target sets, and the writes
 //! that follow from it.
 //!
+//! A *window* is the range of keys that is being moved. The parent module defines its steps, and
+//! *mover* and *task*.
+//!
 //! A register is *in sync* if the operations that the two sets show are those that the
 //! [`CopyLedger`] has recorded for its verified copy. That is sufficient, because each register of
 //! the target has only one writer at a time (INV-MOVE-3).

@@ -1,5 +1,6 @@
-//! The size of a window. It bounds the mover's memory, the length of the freeze, and the work that
-//! a crash repeats.
+//! Picks the size of a *window*, the range of keys that is moved next. The size limits the memory
+//! of the node that moves it (the *mover*), the *freeze* during which requests for its keys wait,
+//! and the work that a crash repeats.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -56,7 +57,8 @@ pub(super) async fn next_window(
     range: KeyRange,
     (from, to): (u32, u32),
 ) -> Result<KeyRange, StoreError> {
-    // A window over several ranges that were left behind also scans the moved keys between them.
+    // A window over several ranges that earlier windows left in the source also scans the moved
+    // keys between them.
     let has_gaps = placed.ownership.ranges_of(from, &range).nth(1).is_some();
     let sources = moves.buckets.sets_in([from, if has_gaps { to } else { from }]);
     let bytes = match claim.rates() {
@@ -67,7 +69,8 @@ pub(super) async fn next_window(
         }
     };
     let registers = moves.sets.seams.knobs.window_registers;
-    // A full source needs small windows, because a window frees space only when it is cleared.
+    // A full source needs small windows, because a window frees space only when its originals are
+    // deleted at the end.
     let may_grow = claim.rates().0 == 0 && !moves.is_urgent.load(Relaxed);
     let bodies = if may_grow { BODIES_PER_NODE * moves.node_count() } else { 1 };
     let budget = WindowBudget {

@@ -82,7 +82,8 @@ fn in_use(pool: usize, why: &str) -> StoreError {
     StoreError::InvalidRequest { message: format!("pool {pool} is still in use: {why}") }
 }
 
-/// Counts the subject's keys that have a live or unresolved register in `set`.
+/// Counts the keys of a bucket, or of the registry, that have a live or unresolved register in
+/// `set`.
 async fn scan(
     set: &Set,
     subject: &MoveSubject,
@@ -125,8 +126,8 @@ async fn scan(
     Ok(())
 }
 
-/// Whether a scanned register is deleted. The mover's last tombstones may not be settled yet, so
-/// an open entry is resolved first.
+/// Whether a scanned register is deleted. The move's last tombstones may not be settled yet, so an
+/// open entry is resolved first.
 async fn is_gone(set: &Set, stamp: BucketStamp, key: &RegisterKey, found: &Candidate) -> bool {
     let is_tombstone = |found: &Candidate| found.entry.kind == EntryKind::Tombstone;
     if found.verdict == Verdict::Settled {

@@ -98,9 +98,9 @@ impl RestoreState<'_> {
         let mut may_be_copy = false;
         if read_progress(&self.0.buckets).await?.backup_until_micros > 0 {
             let record = BackupRecord::read(self.0.sets.at(self.0.sets.registry_index())?).await?;
-            // Copies that were taken node by node have no quorum until they are accepted. The copy
-            // of a single node, or copies taken while the backup held back all writes, start
-            // normally and look like a restart.
+            // Copies of drives that were taken node by node have no quorum until an operator runs
+            // `adminctl drive accept`. The copy of a single node, or copies taken while the backup
+            // held back all writes, start normally and look like a restart.
             let just_starts = self.0.sets.layout().nodes.len() == 1 || record.hold_until_micros > 0;
             may_be_copy =
                 is_accepting || (just_starts && record.started_micros < self.0.started_micros);

@@ -1,9 +1,10 @@
 //! How all nodes copy one window (`docs/internals/protocol.md`, "Shared copying").
 //!
-//! The mover splits the window's objects into tasks. Idle nodes, the *workers*, take tasks just as
-//! the mover does, and report the copies that they have verified as *receipts*. The mover then
-//! raises the bucket's epoch and goes on alone, so a task that fails here only costs time
-//! (INV-MOVE-8).
+//! A *window* is the range of keys that is being moved, and the *mover* is the node that holds the
+//! lease on its bucket. The mover splits the window's objects into tasks. Idle nodes, the
+//! *workers*, take tasks just as the mover does, and report the copies that they have verified as
+//! *receipts*. The mover then raises the bucket's epoch and goes on alone, so a task that fails
+//! here only costs time (INV-MOVE-8).
 
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
@@ -115,7 +116,8 @@ fn task_bytes(pass: Pass<'_>, keys: &[KeyWork]) -> Option<u64> {
     (!is_limited && work >= TASKS_MIN * smallest).then(|| (work / count).max(smallest))
 }
 
-/// Offers `tasks`, works on them beside the other nodes, and adds all receipts to the ledger.
+/// Offers `tasks`, works on them beside the other nodes, and adds all receipts to the mover's list
+/// of verified copies.
 pub(super) async fn copy_together(pass: Pass<'_>, tasks: Vec<CopyTask>) -> Result<(), StoreError> {
     let Pass { moves, subject, claim, .. } = pass;
     let offers: Vec<_> = tasks.iter().map(|task| task.offer(moves)).collect();

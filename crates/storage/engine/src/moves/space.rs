@@ -45,8 +45,8 @@ fn loses_keys(layout: &Layout, set: &Set, since: u32) -> bool {
     (since..goal).any(|map| share(map) > share(goal))
 }
 
-/// The fullest of the drives that a write needs to be acknowledged, if it uses the emptiest ones;
-/// `None` if too few have replied.
+/// The drive whose free space limits writes. A write needs `A_v` drives, so this is the fullest of
+/// the `A_v` emptiest ones. `None` if too few have replied.
 fn limiting_drive<'a>(set: &Set, answers: &'a DriveResults) -> Option<&'a DriveFacts> {
     let members = set.drives.members.now();
     let replies = members.slots.iter().filter_map(|slot| match answers.get(&slot.drive) {

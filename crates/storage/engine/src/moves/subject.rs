@@ -1,5 +1,5 @@
-//! [`MoveSubject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one
-//! set, whose index takes the place of a map.
+//! [`MoveSubject`]: what is moved between pools, which is a bucket or the registry. A bucket's keys
+//! are placed by maps. The registry is in one set, whose index takes the place of a map.
 
 use std::collections::BTreeMap;
 

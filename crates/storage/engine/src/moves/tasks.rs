@@ -1,5 +1,8 @@
 //! [`CopyTask`]: a share of a window's copying, stored as a document that any node can take.
 //!
+//! A *window* is the range of keys that is being moved, and the *mover* is the node that offers its
+//! tasks. A *receipt* reports one verified copy.
+//!
 //! ```text
 //! offered --take--> taken --finish--> finished, with receipts --the mover collects it--> removed
 //! ```

@@ -1,4 +1,5 @@
-//! The window stamp, [`WindowStamp`]: the bucket stamp under which a node works on a window.
+//! The window stamp, [`WindowStamp`]: the bucket stamp under which a node works on a *window*, the
+//! range of keys that is being moved. The parent module defines *mover* and *freeze*.
 //!
 //! A change of the bucket's settings raises its epoch, but leaves the window as it is. The work
 //! then continues under the new stamp, so that no body is copied twice. Any change of the window
@@ -29,8 +30,8 @@ const ATTEMPTS_MAX: u32 = 4;
 /// Entries that a node writes at once in a window. They may all share one message to each node.
 pub(super) const WRITES_AT_ONCE: usize = 64;
 
-/// One state of a window, and the newest stamp under which the subject's record is known to have
-/// that state.
+/// One state of a window, and the newest stamp under which the record of the bucket or registry is
+/// known to have that state.
 pub(super) struct WindowStamp<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,

@@ -1,4 +1,4 @@
-//! The background workers of moves between pools. Neither sends a request while there is no move.
+//! The background workers of moves between pools. They send no request while there is no move.
 
 use std::{
     sync::{Arc, Weak},
@@ -68,7 +68,7 @@ impl Worker for MoveWorker {
         MOVER
     }
 
-    /// Random, so that the nodes do not all request the same leases at once.
+    /// Random, so that the nodes do not all try to take the same buckets at once.
     fn pause(&self) -> Duration {
         let Some(moves) = self.0.upgrade() else { return Duration::ZERO };
         let percent = 50 + (moves.sets.seams.random.next_u64() % 200) as u32;

@@ -64,7 +64,7 @@ impl PartRecord {
     }
 }
 
-/// A part of a frozen upload.
+/// A part of an upload that is being completed, and so accepts no more parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct FrozenPart {
     pub(crate) record: PartRecord,

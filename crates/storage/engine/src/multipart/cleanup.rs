@@ -1,5 +1,5 @@
-//! Frees what completed and aborted uploads leave behind: the registers of their parts, and stored
-//! responses that have expired.
+//! Frees what completed and aborted uploads leave behind: the registers of their parts, and the
+//! responses that were stored for retries of a completion and have expired.
 //!
 //! The node that ends an upload tries this first, and periodic *sweeps* over all uploads find the
 //! rest. The state machine [`UploadSweep`] decides which parts may be freed (INV-UPLOAD-4).
@@ -61,8 +61,8 @@ impl UploadParts<'_> {
     /// Frees a finished upload's parts in the background, as soon as the drives allow.
     ///
     /// `has_ended` says that the upload is known to be completed or aborted. The cleanup then
-    /// continues under newer bucket stamps. That is safe even if the key has moved, because no
-    /// mover needs the parts of such an upload.
+    /// continues under newer bucket stamps. That is safe even if the key has moved, because no move
+    /// between pools needs the parts of such an upload.
     pub(super) fn clean_up_soon(self, has_ended: bool) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
@@ -228,7 +228,8 @@ pub(crate) async fn uploads_with_parts(
     let mut walk = UploadWalk::new(set, stamp, Keyspace::Part, name(0), end);
     let mut found = Vec::new();
     while let Some(uploads) = walk.next_page().await? {
-        // Keep the caller's stamp. Under the walk's newer one, this set may not own the key.
+        // Keep the caller's stamp. Under a newer one that the listing has met, this set may not own
+        // the key.
         found.extend(uploads.into_iter().map(|at| UploadLocator { stamp, ..at }));
     }
     Ok(found)
@@ -415,8 +416,8 @@ impl Uploads {
             return Ok(true);
         }
         let at = &self.locate(&live, &found.key, found.upload).await?;
-        // If another set owns the key, these registers are a mover's copies, which it removes
-        // itself.
+        // If another set owns the key, these registers are copies that a move between pools has
+        // made and removes itself.
         if at.set != found.set {
             return Ok(true);
         }

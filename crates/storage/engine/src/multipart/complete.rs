@@ -55,7 +55,8 @@ pub(crate) struct CompletionIds {
     /// The operation for which the upload is frozen.
     freeze: OperationId,
     /// The operation of the object's entry. It equals `freeze` in the first attempt. Each later
-    /// attempt gets a new one, because the earlier write may have been withdrawn.
+    /// attempt gets a new one, because the earlier write may have been given up when the bucket
+    /// changed (INV-BUCKET-6).
     object: OperationId,
 }
 
@@ -151,7 +152,8 @@ impl Uploads {
         content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
         // Only `finishes_earlier_decision` steps follow newer stamps. Other steps must not, because
-        // under a newer stamp the key may be frozen by a move, or be in another set.
+        // under a newer stamp the key may be in another set, or a move may be handing it over to
+        // one.
         let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();

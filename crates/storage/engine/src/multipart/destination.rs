@@ -34,7 +34,7 @@ pub(super) struct RecordingClient {
     pub(super) client: Arc<dyn WriteClient>,
     pub(super) set: Set,
     pub(super) at: UploadLocator,
-    /// The operation for which the upload is frozen.
+    /// The operation of the completion, which has stopped the upload from accepting parts.
     pub(super) completion: OperationId,
 }
 
@@ -88,8 +88,8 @@ impl WriteClient for RecordingClient {
             let outcome = self.set.update(stamp, register.clone(), VersionId::NULL, decide).await;
             let Err(StoreError::BucketChanged { current }) = outcome else { return outcome };
             match self.client.reconsider(current, self.at.set, &register).await {
-                // The object's write keeps its old stamp, and is withdrawn when drives refuse that
-                // stamp.
+                // The object's write keeps its old stamp, and is given up when drives refuse that
+                // stamp (INV-BUCKET-6).
                 Ok(newer) | Err(StoreError::BucketChanged { current: newer })
                     if newer.epoch > stamp.epoch =>
                 {

@@ -1,4 +1,5 @@
-//! Encrypted multipart uploads. An upload has one object key, and each part is a stream of its own.
+//! Encrypted multipart uploads. An upload has one encryption key, and each part is encrypted
+//! separately.
 
 use std::collections::BTreeMap;
 

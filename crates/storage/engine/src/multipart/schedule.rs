@@ -1,4 +1,5 @@
-//! Decides when a node sweeps finished uploads, without I/O.
+//! Decides when a node *sweeps*, which frees what finished multipart uploads have left behind. This
+//! module does no I/O.
 //!
 //! The nodes take turns, so that the cluster is swept once an hour. In addition a node *catches up*
 //! after its start and when all drives are back: parts that were kept for an offline drive can be
@@ -13,7 +14,7 @@ pub(super) const TICK: Duration = Duration::from_secs(10);
 const HOUR: u64 = 360;
 
 /// Catching up ends when the pause has doubled beyond this many ticks. It needs a limit, because
-/// open uploads keep their parts, so a sweep may never find that none are left.
+/// unfinished uploads keep their parts, so a sweep may never find that none are left.
 const PAUSE_MAX: u64 = 64;
 
 /// What a sweep covers.

@@ -4,9 +4,10 @@
 //! They are the parts of an upload that has no register. The upload's ID identifies them as staged
 //! and contains the time of staging. Their metadata is the ID of the object's version.
 //!
-//! INV-ENCODE-2: a sweep seals that version before it frees them. The revision is conditional on
-//! the version's ballot, so the revision is either chosen before the seal or never. Clocks only
-//! decide how soon a sweep interrupts a node that is still encoding the parts.
+//! INV-ENCODE-2: a *sweep* (see `cleanup`) seals that version before it frees the staged parts. The
+//! revision is conditional on the version's ballot, so the revision is either chosen before the
+//! seal or never. Clocks only decide how soon a sweep interrupts a node that is still encoding the
+//! parts.
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, error::damaged};
@@ -17,7 +18,7 @@ use crate::set::{scan::OpenEntryPolicy, sets::Sets};
 use super::parts::UploadParts;
 
 /// The upper 48 bits of the upload ID of staged parts. In a client's upload ID these bits are part
-/// of the time, and in a mover's they are part of a hash.
+/// of the time, and in one that a move between pools uses they are part of a hash.
 const MARK: u128 = 0xffff_7374_6167;
 
 /// Sweeps leave staged parts alone for this long, which is enough for 5 GiB at 2 MB/s.

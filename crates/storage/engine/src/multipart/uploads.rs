@@ -99,7 +99,7 @@ impl Uploads {
         OperationId(u128::from(now_micros) << 64 | u128::from(self.sets.seams.random.next_u64()))
     }
 
-    /// Describes an upload that is open or being completed.
+    /// Describes an upload that still accepts parts or is being completed.
     pub(crate) async fn info(
         &self,
         bucket: &str,
@@ -279,7 +279,8 @@ impl Uploads {
             loop {
                 let state = self.visible_upload(at.clone()).await?;
                 match parts.found(after, limit + 1, &OpenEntryPolicy::Resolve).await {
-                    // Only the completion in progress may resolve open parts, so wait for it.
+                    // Only the completion in progress may resolve the open registers of parts, so
+                    // wait for it.
                     Err(StoreError::UploadNotOpen) => self.settled(&at).await?,
                     found => return Ok((at, state, found?)),
                 };
@@ -295,8 +296,8 @@ impl Uploads {
         Ok(PartPage { upload, parts, truncated })
     }
 
-    /// S3: `AbortMultipartUpload`. Only an open upload can be aborted, so this waits for a
-    /// completion in progress.
+    /// S3: `AbortMultipartUpload`. Only an upload that still accepts parts can be aborted, so this
+    /// waits for a completion in progress.
     pub(crate) async fn abort(
         &self,
         bucket: &str,

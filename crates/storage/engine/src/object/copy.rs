@@ -148,7 +148,7 @@ impl Copies {
         Ok(Copied { target, source_version: read.info.version })
     }
 
-    /// Opens the source of a copy, if the copy-source conditions and the authorization hook allow
+    /// Opens the source of a copy, if the copy-source conditions and the caller's permissions allow
     /// it. All bytes are from one version, even if that is overwritten meanwhile.
     async fn read_source(&self, source: &GetObject) -> Result<ObjectRead, StoreError> {
         let read = |bucket| self.objects.get_under(bucket, source);

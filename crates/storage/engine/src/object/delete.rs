@@ -129,7 +129,7 @@ impl Objects {
                 None => None,
             };
             // If the ID is still foreign (assigned by another store), `register_of` has not found
-            // its version. That version is gone, and has no rank.
+            // its version. That version is gone, and has no position among the key's versions.
             if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
                 return Ok(None);
             }

@@ -95,9 +95,9 @@ impl Lists {
         Ok(VersionPage { versions, prefixes: page.prefixes, next })
     }
 
-    /// The rank of the version that a version marker names, if the marker is `null` or a foreign ID
-    /// (one that another store assigned). If that version was deleted, its rank is unknown, and the
-    /// whole key is listed so that nothing is missed.
+    /// The *rank* (position among its key's versions) of the version that a version marker names,
+    /// if the marker is `null` or a foreign ID (one that another store assigned). If that version
+    /// was deleted, its rank is unknown, and the whole key is listed so that nothing is missed.
     async fn rank_of_marker(
         &self,
         list: &ListObjects,

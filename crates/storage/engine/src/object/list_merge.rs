@@ -80,7 +80,8 @@ impl NameMapping {
     }
 }
 
-/// A name that sorts by key, and then by the rank of a version. It is encoded like an upload's.
+/// A name that sorts by key, and then by a version's position among those of its key. It is encoded
+/// like an upload's.
 pub(super) fn version_name(key: &[u8], rank: VersionId) -> Bytes {
     RegisterKey::upload_name(key, OperationId(rank.0))
 }

@@ -32,7 +32,8 @@ use super::{
     rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
-/// A delete needs two rounds if it merges a lock, and more only if other writes interfere.
+/// A delete needs two rounds if it first stores the sender's newer object lock, and more only if
+/// other writes interfere.
 const ROUNDS_MAX: u32 = 8;
 
 /// The next step after one conditional write.

@@ -118,8 +118,8 @@ pub(super) async fn revise(
         {
             let set = objects.buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
-            // If the stored body is lost, report the version as missing, so that the sender sends
-            // the whole version again.
+            // If the stored body is lost, report the version as missing, so that the replication
+            // source sends the whole version again.
             if find_lost(replica, set, live.stamp, &key).await?.is_some() {
                 return Err(StoreError::NoSuchVersion);
             }

@@ -67,7 +67,8 @@ pub(super) async fn set_status(
             Some(meta)
         };
         let set = objects.buckets.set_of(&live, &change.key).await?;
-        // Wait until the write is settled, because the revision would otherwise poll the drives.
+        // Wait until the write is settled, because the revision that stores the status would
+        // otherwise poll the drives.
         let age = objects.sets.now_micros().saturating_sub(change.time_micros);
         let settled = 2 * set.drives.knobs.settle_every;
         if let Some(wait) = settled.checked_sub(Duration::from_micros(age)) {

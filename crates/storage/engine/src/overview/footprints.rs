@@ -34,7 +34,7 @@ async fn of_set(set: &Set) -> Footprint {
 }
 
 /// Estimates the footprint of a drive that is still counting or runs an older release. It assumes
-/// as many tiny objects as possible.
+/// as many tiny objects as possible, which take the most space for their size.
 fn estimate(set: &Set, facts: &DriveFacts) -> Footprint {
     let all_tiny = facts.used_bytes.saturating_mul(set.quorum().data_shards_tiny(0).into());
     let record = Footprint::of_record(RECORD_BYTES);

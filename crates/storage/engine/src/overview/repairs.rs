@@ -1,9 +1,9 @@
 //! The repairs that should finish before a node stops.
 //!
 //! An object that a drive has missed can become unreadable when another node stops. Waiting helps
-//! only while the drive's backlog shrinks, so a backlog counts as stalled unless it reaches a new
-//! minimum within [`STALL_TIME`]. The wait therefore ends even if some repairs always fail, or
-//! clients keep causing new ones.
+//! only while the drive's *backlog*, the number of repairs that it needs, shrinks, so a backlog
+//! counts as stalled unless it reaches a new minimum within [`STALL_TIME`]. The wait therefore ends
+//! even if some repairs always fail, or clients keep causing new ones.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,11 +25,12 @@ use crate::{
 /// to restore the shard of a body of the largest size.
 const STALL_TIME: Duration = Duration::from_secs(60);
 
-/// A backlog that was not seen for this long is forgotten, so the next one starts a new trend.
+/// A backlog that was not seen for this long is forgotten, so the next one is tracked from the
+/// start.
 const FORGET_TIME: Duration = Duration::from_secs(300);
 
 /// Replaces `FORGET_TIME` once the backlog was seen empty. Under load, a backlog that was empty for
-/// a moment reappears within this time, and so keeps its trend.
+/// a moment reappears within this time, and so counts as the same backlog.
 const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
 
 /// The counts of the backlogs are cached for this long, because anonymous health checks can trigger

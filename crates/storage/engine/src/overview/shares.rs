@@ -99,8 +99,8 @@ impl DriveShares {
 }
 
 /// Divides the share of one disk between the two drives that use it while their pool is being
-/// widened, so that both are about as full as the disk. In the input, each drive has the whole
-/// share.
+/// *widened* (replaced by a new pool on the same disks), so that both are about as full as the
+/// disk. In the input, each drive has the whole share.
 fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
     let part = |bytes: u64, own: u64, all: u64| {
         (u128::from(bytes) * u128::from(own) / u128::from(all.max(1))) as u64

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::{drives::SetDrives, task};
 
 /// The most failed repairs of one drive that a sweep (see `workers`) retries. The others wait until
-/// the walk over all records reaches them again.
+/// the page-by-page *walk* over all records reaches them again.
 const FAILED_MAX: usize = 64;
 
 /// What the healer remembers of one drive's repair records between passes.

@@ -17,7 +17,7 @@ use crate::set::{
 /// No release moves documents below `set/` to another set, so this one needs no cluster level.
 const DOCUMENT: &str = "set/comparison";
 
-/// The most shortfalls in a summary. Further ones are merged into the last one.
+/// The most [`Shortfall`]s in a summary. Further ones are merged into the last one.
 const SHORTFALLS_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -149,8 +149,8 @@ impl ComparisonRecord {
         self.suspects.keys().copied().fold(HolderMask::default(), HolderMask::with)
     }
 
-    /// The shortfalls of the entries that are known or expected to lack shards. Suspect drives do
-    /// not count as holders.
+    /// The shortfalls of the entries that are known or expected to lack shards. The drives in
+    /// `suspects` do not count as holders.
     pub(super) fn shortfalls(&self) -> impl Iterator<Item = Shortfall> {
         let trusted = !self.suspect_slots().0;
         let current = self.current.iter().flat_map(|pass| [&pass.expected, &pass.remaining]);

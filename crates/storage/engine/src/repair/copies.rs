@@ -115,8 +115,8 @@ impl EntryCopies {
         }
         let ComparisonRecord { restored_floor, left_out, .. } = ComparisonRecord::read(set).await?;
         let floors = purge_floors(set).await;
-        // Read again after the floors. A drive whose floor is already above the entry cannot accept
-        // it later, so a write in flight does not create a witness.
+        // Read the register again, now that the floors are known. A drive whose floor is already
+        // above the entry cannot accept it later, so a write in flight does not create a witness.
         let Some(mut copies) = Self::read(register).await? else { return Ok(None) };
         if restored_floor.is_some_and(|floor| copies.head.entry.ballot.time.0 > floor) {
             return Ok(Some((copies, EntryFate::Live)));

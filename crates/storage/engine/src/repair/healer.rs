@@ -149,8 +149,8 @@ impl EntryRepair<'_> {
     ) -> Result<Option<HolderMask>, StoreError> {
         assert!(!lacking.is_empty(), "healing needs at least one drive that lacks the entry");
         if !self.candidate.is_firm(self.set.quorum()) {
-            // The entry may be chosen but unacknowledged. Another coordinator could then declare it
-            // lost while an Install is in flight.
+            // The entry may be chosen but unacknowledged. Another reader or writer could then
+            // declare it lost while an Install is in flight.
             return self.rewrite_register().await;
         }
         // Store the event now, because Install settles the entry, and the resolver then skips it.

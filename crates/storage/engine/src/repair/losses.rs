@@ -1,4 +1,5 @@
-//! Names the versions in a set that a command would give up (INV-ACCEPT-3).
+//! Names the versions in a set that an operator's command, such as `adminctl drive accept`, would
+//! give up (INV-ACCEPT-3).
 //!
 //! The search needs no quorum and writes nothing. The indexes of the drives that respond show which
 //! versions may be lost. Each of those versions is then read to confirm the loss, because the
@@ -28,7 +29,7 @@ use crate::{
 const PAGE_MICROS: u64 = 2_000_000;
 const PAGE_KEYS: usize = 2_000;
 
-/// Candidates that are read at once.
+/// The number of possibly lost versions that are read at once.
 const READS_AT_ONCE: usize = 64;
 
 /// The versions of a set that a command gives up.

@@ -145,7 +145,8 @@ fn rest_after(size: u64, took: Duration) -> Duration {
 
 impl Throttle {
     pub(crate) fn new(sets: &Sets, admission: Arc<Admission>) -> Self {
-        // The remaining quarter is reserved for requests that finish another node's write.
+        // Repairs get three quarters of the memory for restores. The rest is reserved for requests
+        // that finish another node's write.
         let bodies_kib = (sets.seams.knobs.restored_bytes_max / 4 * 3 / 1024).clamp(1, 1 << 28);
         Self {
             admission,

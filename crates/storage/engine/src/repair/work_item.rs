@@ -26,7 +26,7 @@ use super::{
 /// The assumed minimum speed at which a working node heals an object, unless `heal rate` is lower.
 const SLOWEST_BYTES_PER_SECOND: u64 = 4 << 20;
 
-/// Why a node heals a repair record.
+/// Why this node, and not another, heals the entry of a repair record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HealClaim {
     /// The node has the first online drive that holds the entry, or an operator has requested the

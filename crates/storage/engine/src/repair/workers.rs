@@ -364,7 +364,7 @@ impl SetPass<'_> {
     }
 
     /// Removes from `page` the tombstones in open *windows*, the key ranges that are being moved
-    /// between pools (see `moves`). They are purged later, because a mover needs them to find the
+    /// between pools (see `moves`). They are purged later, because the move needs them to find the
     /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were
     /// listed.
     async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
@@ -506,9 +506,9 @@ impl SetPass<'_> {
         (has_stalled && self.reach == PassScope::Sweep).then_some(HealClaim::Stalled(stalled_for))
     }
 
-    /// Processes the items that this node claims, several at once, with their requests batched into
-    /// one message for each node. Returns whether any item made progress, and the items that did
-    /// not.
+    /// Processes the items that [`Self::claim`] assigns to this node, several at once, with their
+    /// requests batched into one message for each node. Returns whether any item made progress, and
+    /// the items that did not.
     async fn process_items(
         &mut self,
         slot: usize,

@@ -1,4 +1,5 @@
-//! Uses a replica write to restore the body of a version that has too few intact shards.
+//! Restores the body of a version that has too few intact shards, when another store sends that
+//! version again.
 
 use holdfast_engine_api::{
     ObjectMeta, StoreError,

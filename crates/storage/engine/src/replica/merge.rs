@@ -1,4 +1,5 @@
-//! Merges the tags, ACL and lock of two copies of a version.
+//! Merges the tags, ACL and lock of two copies of a version: the stored one, and one that another
+//! store has sent.
 //!
 //! The values of each attribute have one total order, which compares the times of their changes
 //! first. Both sides therefore end with the same value, in whatever order requests arrive

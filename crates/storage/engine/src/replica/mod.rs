@@ -93,7 +93,8 @@ pub(crate) async fn find_register(
     key: &RegisterKey,
 ) -> Result<VersionId, StoreError> {
     let found = match replica.sender {
-        // The importer has compared the listings, so no search is needed.
+        // The importer has already compared the listings of the source and this bucket, so no
+        // search is needed.
         ReplicaSender::Importer => replica.version,
         // Search for the ID, because an import may have stored a foreign ID under a less exact
         // time, and so in another register.

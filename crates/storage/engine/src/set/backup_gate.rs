@@ -30,8 +30,8 @@ use super::{
 
 const DOCUMENT: &str = "set/backup";
 
-/// The cluster documents that operators change, with their parts `NAME/...`. The others are the
-/// bookkeeping of workers, which goes on during a backup.
+/// The cluster documents that operators change, including those named `NAME/...`. The others are
+/// the bookkeeping of workers, which goes on during a backup.
 const OPERATOR_DOCUMENTS: [&str; 4] =
     ["directory", "key-ring", "event-targets", "replication-destinations"];
 

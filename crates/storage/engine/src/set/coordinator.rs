@@ -1,10 +1,11 @@
-//! [`QuorumCoordinator`]: runs one machine of `holdfast-register` against the drives of a set
-//! (`docs/internals/protocol.md`).
+//! [`QuorumCoordinator`]: runs one state machine (*machine*) of `holdfast-register` against the
+//! drives of a set (`docs/internals/protocol.md`).
 //!
 //! The machine does no I/O, and only returns the next [`Step`]. The coordinator carries it out,
 //! enforces the deadlines, and settles the chosen entry. A *straggler* is a drive that has not
 //! replied yet when the machine is done. A restarted drive refuses all ballots below its *ceiling*.
-//! `drives::health` decides which drives are *stuck* or *down*.
+//! `drives::health` decides which drives are *stuck* or *down*. A *mover* copies keys between
+//! pools.
 //!
 //! ```text
 //! machine --Ballot--> pick a higher ballot, after a random wait on a retry --> on_ballot
@@ -83,7 +84,7 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) read: ReadState,
     /// The writer's own entry and shards, for commands that refer to them.
     pub(crate) staged: Option<Arc<Staged>>,
-    /// Set for a mover's write to a version, which gets its ballots from the key's batches.
+    /// Set for a mover's write to a version, which gets its ballots from `copy_batch`.
     pub(super) batched: Option<Box<BatchedWrite>>,
     /// The operation whose event this coordinator has stored.
     pub(super) event_stored: Option<OperationId>,
@@ -339,8 +340,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// authorized again (INV-BUCKET-5). If that fails, nothing more is sent, which the machine sees
     /// as silence.
     ///
-    /// If the write is withdrawn and `commands` must not be sent, this returns the reply that the
-    /// machine gets for each of them instead.
+    /// If the write is withdrawn (see [`Machine::withdraw`]) and `commands` must not be sent, this
+    /// returns the reply that the machine gets for each of them instead.
     async fn follow_bucket(&mut self, commands: &[(u8, Command)]) -> Option<Reply> {
         let changed = self.bucket.advance()?;
         let client = self.staged.as_ref()?.draft.client.clone()?;
@@ -693,7 +694,7 @@ where
         }
     }
 
-    /// Queues the Settle of the chosen entry, unless the entry still owes its event.
+    /// Queues the Settle of the chosen entry, unless its event may not be in the feed yet.
     fn note(&self) {
         if let Some(settlement) = self.machine.settlement().filter(|_| !self.owes_event()) {
             self.set.settle_soon(Chosen {

@@ -31,8 +31,8 @@ pub(super) struct BallotState {
     /// The set epoch of all commands under the current ballot. A promise under an older epoch must
     /// not back an Accept under a newer one.
     pub(super) epoch: SetEpoch,
-    /// Every ballot is picked above this time. A mover sets it to the ballot time of the entry that
-    /// it copies.
+    /// Every ballot is picked above this time. A move between pools sets it to the ballot time of
+    /// the entry that it copies.
     pub(super) floor: HybridTime,
     /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,

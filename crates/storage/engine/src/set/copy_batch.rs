@@ -1,4 +1,5 @@
-//! [`CopyBatches`]: a mover's writes to many versions of one key, under one promise.
+//! [`CopyBatches`]: a mover's writes to many versions of one key, under one promise. A *mover*
+//! copies a bucket's keys to another pool.
 //!
 //! Ballots belong to a key, so concurrent writes to its versions would outbid each other. The
 //! writes that wait for a key therefore form a batch, and get adjacent ballots:

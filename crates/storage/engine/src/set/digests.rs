@@ -45,7 +45,8 @@ impl HeardPages {
         differing
     }
 
-    /// Whether all pages come from counting drives, have no gaps, and show the same keys and end.
+    /// Whether all pages come from counting drives, leave out no corrupt range, and show the same
+    /// keys and end.
     pub(super) fn are_unanimous(&self) -> bool {
         let [(_, first), others @ ..] = &self.pages[..] else { return false };
         let is_same = |page: &ScanPage| {

@@ -42,7 +42,8 @@ pub(crate) struct Draft {
     pub(crate) client: Option<Arc<dyn WriteClient>>,
     /// Whether the draft is a revision of the register's current version, and so keeps its order.
     pub(crate) is_revision: bool,
-    /// Whether the write is a step in the creation of a bucket, which spoils no backup.
+    /// Whether the write is a step in the creation of a bucket, which does not invalidate a backup
+    /// in progress.
     pub(crate) creates_bucket: bool,
     /// Whether the write may override a retention in governance mode.
     pub(crate) bypass_governance: bool,
@@ -58,8 +59,9 @@ pub(crate) trait WriteClient: fmt::Debug + Send + Sync {
     /// named the newer stamp `changed`.
     ///
     /// # Errors
-    /// [`StoreError::BucketChanged`] with the stamp under which the write is to be withdrawn
-    /// (INV-BUCKET-6). After any other error, the write sends nothing more.
+    /// [`StoreError::BucketChanged`] with the stamp under which the write is to be *withdrawn*: it
+    /// then succeeds only if it was already chosen (INV-BUCKET-6). After any other error, the write
+    /// sends nothing more.
     async fn reconsider(
         &self,
         changed: BucketStamp,
@@ -107,7 +109,7 @@ impl WriteClient for FixedStamp {
     }
 }
 
-/// The properties of the original entry that a mover's copy depends on.
+/// The properties of the original entry that its copy in another pool depends on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Original {
     /// The copy's ballot is above this time, so that later writes rank above its order.

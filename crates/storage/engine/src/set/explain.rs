@@ -1,4 +1,8 @@
 //! Turns a machine's failure into a [`StoreError`], and decides whether a write is retried.
+//!
+//! The *machine* is the state machine from `holdfast_register` that a coordinator runs. A write may
+//! be *withdrawn* when its bucket changes: it then succeeds only if it was already chosen, and is
+//! sealed otherwise.
 
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};

@@ -612,7 +612,7 @@ impl Membership {
         }
     }
 
-    /// The standings of those drives of `slots` that reply.
+    /// The [`DriveStanding`] of each of those drives of `slots` that reply.
     pub(crate) async fn standings(set: &Set, slots: Vec<usize>) -> Vec<DriveStanding> {
         let mut all = Vec::new();
         for slot in slots {

@@ -282,8 +282,8 @@ impl Set {
 
     /// Resolves a register and returns its value.
     ///
-    /// An open part stays as it is if its upload allows no changes (see [`Route`]). The healer and
-    /// rebuilds may still rewrite a part that was chosen.
+    /// The open register of a part stays as it is if the part's upload allows no changes (see
+    /// [`Route`]). The healer and rebuilds may still rewrite a part that was chosen.
     #[tracing::instrument(name = "set.resolve", target = "holdfast_trace", skip_all, fields(set = %self.index(), key = ?route.key))]
     pub(crate) async fn resolve(
         &self,

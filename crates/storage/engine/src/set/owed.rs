@@ -71,8 +71,8 @@ impl Drop for ExpectedEvent<'_> {
     }
 }
 
-/// If a write's metadata has a note, counts its event as expected, so that the outbox can wait for
-/// it to join a record. Call this before the write is sent.
+/// If a write's metadata has a note, counts its event as expected, so that `feed::outbox` can wait
+/// for it and store it together with others. Call this before the write is sent.
 pub(super) fn expect_event<'a>(
     set: &'a Set,
     key: &RegisterKey,

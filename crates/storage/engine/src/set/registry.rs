@@ -33,7 +33,8 @@ pub(crate) const PINNED_PREFIX: &[u8] = b"set/";
 /// The document that records the registry's move out of this set.
 const RECORD: &str = "set/registry";
 
-/// How often a request that waits for a frozen window reads its record.
+/// How often a request reads the move's record while the window is *frozen*, which makes requests
+/// wait until the last changes are copied.
 pub(crate) const FREEZE_POLL: Duration = Duration::from_millis(20);
 
 /// How long a window may stay frozen for its hand-over before a waiting request ends the freeze:
@@ -183,8 +184,8 @@ impl Sets {
         self.home.read().set()
     }
 
-    /// Ends a move of the registry to or from one of the abandoned sets in `lost`. Returns the set
-    /// that has the registry.
+    /// Ends a move of the registry to or from one of the sets in `lost`, which an operator has
+    /// given up. Returns the set that has the registry.
     pub(crate) async fn detach_registry(&self, lost: &[SetIndex]) -> Result<SetIndex, StoreError> {
         let mut home = self.home.read().clone();
         if !lost.contains(&home.record_at) {
@@ -198,7 +199,7 @@ impl Sets {
             return Err(StoreError::InvalidRequest { message });
         }
         if lost.contains(&home.record_at) {
-            // The hand-over is decided, and only the old set remains to be cleared.
+            // The hand-over is decided, and only the originals in the old set remain to be deleted.
             let closed = RegistryHome { record_at: set, epoch: home.epoch + 1, ownership };
             self.forward_registry(&closed).await?;
             self.follow_records(set).await?;

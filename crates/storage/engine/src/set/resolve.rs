@@ -67,8 +67,8 @@ impl Resolving<'_> {
         }
     }
 
-    /// The route to use. For background work, a chosen operation is exempt from the route's guard,
-    /// so that the operation can be written again.
+    /// The route to use. For background work, a chosen operation is exempt from the guard that
+    /// writes of this key normally carry, so that the operation can be written again.
     async fn allowed_route(&self) -> Result<Route, StoreError> {
         let route = self.route.clone();
         if !route.is_guarded() || matches!(self.reach, ResolveMode::Open) {

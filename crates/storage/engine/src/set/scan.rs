@@ -45,8 +45,8 @@ pub(crate) enum OpenEntryPolicy {
     /// As [`Self::Resolve`], and drives may leave out the keys whose latest version is a delete
     /// marker (INV-LIST-5).
     ResolveSkippingMarkers,
-    /// They are resolved on behalf of the multipart completion that froze their upload. Only drives
-    /// that hold the frozen upload are queried.
+    /// They are resolved on behalf of the multipart completion that has stopped their upload from
+    /// accepting parts. Only drives that know of that completion are queried.
     Frozen(FrozenUpload),
     /// They are returned as they are, open tombstones included.
     Leave,
@@ -54,7 +54,7 @@ pub(crate) enum OpenEntryPolicy {
     Peek,
 }
 
-/// A name, and a rank among its versions.
+/// A name, and a position among its versions.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct ScanPosition {
     pub(crate) name: Bytes,

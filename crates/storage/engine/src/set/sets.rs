@@ -175,7 +175,7 @@ impl Sets {
         &self.known.get().every
     }
 
-    /// How many times a set was abandoned, or had its lost writes accepted by an operator.
+    /// How many times an operator has given up a set, or accepted its loss of writes.
     pub(crate) fn losses(&self) -> usize {
         let epochs = self.every().iter().map(|set| set.drives.members.epoch().0);
         let accepted: u64 = epochs.map(|epoch| epoch / EPOCHS_PER_LOSS).sum();

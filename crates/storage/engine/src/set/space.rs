@@ -46,7 +46,7 @@ impl DriveBytes {
     }
 }
 
-/// The facts that the serving drives of a set report, by slot.
+/// The status reports of a set's serving drives, by slot.
 pub(crate) struct SetSpace(pub(crate) Vec<(usize, DriveFacts)>);
 
 impl SetSpace {

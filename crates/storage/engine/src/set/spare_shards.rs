@@ -29,7 +29,7 @@ pub(super) struct SpareShards {
 }
 
 impl SpareShards {
-    /// The shards for `drives`, or `None` if `entry` is not the staged one or has no data.
+    /// The shards for `drives`, or `None` if `entry` is not the entry of `staged` or has no data.
     pub(super) fn of(staged: &Staged, entry: &Entry, drives: HolderMask) -> Option<Self> {
         if entry.operation != staged.draft.operation || !entry.geometry.has_data() {
             return None;

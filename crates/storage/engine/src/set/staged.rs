@@ -1,4 +1,5 @@
-//! [`Staged`]: a draft whose body is erasure-coded and, if it is large, uploaded to the drives.
+//! [`Staged`]: a *draft* (the content of a write) whose body is erasure-coded and, if it is large,
+//! uploaded to the drives.
 //!
 //! A body's *shape* is its geometry. The number of data shards depends on how many drives are up.
 //! An operation has only one shape, so a body in a new shape needs a new operation ID.
@@ -110,8 +111,8 @@ impl Staged {
         uploaded.holders().intersection(up)
     }
 
-    /// Records that the entry was chosen and not outbid on any drive, so the drives have no unused
-    /// uploaded shards to discard.
+    /// Records that the entry was chosen and that no drive refused it because of a higher ballot.
+    /// The drives then have no unused uploaded shards to discard.
     pub(crate) fn mark_stored(&self) {
         if let Data::Uploaded(uploaded) = &self.draft.data {
             uploaded.lease.mark_stored();

@@ -68,9 +68,9 @@ impl Set {
         Ok(RegisterPage { registers, next: pages.end })
     }
 
-    /// Writes a mover's copy or tombstone to a register of a key that this set does not own.
-    /// Returns the operation ID that the draft had before its body was encoded. The stored entry
-    /// may have another ID if its body was encoded again.
+    /// Writes a move's copy or tombstone to a register of a key that this set does not own. Returns
+    /// the operation ID that the draft had before its body was encoded. The stored entry may have
+    /// another ID if its body was encoded again.
     ///
     /// This is the only write that replaces a version regardless of the version's object lock. The
     /// write's ballot is above that of every earlier copy (INV-MOVE-10), and the write stops when

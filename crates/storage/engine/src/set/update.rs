@@ -38,7 +38,8 @@ pub(super) struct Updating<'a, D> {
     pub(super) key: &'a RegisterKey,
     pub(super) destination: Destination,
     pub(super) subject: Subject,
-    /// Set for a mover's write, which ignores object locks and the phase of an upload.
+    /// Set for the write of a move between pools, which ignores object locks and the phase of an
+    /// upload.
     pub(super) original: Option<Original>,
     /// The caller's decision. It gets the current value and, if `subject` asks for them, the key's
     /// versions.
@@ -117,7 +118,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         }
     }
 
-    /// Whether this is a mover's write to a version. Those use batches instead of the key's lock.
+    /// Whether this is a move's write to a version. Those use `copy_batch` instead of the key's
+    /// lock.
     fn is_batched(&self) -> bool {
         self.original.is_some() && self.key.space == Keyspace::Object
     }
@@ -316,7 +318,7 @@ async fn run_attempt(
     }
 }
 
-/// The decisions and drafts of one conditional write, over all its attempts.
+/// The decisions and drafts (contents to write) of one conditional write, over all its attempts.
 struct Drafts<'a> {
     bodies: &'a Bodies,
     cause: UnknownCause,

@@ -8,8 +8,9 @@
 //!   `<-----------+ overtaken among the key's versions, and sealed: retry as a new operation
 //! ```
 //!
-//! A retry that needs the body in another shape is a new operation, because drives may hold shards
-//! of the old shape. An attempt leaves *traces* if some drives may have accepted its entry.
+//! A retry that needs the body in another *shape* (number of data shards) is a new operation,
+//! because drives may hold shards of the old shape. An attempt leaves *traces* if some drives may
+//! have accepted its entry.
 
 use std::{sync::Arc, time::Duration};
 

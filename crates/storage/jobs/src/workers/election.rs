@@ -1,8 +1,8 @@
 //! Chooses the node for work that needs only one.
 //!
-//! A node does the work if every node before it is offline, or has been failing at that work for
-//! five seconds. A failing node keeps trying, and the later ones stop when it succeeds. Nothing is
-//! stored, so this also works without a quorum.
+//! A node does the work if every node before it (see [`WorkerScope`] for the order) is offline, or
+//! has been failing at that work for five seconds. A failing node keeps trying, and the later ones
+//! stop when it succeeds. Nothing is stored, so this also works without a quorum.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

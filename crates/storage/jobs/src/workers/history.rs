@@ -1,4 +1,5 @@
-//! The results of a worker's rounds. Pure; times are microseconds of the monotonic clock.
+//! The results of a worker's rounds. This module does no I/O. Times are microseconds of the
+//! monotonic clock.
 
 use holdfast_types::view::NodeWorkerView;
 

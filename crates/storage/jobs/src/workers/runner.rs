@@ -250,7 +250,8 @@ impl WorkerRunner {
         .await
     }
 
-    /// Waits until the pause is over and the work is this node's, and returns the node's rank.
+    /// Waits until the pause is over and the work is this node's, and returns how many nodes before
+    /// this one fail at the work.
     async fn wait_for_round(&self, worker: &mut dyn Worker, mut pause: Duration) -> u32 {
         if matches!(worker.scope(), WorkerScope::EveryNode) {
             let _ = timeout(pause, worker.wait_for_trigger()).await;

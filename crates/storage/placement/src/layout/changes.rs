@@ -1,5 +1,5 @@
 //! The changes of a running cluster's layout. Nodes, pools, sets and maps are only appended, so an
-//! index means the same in every generation.
+//! index means the same in every *generation* (version) of the layout.
 
 use std::collections::HashSet;
 
@@ -99,7 +99,7 @@ impl Layout {
     }
 
     /// As [`Self::with_retired`], for a pool that is known to store nothing. If it shared its
-    /// disks, it becomes deletable.
+    /// disks, it becomes *deletable*, so that nodes delete its files.
     ///
     /// # Errors
     /// As [`Self::with_retired`].
@@ -201,7 +201,7 @@ impl Layout {
     }
 
     /// The next generation, in which these active sets of one pool are lost. Their keys are not
-    /// redirected yet. A pool that loses its last set is retired.
+    /// given to other sets yet. A pool that loses its last set is retired.
     ///
     /// # Errors
     /// [`PlacementError`] when one of the sets stores the registry.

@@ -52,8 +52,8 @@ pub(super) fn check_layout(layout: &Layout) -> Result<(), PlacementError> {
     check_losses(layout)
 }
 
-/// Checks that every key of a lost set can be redirected to a set that still remained right after
-/// that loss.
+/// Checks that each time sets were declared lost, other sets remained that could take over all
+/// their keys.
 fn check_losses(layout: &Layout) -> Result<(), PlacementError> {
     if !layout.losses.is_sorted_by_key(|loss| !loss.is_redirected) {
         return invalid("a loss is redirected before an earlier one".to_owned());

@@ -199,9 +199,9 @@ impl Layout {
         self.set_after(self.redirected_losses(), map, hash)
     }
 
-    /// The set of a key after these losses. The keys of a lost set are spread over the other sets
-    /// of its pool, or over the other pools if its pool has no set left. No other key changes its
-    /// set (INV-LOSS-1).
+    /// The set of a key after the sets in `losses` were declared lost. The keys of a lost set are
+    /// spread over the other sets of its pool, or over the other pools if its pool has no set left.
+    /// No other key changes its set (INV-LOSS-1).
     fn set_after(&self, losses: &[SetLoss], map: MapId, hash: &KeyHash) -> Option<&SetLayout> {
         let mut set = self.original_set(map, hash)?;
         for (at, loss) in losses.iter().enumerate() {

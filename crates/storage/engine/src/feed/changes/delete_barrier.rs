@@ -9,9 +9,9 @@
 //! deletion. The time from the write to that moment is a *gap*. The write counts as unsent until
 //! all writes before the gap's end have arrived.
 //!
-//! Some writes are not in the feed until a repair finds them, such as those made while a
-//! replication rule was disabled. All deletes wait until that repair has ended and its writes have
-//! arrived.
+//! Some writes are not in the feed until a *repair*, a comparison of the bucket with its
+//! destination, finds them. Examples are the writes made while a replication rule was disabled. All
+//! deletes wait until that repair has ended and its writes have arrived.
 //!
 //! A write with a [`SendObstacle`] may never arrive, or only after the deletes have made space. If
 //! all earlier writes are of that kind, or if one write has found the destination full, the sender
@@ -48,7 +48,8 @@ use crate::{
 
 use super::{changes_in, scan_order};
 
-/// The longest wait of a delete at the barrier. After that, the delete is left to the backlog.
+/// The longest wait of a delete at the barrier. After that, the delete stays in the feed's
+/// *backlog*, which `drain` sends later.
 const WAIT_MICROS_MAX: u64 = 5_000_000;
 
 /// The pause after a scan, as a multiple of the scan's duration. `next_scan` clamps the result.
@@ -60,7 +61,8 @@ const REUSE_MICROS: u64 = 1_000_000;
 
 const PAGE_RECORDS: usize = 256;
 
-/// The scans for one destination's unsent writes, which all waiting deletes of a lane share.
+/// The scans for one destination's unsent writes, which this node's waiting deletes of one queue
+/// share.
 pub(super) struct DeleteBarrier {
     destination: String,
     guard: Arc<ExpiryGuard>,
@@ -292,7 +294,8 @@ impl UnsentWrites {
         UnsentSpan { oldest_micros, unobstructed_micros, newest_micros }
     }
 
-    /// The oldest and the newest of `times`, and of the gaps that reach them.
+    /// The oldest and the newest of `times`, extended to cover each gap that ends at or after the
+    /// oldest time.
     fn extremes(&self, during: &RangeInclusive<u64>) -> (u64, u64) {
         let mut oldest = self.times.iter().copied().min().unwrap_or(u64::MAX);
         let mut newest = self.times.iter().copied().max().unwrap_or(0);

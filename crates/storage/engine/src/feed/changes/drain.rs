@@ -1,5 +1,8 @@
 //! [`ChangeSweeper`]: sends this node's share of the records that their writers did not send.
 //!
+//! A *record* is a register of the feed with changes for one *target*, which is one queue of a
+//! replication destination. A *sweep* starts a pass over the records of each target.
+//!
 //! A record's ID picks its owner among the set's live nodes. Ownership rotates in *turns*, so a
 //! node that cannot reach a destination delays nothing for long. During a long transfer, the sender
 //! stores a *claim* on the record, which keeps the next owner from sending it too. A node that
@@ -219,8 +222,8 @@ impl BacklogPass {
         reads_young: bool,
     ) -> Result<(Vec<(ChangeRecord, RecordHold)>, Option<RecordRange>), StoreError> {
         let Self { sets, set, lane, is_urgent } = self;
-        // Holds and claims end after their records are deleted. Read them first, so that a
-        // delivered record cannot appear to be free.
+        // This node's holds (see `held`) and the stored claims end after their records are deleted.
+        // Read them first, so that a delivered record cannot appear to be free.
         let held = lane.share(set.index()).held;
         let start = sets.now_micros();
         let mut busy = held.ids();

@@ -30,7 +30,7 @@ pub(super) fn decode_changes(metadata: Bytes) -> Result<Vec<VersionChange>, Code
     stored.changes.into_iter().map(VersionChange::try_from).collect()
 }
 
-/// The encoded change of an entry, with each of its targets.
+/// The encoded change of an entry, with the name of each queue that gets it.
 pub(in crate::feed) fn changes_of(
     (key, register): (&RegisterKey, VersionId),
     entry: &Entry,

@@ -1,6 +1,6 @@
-//! The feed records of one set and target that this node is delivering. If that takes long, the
-//! node stores one *claim* for all of them, which tells other nodes not to send them too (see
-//! `feed::claims`).
+//! The feed records of one set and one queue of a destination that this node is delivering. If that
+//! takes long, the node stores one *claim* for all of them, which tells other nodes not to send
+//! them too (see `feed::claims`).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

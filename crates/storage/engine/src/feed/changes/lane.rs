@@ -1,5 +1,8 @@
 //! [`ChangeLane`]: this node's deliveries to one queue of one destination.
 //!
+//! A *record* is a register of the feed with a batch of changes. The parent module defines *queue*,
+//! *target*, *backlog* and *repair*.
+//!
 //! A *window* is a limit on the changes in flight. New records and the backlog each have one, so
 //! that neither delays the other. Each record is sent by its own task, so that a slow or failing
 //! one delays only the deletes after it.
@@ -75,7 +78,7 @@ pub(super) struct ChangeLane {
     pub(super) reach: Arc<DestinationReach>,
     waiting: Arc<Semaphore>,
     pub(super) barrier: DeleteBarrier,
-    /// Limits the deletes that wait at the delete barrier.
+    /// Limits the deletes that wait for earlier writes (see `delete_barrier`).
     waiting_deletes: Semaphore,
     new_window: Arc<Semaphore>,
     pub(super) backlog_window: Arc<Semaphore>,
@@ -102,7 +105,8 @@ pub(super) struct LaneShare {
 pub(super) struct ChangeRecord {
     pub(super) stored: FeedRecord,
     pub(super) changes: Vec<VersionChange>,
-    /// Determines which node sends the record from the backlog, and identifies it in claims.
+    /// Determines which node sends the record from the backlog, and identifies it in claims (see
+    /// `held`).
     pub(super) id: u64,
 }
 
@@ -162,7 +166,8 @@ impl ChangeRecord {
         self.changes.iter().try_fold(0, |last, change| Some(change.deleted_micros()?.max(last)))
     }
 
-    /// The time of its last delete, unless it contains a write that no obstacle stops.
+    /// The time of the record's last delete, provided that each of its writes has a known
+    /// [`SendObstacle`].
     fn passable_micros(&self) -> Option<u64> {
         let is_write = |it: &&VersionChange| it.deleted_micros().is_none();
         let is_stopped = |it: &VersionChange| it.obstacle != SendObstacle::Unknown;
@@ -220,8 +225,8 @@ impl ChangeLane {
         self.outage_micros.lock().is_some()
     }
 
-    /// Lets failed records be retried once their wait is over, or at once after an operator's
-    /// unblock.
+    /// Lets failed records be retried once their wait is over, or at once after
+    /// `adminctl replicate unblock`.
     pub(super) fn end_waits(&self, now_micros: u64) {
         let unblocked = self.sink.unblocked_micros(&self.destination);
         let is_unchanged = self.unblocked_micros.swap(unblocked, Relaxed) == unblocked;

@@ -68,7 +68,7 @@ const COUNTED_CHANGES_MAX: u64 = 50_000;
 /// A search for the oldest change passes over at most about this many records in each range.
 const IGNORED_RECORDS_MAX: usize = 10_000;
 
-/// This node's lanes, once it has a sender.
+/// This node's delivery state for each target, which is set once sending has started.
 pub(super) type LanesSlot = Arc<OnceLock<Arc<ChangeLanes>>>;
 
 type ChangeFilter<'a> = dyn Fn(&VersionChange) -> bool + Sync + 'a;
@@ -119,7 +119,8 @@ impl ChangeFeed {
         self.sets.all().iter().flat_map(live_nodes_of).collect::<BTreeSet<_>>().len().max(1)
     }
 
-    /// How often a set was abandoned or its loss was accepted. Either can lose waiting changes.
+    /// How often an operator has given up a set, or accepted its loss of writes. Either can lose
+    /// waiting changes.
     #[must_use]
     pub fn losses(&self) -> usize {
         self.sets.losses()

@@ -1,4 +1,4 @@
-//! Records that were dated by a clock that has since been set back.
+//! The feed's records that were dated by a clock that has since been set back.
 //!
 //! Their true time is unknown, so they get [`UNDATED_MICROS`]. They are then sent first, and there
 //! is no recovery point until they have arrived (INV-FEED-4).

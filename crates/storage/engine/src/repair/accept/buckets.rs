@@ -126,7 +126,8 @@ async fn register(
     record.phase = BucketPhase::Live as u32;
     record.deadline_micros = 0;
     if sets.level() >= ClusterLevel::VERSIONS {
-        // It is unknown whether the bucket has versions, and this state is right in both cases.
+        // It is unknown whether the bucket has versions, and suspended versioning is right in both
+        // cases.
         record.settings.insert(VERSIONING.to_owned(), "Suspended".to_owned());
     }
     let key = RegisterKey::bucket(&name);

@@ -1,5 +1,6 @@
-//! Requests to all drives of a set. After a loss a quorum proves nothing, because any one drive
-//! may be the only one that has a write.
+//! The requests of `adminctl drive accept`, which go to all drives of a set. After drives have lost
+//! acknowledged writes, a quorum proves nothing, because any one drive may be the only one that has
+//! a write.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +81,7 @@ impl AllDrives<'_> {
 
 pub(super) fn issue_of(membership: &SetLayout) -> Issue {
     let SetLayout { index, epoch, .. } = *membership;
-    // Drives have no document for the first epoch, and would refuse one.
+    // Drives have no membership document for the first epoch, and would refuse one.
     let document = if epoch.0 == 0 { Vec::new() } else { membership.to_bytes() };
     Issue { set: index, epoch, membership: document.into() }
 }
@@ -95,8 +96,8 @@ pub(super) async fn tables(set: &Set) -> BTreeMap<usize, Issued> {
     results.into_iter().filter_map(table).collect()
 }
 
-/// For each drive that responds, by slot, its corrupt ranges of registers that are not yet
-/// refilled.
+/// For each drive that responds, by slot, its corrupt ranges of registers that are not yet restored
+/// from the other drives.
 pub(super) async fn unfilled_ranges(set: &Set) -> BTreeMap<usize, Vec<CorruptRange>> {
     let mut found = BTreeMap::new();
     for (slot, result) in set.drives.ask_members(MemberRequest::Ranges).await {

@@ -145,7 +145,7 @@ impl Planner<'_> {
     }
 }
 
-/// The cluster records that have too few shards, even if all absent drives return intact.
+/// The cluster documents that have too few shards, even if all absent drives return intact.
 async fn lost_documents(set: &Set) -> Vec<LossView> {
     let is_lost = |compared: &ComparedRegister| {
         let Some(head) = compared.head().filter(|head| head.settled) else { return false };
@@ -168,7 +168,8 @@ async fn lost_documents(set: &Set) -> Vec<LossView> {
     }
 }
 
-/// The ranges that cannot be refilled, even if the `absent` drives return intact (INV-FILL-1).
+/// The corrupt key ranges that cannot be refilled from other drives, even if the `absent` drives
+/// return intact (INV-FILL-1).
 fn lost_ranges(
     set: &Set,
     ranges: &BTreeMap<usize, Vec<CorruptRange>>,

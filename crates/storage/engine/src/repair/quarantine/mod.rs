@@ -6,9 +6,9 @@
 //! then. A comparison also adds *disputed* versions, which other drives may have deleted (see
 //! `copies`).
 //!
-//! The healer's sweeps and `adminctl quarantine restore` retry the versions. A version is released
-//! once every drive has its shard, or once it was overwritten or deleted, or its bucket or set is
-//! gone.
+//! Some of the healer's passes and `adminctl quarantine restore` retry the versions. A version is
+//! released once every drive has its shard, or once it was overwritten or deleted, or its bucket or
+//! set is gone.
 //!
 //! The list also names the *reverted writes*: those that a rebuild has given up although they may
 //! have been acknowledged (see `reverted`).

@@ -1,6 +1,8 @@
 //! Refills the corrupt key ranges of a drive (INV-FILL-1). This is a rebuild of those ranges alone,
 //! and the drive keeps counting for all other keys.
 //!
+//! The *proof* is the last pass of a rebuild, which checks that nothing is missing.
+//!
 //! A range is *hidden* until its refill begins, and then *open* until it is filled.
 //!
 //! 1. The set gets an epoch above any under which the drive accepted the entries that it has lost,

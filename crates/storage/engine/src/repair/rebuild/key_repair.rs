@@ -80,10 +80,10 @@ impl Rebuild {
 
     /// Decides how to proceed with a part whose repair has failed.
     ///
-    /// Once an upload is frozen, only its completion may resolve an open part. This therefore waits
-    /// for a running completion, and finishes an interrupted one. After the upload has ended,
-    /// nothing reads the part's register. The object's parts are restored with the object, and the
-    /// register is eventually removed (INV-UPLOAD-4).
+    /// Once the completion of an upload has begun, only that completion may resolve the open
+    /// register of a part. This therefore waits for a running completion, and finishes an
+    /// interrupted one. After the upload has ended, nothing reads the part's register. The object's
+    /// parts are restored with the object, and the register is eventually removed (INV-UPLOAD-4).
     async fn fate_of_part(
         &self,
         stamp: BucketStamp,

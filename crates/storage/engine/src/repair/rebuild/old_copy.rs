@@ -39,9 +39,9 @@ impl Rebuilds {
         })
     }
 
-    /// Checks that every version of a set can be read without the predecessors of `new_drives`. The
-    /// bodies below `position` were read by an earlier call. This call advances `position` as it
-    /// reads.
+    /// Checks that every version of a set can be read without the drives that `new_drives` have
+    /// replaced. The bodies below `position` were read by an earlier call. This call advances
+    /// `position` as it reads.
     ///
     /// # Errors
     /// The first version that cannot be read, or the drives that do not list their indexes.

@@ -31,7 +31,7 @@ const RANGE_PREFIX: &str = "set/rebuild/range/";
 /// size of a body that costs about as much.
 const RESTORE_WORK: u64 = 32 << 10;
 
-/// The cost of comparing the index lines of a register, in the same unit.
+/// The cost of comparing what the drives' indexes show of a register, in the same unit.
 pub(super) const COMPARE_WORK: u64 = 1 << 10;
 
 /// The smallest range, as a multiple of the smallest task of a pool move.

@@ -1,4 +1,6 @@
 //! [`RebuildProgress`]: what a rebuild has done so far, and how operators see it.
+//!
+//! The *proof* is the last pass of a rebuild, which compares all registers again.
 
 use holdfast_types::view::{DegradedVersionView, RebuildView};
 

@@ -1,5 +1,8 @@
 //! One pass over one key range: the indexes are compared, and each register that a new drive lacks
 //! is restored in a task of its own.
+//!
+//! The *urgent pass* restores the versions with the lowest *margin*, the number of spare shards.
+//! The *proof* is the last pass of a rebuild, which compares all registers again.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,9 +1,10 @@
 //! How all nodes of a set share the first two passes of a rebuild.
 //!
-//! The node with the new drives, the *owner*, stores a plan. The other nodes take its ranges,
-//! restore them and store their positions. The owner takes ranges only while no other node does,
-//! because working on a range adds reads to the owner's network link, which already receives every
-//! restored shard.
+//! The node with the new drives, the *owner*, stores a *plan*, which divides the keys into ranges.
+//! The plan and the state of each range are documents in the set (see `plan`). The other nodes take
+//! its ranges, restore them and store their positions. The owner takes ranges only while no other
+//! node does, because working on a range adds reads to the owner's network link, which already
+//! receives every restored shard.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -235,7 +236,7 @@ async fn work_on(
         // A paused node releases its range for the nodes that are not paused.
         task.worker.take_if(|_| scanned.is_some() || all.throttle.pause_and_limit().0);
         match &scanned {
-            // Registers that have failed are left to the proof.
+            // Registers that have failed are left to the *proof*, the rebuild's last pass.
             Some(Ok(_)) => {
                 task.pass += 1;
                 task.position.clear();

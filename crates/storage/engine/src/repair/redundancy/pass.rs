@@ -1,4 +1,4 @@
-//! One pass over the indexes of a set's drives, from its stored position.
+//! A comparison: one pass over the indexes of a set's drives, from its stored position.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -37,7 +37,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// If nothing in a page was healed, the pass rests this many times as long as the page took.
 const REST_FACTOR: u32 = 4;
 
-/// Limits the rest, because a page can take very long if a drive hangs.
+/// The longest time that a pass rests, because a page can take very long if a drive hangs.
 const REST_MAX: Duration = Duration::from_secs(10);
 
 /// An error message is truncated to this many characters, to keep the stored record small.
@@ -182,7 +182,7 @@ impl ComparisonPass<'_> {
     /// Returns true if the indexes alone show that the register needs no check, and then records
     /// its spare shards.
     fn count_if_intact(&self, comparison: &IndexMerge, compared: &ComparedRegister) -> bool {
-        // A write that is not settled yet is the resolver's work.
+        // A write that is not settled yet is left to the resolver (see `repair::workers`).
         let Some(head) = compared.head().filter(|head| head.settled) else { return true };
         // An index covers only the first parts of a multipart object, so such an object needs a
         // check.

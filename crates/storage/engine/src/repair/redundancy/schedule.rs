@@ -121,8 +121,8 @@ impl ComparisonSchedule {
         let nodes = online_nodes(set);
         let Some(rank) = nodes.iter().position(|it| *it == node) else { return Ok(()) };
         let seen = comparisons.read(set).await?;
-        // Following scrubs is the first node's job. While a pass is running, that node may be busy
-        // with the pass, so all nodes do it.
+        // Watching the scrubs of drives with corrupt shards (see `suspects`) is the first node's
+        // job. While a pass is running, that node may be busy with the pass, so all nodes do it.
         if rank == 0 || seen.current.is_some() {
             Box::pin(follow_scrubs(set, &seen, HolderMask::default())).await?;
         }

@@ -66,7 +66,8 @@ pub(super) fn describe_unhealed(set: &mut SetView, drives: &[&DriveView], unheal
     }
 }
 
-/// Caps the drive and node failures that reads survive at what the entry of `shortfall` survives.
+/// Lowers the reported numbers of drive and node failures that reads survive, if the entry of
+/// `shortfall` survives fewer.
 fn limit_reads(set: &mut SetView, drives: &[&DriveView], shortfall: Shortfall) {
     let online = online_without(drives, None);
     let spare = shortfall.spare_in(online).max(0) as u32;
