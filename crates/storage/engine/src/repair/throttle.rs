@@ -53,7 +53,7 @@ const REST_MAX: Duration = Duration::from_secs(1);
 /// of the capacity for restores.
 const LARGE_BODY_KIB: usize = 1 << 10;
 
-/// The largest stripe, of which a restore keeps two in memory.
+/// The largest stripe with the default parity. A restore keeps two stripes in memory.
 const STRIPE_KIB_MAX: usize = 12 << 10;
 
 /// Clients count as active for this long after they were last seen.
