@@ -101,7 +101,7 @@ pub enum DaemonCommand {
     Salvage(SalvageArgs),
 }
 
-/// What nodes and gateways are told alike.
+/// The options that nodes and gateways share.
 #[derive(Args, Debug, Clone, Default)]
 pub struct CommonArgs {
     /// Address or host name of this machine, and port, to listen on. Use :PORT for all addresses
@@ -125,7 +125,7 @@ pub struct CommonArgs {
 /// A node with drives.
 #[derive(Args, Debug, Clone, Default)]
 pub struct ServerArgs {
-    /// What gateways are told, too.
+    /// The options that gateways have too.
     #[command(flatten)]
     pub common: CommonArgs,
     /// Allow drive directories on the root file system, and several drives on one file system (for
@@ -146,7 +146,7 @@ pub struct ServerArgs {
 /// A gateway without drives.
 #[derive(Args, Debug, Clone, Default)]
 pub struct GatewayArgs {
-    /// What nodes are told, too.
+    /// The options that nodes have too.
     #[command(flatten)]
     pub common: CommonArgs,
     /// Nodes of the cluster, such as http://node{1...8}:9000. One reachable node is enough
