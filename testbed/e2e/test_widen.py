@@ -107,6 +107,16 @@ class Disks:
     def problems(self):
         return " ".join(problem["what"] for problem in self.ask("status", "problems"))
 
+    def steady_capacity(self):
+        """Drives measure their disk's free space once a second. Until then, a new volume also counts as free space."""
+
+        def read_twice():
+            first = self.ask("status", "capacity")
+            time.sleep(2)
+            return first == self.ask("status", "capacity") and first
+
+        return self.until("the capacity should stop changing", read_twice)
+
     def fill(self, percent=0):
         """Stores small and large objects, at least 30, until the cluster is this full."""
         s3 = self.s3()
@@ -197,7 +207,7 @@ def disks(folder):
 def test_four_disks_grow_to_five_while_clients_work(disks, percent):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4, percent)
-    before = disks.ask("status", "capacity")
+    before = disks.steady_capacity()
     assert "3 + 2" in disks.widen(disks.volumes(5), "--dry-run")
     assert os.listdir(disks.path(5)) == []
     with disks.load():
@@ -205,8 +215,8 @@ def test_four_disks_grow_to_five_while_clients_work(disks, percent):
         disks.admin.wait_for("retired", "active")
         disks.wait_for_files(*["pool@1"] * 5)
     disks.verify()
-    # Three data shards instead of two give at most 1.5. On such small disks, the gain varies from run to run.
-    grown = 1.15 * before["usable_bytes"]
+    # Three data shards instead of two give at most 1.5. The old drives' space shows with the next measurement.
+    grown = 1.3 * before["usable_bytes"]
     until("the capacity should grow", lambda: disks.ask("status", "capacity")["usable_bytes"] > grown)
     assert "already has" in disks.widen(disks.volumes(5))
 
@@ -214,9 +224,9 @@ def test_four_disks_grow_to_five_while_clients_work(disks, percent):
 def test_shared_disks_count_once_and_a_dead_one_is_replaced(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4, percent=5)
-    before = disks.ask("status", "capacity")
+    before = disks.steady_capacity()
     disks.move_a_part(5)
-    during = disks.ask("status", "capacity")
+    during = disks.steady_capacity()
     assert during["capacity_bytes"] == 5 * 128 * MIB
     assert 1.2 < during["usable_bytes"] / before["usable_bytes"] < 1.6
     assert "on one" not in disks.problems()
