@@ -64,9 +64,13 @@ class Nodes:
             self.running.pop(node).stop(how)
 
     def wait_healthy(self):
+        def uses_all_drives(node):
+            # A drive reports its own state, but a node leaves it out of requests until a probe has reached it.
+            return all(it["drives_serving"] == it["drives"] for it in self.ask("set", "list", node=node))
+
         for node in self.all:
             wait_ready(self.running[node], self.ports[node])
-            until("drives should serve", lambda n=node: set(self.states(n)) == {"healthy"})
+            until("drives should serve", lambda n=node: set(self.states(n)) == {"healthy"} and uses_all_drives(n))
 
     def wait_healed(self):
         def is_healed():

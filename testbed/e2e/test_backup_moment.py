@@ -1,6 +1,7 @@
 """A backup that `adminctl backup finish` accepts is one moment in time (INV-BACKUP-2)."""
 
 import itertools
+import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -142,6 +143,7 @@ def test_snapshots_under_a_hold_restore_every_renamed_object(form, start_gateway
             assert "holds all writes" in nodes.admin("status").stdout
             for node in nodes.all:
                 nodes.running[node].process.send_signal(signal.SIGSTOP)
+                os.waitpid(nodes.running[node].process.pid, os.WUNTRACED)
                 run("cp", "-a", "--sparse=always", nodes.data(node), nodes.folder / f"backup{node}")
                 nodes.running[node].process.send_signal(signal.SIGCONT)
                 assert len(through_gateway.get_object(Bucket="data", Key="fixed")["Body"].read()) == 100_000

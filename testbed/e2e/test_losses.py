@@ -17,6 +17,15 @@ def listed(store, *words):
     return {(it["bucket"], it["key"]) for it in json.loads(store.adminctl("--json", *words))["keys"]}
 
 
+def wait_full_width(store, keys, data_shards):
+    """A write that left out a slow drive needs fewer shards until it is re-encoded."""
+
+    def width(key):
+        return json.loads(store.adminctl("--json", "object", "locate", "data", key))["data_shards"]
+
+    until(f"the objects should have {data_shards} data shards", lambda: all(width(key) == data_shards for key in keys))
+
+
 def take_offline(store, drives):
     for drive in drives:
         store.adminctl("drive", "offline", drive)
@@ -29,6 +38,7 @@ def test_set_recover_lists_the_versions_with_too_few_shards(folder):
         doomed = put_all(s3, dict.fromkeys([FAKE_LINE, *map(str, range(20))], bytes(100_000)))
         put_all(s3, {"empty": b"", "deleted": b"x"})
         s3.delete_object(Bucket="data", Key="deleted")
+        wait_full_width(store, doomed, 12)
         take_offline(store, store.drives[:4])
         put_all(s3, {"wide": bytes(100_000)})
         rows = json.loads(store.adminctl("--json", "drive", "list"))
@@ -48,6 +58,7 @@ def test_drive_replace_lists_the_versions_that_need_the_drive(folder):
     store = Store(folder, 3)
     with store.running() as s3:
         put_all(s3, {"healthy": b"x", "damaged": (DOOMED + bytes(9_001)) * 170})
+        wait_full_width(store, ["damaged"], 2)
         store.adminctl("heal", "pause")
         # A parity shard does not contain the text.
         has_data = run("grep", "-rq", DOOMED.decode(), store.drives[0], check=False).returncode == 0

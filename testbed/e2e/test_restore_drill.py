@@ -171,16 +171,20 @@ def test_a_drill_replicates_only_when_it_is_told_to(form, copy_of, folder, reque
     live.put("live", 100)
     until("the original should replicate", lambda: keys_of(mirror.s3()) == ["live"])
 
+    def wait_for_status(text):
+        # A node reports the pause only once it has read the destinations, which it tries every five seconds.
+        until(f"status should show {text}", lambda: text in drill.admin("status").stdout)
+
     drill.start()
     if count == 1:
         drill.wait_healthy()
         drill.put("drill", 100)
-        assert "replication is paused" in drill.admin("status").stdout
+        wait_for_status("replication is paused")
         assert "a backup is unfinished" in drill.admin("backup", "finish", "--resume-replication").stderr
     drill.accept("--restored")
     drill.put("drill", 100)
     assert drill.admin("backup", "finish").returncode == 0
-    assert "--resume-replication" in drill.admin("status").stdout
+    wait_for_status("--resume-replication")
 
     def replication_status():
         done = drill.admin("replicate", "status", "data")

@@ -167,9 +167,15 @@ def crowded_store(folder):
         s3 = made.s3()
         s3.create_bucket(Bucket="data")
         made.put("old")
+
+        def put_with_full_width(key):
+            # A write that leaves out a slow node stores whole copies, so one corrupt shard would not matter.
+            made.bodies[key] = os.urandom(2 * MIB)
+            s3.put_object(Bucket="data", Key=key, Body=made.bodies[key])
+            return json.loads(made.adminctl("--json", "object", "locate", "data", key).stdout)["data_shards"] == 2
+
         for number in range(30):
-            made.bodies[f"large{number}"] = os.urandom(2 * MIB)
-            s3.put_object(Bucket="data", Key=f"large{number}", Body=made.bodies[f"large{number}"])
+            made.until("a write should reach all drives", lambda n=number: put_with_full_width(f"large{n}"))
         yield made
     finally:
         made.kill(*made.daemons)

@@ -44,6 +44,8 @@ def copies(tmp_path_factory):
         nodes.wait_healthy()
         nodes.s3().create_bucket(Bucket="data")
         bodies = nodes.put("small", 100) | nodes.put("large", 2 << 20) | nodes.put_parts("parts")
+        # A write that left out a slow node needs fewer shards, and the backup would pause its re-encoding.
+        until("it should need 12 shards", lambda: nodes.ask("object", "locate", "data", "large")["data_shards"] == 12)
         back_up("added", add)
         back_up("changed", change)
     finally:

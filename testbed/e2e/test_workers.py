@@ -100,7 +100,12 @@ def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_hav
         admin.wait_for("active", "active")
         cluster.adminctl("events", "set", "late:webhook", f"endpoint={hook.url}")
         set_rule(cluster.s3(), "data", "late:webhook", "s3:ObjectCreated:Put")
-        assert not any(it["failing_seconds"] or it["panics"] for it in workers(cluster, 1).values())
+
+        def failing():
+            return [it for it in workers(cluster, 1).values() if it["failing_seconds"] or it["panics"]]
+
+        # A worker whose round failed while nodes were starting counts as failing until its next round.
+        until("no worker should fail", lambda: not failing(), details=failing)
 
         switches = [cluster.dir / "faults" / f"panic-workers-{node['pid']}" for node in cluster.facts["nodes"]]
         for switch in switches:
