@@ -30,7 +30,8 @@ use crate::{
     tree,
 };
 
-/// The body of `paths-info` has room for some thousand paths, and must arrive within this time.
+/// The longest request body, which is enough for a few thousand paths in `paths-info`. A body must
+/// arrive within `BODY_TIMEOUT`.
 const BODY_BYTES_MAX: usize = 256 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -221,8 +222,8 @@ fn describe_caller(client: &HubClient) -> HubResult {
     Ok(json_response(json!({ "type": "user", "name": name, "orgs": [], "auth": auth }).to_string()))
 }
 
-/// Lists the tags and directories. Each can move to another commit, so all are reported as Git
-/// branches.
+/// Lists a repository's tags, and the plain directories that are served as its revisions. Each can
+/// move to another commit, so all are reported as Git branches.
 async fn describe_refs(access: &RepoAccess<'_>) -> HubResult<String> {
     let mut branches = Vec::new();
     for (name, commit) in access.named_commits().await? {

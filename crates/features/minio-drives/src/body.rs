@@ -90,7 +90,8 @@ impl ShardFiles {
     fn locate(&self, shard: &ShardFile, part: &XlPart) -> (PathBuf, u64) {
         let part_file = format!("{}/part.{}", format_id(self.coding.data_dir), part.number);
         let part_path = shard.directory.join(part_file);
-        // The inline shard of an overwritten version `null` can stay behind.
+        // Prefer the part file, because `xl.meta` can still contain the old inline shard after the
+        // `null` version was overwritten.
         match shard.inline_offset.filter(|_| !part_path.exists()) {
             Some(offset) => (shard.directory.join(METADATA_FILE), offset),
             None => (part_path, 0),

@@ -18,7 +18,8 @@ use crate::{
     xl_meta::METADATA_FILE,
 };
 
-/// The entries of one directory that are held in memory. A larger one is scanned repeatedly.
+/// The most entries of one directory that are held in memory. A larger directory is scanned
+/// repeatedly.
 const BATCH_ENTRIES: usize = 400_000;
 
 /// The files that need no report. macOS leaves the last one in shared directories.

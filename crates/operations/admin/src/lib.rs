@@ -29,7 +29,7 @@
 //! | `job_verdict` | the result of a bucket job in one sentence |
 //! | `quota` | the usage and quotas of buckets |
 //! | `leading_slash` | the setting with which a bucket drops the leading slash of keys |
-//! | `import` | the marks and versions of buckets that are imported |
+//! | `import` | the state of each bucket's import, and the versions imported so far |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | the reports of each node about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |

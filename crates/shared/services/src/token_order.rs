@@ -1,8 +1,8 @@
 //! Tracks the newest token of each OpenID user (docs/internals/format/directory.md).
 //!
-//! Every sign-in brings a newer token, but few change the user's permissions. The times are
-//! therefore kept in many small documents, so that a sign-in does not rewrite the user directory. A
-//! token's *grant* is a hash of the permissions that it gives.
+//! Every sign-in brings a newer token, but few change the user's permissions. The tokens' issue
+//! times are therefore kept in many small documents, so that a sign-in does not rewrite the user
+//! directory. A token's *grant* is a hash of the permissions that it gives.
 
 use std::{
     collections::BTreeMap,

@@ -32,8 +32,8 @@ const WRITER_THREADS: usize = 8;
 /// While this many reads are queued, any further read is a miss at once.
 const QUEUED_READS_MAX: usize = 4096;
 
-/// The longest that a request waits for the disk. The request's open streams from the drives
-/// outlast this wait.
+/// The longest that a request waits for the disk. It is short enough that the request's open
+/// streams from the drives do not time out meanwhile.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A read is slow if it takes this long, plus its transfer at 10 MB/s.

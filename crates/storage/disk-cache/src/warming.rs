@@ -1,10 +1,10 @@
-//! Pins, and writes to the cache that an operator has requested.
+//! Warms the cache at an operator's request: pins files, and verifies and stores their blocks.
 //!
 //! A *pin* is a named group of files that are safe from eviction and expiry.
 //!
-//! These calls wait for the disk and report its errors, so nothing is dropped. They run on the
-//! writer threads, so the reader threads stay free for clients, and each call runs after the writes
-//! that are already queued for its file.
+//! [`DiskCache::verify`] and [`DiskCache::store`] wait for the disk and report its errors, so
+//! nothing is dropped. They run on the writer threads, so the reader threads stay free for clients,
+//! and each call runs after the writes that are already queued for its file.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl DiskCache {
         self.state.lock().index.retain_pins(is_wanted);
     }
 
-    /// Ends the pause after the start in which nothing is evicted, because the pins are unknown.
+    /// Allows eviction. It is paused when the cache starts, because the pins are not known yet.
     pub fn resume_eviction(&self) {
         self.state.lock().evictions_resume_at = 0;
     }

@@ -144,8 +144,9 @@ pub struct DeviceFacts {
     /// Bytes that background work may add to the log without stopping clients' writes. Small shards
     /// cannot use the free blocks of volumes. `None` from older releases.
     pub log_spare_bytes: Option<u64>,
-    /// The sums that explain the space which the drive's objects take beyond their size and the
-    /// usual parity. `None` while the drive is still adding it up, and from older releases.
+    /// Totals over the drive's objects, which show how much space they take beyond their size and
+    /// the usual parity. `None` while the drive is still computing the totals, and from older
+    /// releases.
     pub footprint: Option<Footprint>,
     /// For how long its log or its reads have waited for the device without any completion. `None`
     /// from older releases.

@@ -22,8 +22,9 @@
 //!
 //! - After [`UnconditionalWrite::again`], the write first finishes its earlier attempts. If the
 //!   register's head is an earlier encoding of the same write, the new encoding replaces it.
-//! - After [`Machine::withdraw`], the write succeeds only if one of its own rounds chose it. If it
-//!   was never chosen, it seals its register.
+//! - After [`Machine::withdraw`], which the caller uses when the bucket's settings have changed,
+//!   the write is *withdrawn*: it succeeds only if one of its own rounds chose it. If it was never
+//!   chosen, it seals its register.
 //! - After [`UnconditionalWrite::last_writer_wins`], a write that drives refuse reads the register,
 //!   and succeeds if another unconditional write has overwritten it.
 
@@ -445,8 +446,9 @@ impl UnconditionalWrite {
     /// another coordinator adopted this write, because an adoption keeps the order of the attempt
     /// that lost.
     ///
-    /// The other version may have been deleted since, but this write was still not the latest at
-    /// any moment of its request. A tombstone has no rank, so it is never outranked.
+    /// This counts even if the other version has been deleted since, because there was then no
+    /// moment during the request at which this write was the latest version. A tombstone has no
+    /// rank, so it is never outranked.
     fn was_outranked(&self, round: &ViewRound, head: &Candidate) -> bool {
         self.entry.kind != EntryKind::Tombstone
             && outranked(self.drives.quorum, &round.answers, self.version, head.entry.order)

@@ -1,8 +1,9 @@
 //! Keeps the bucket within its size limit. One node, the *keeper*, grants each fetch its space
 //! before the download begins, and evicts the least recently used fetched files to make room.
 //!
-//! A *fetch* downloads one file, and a *pull* fetches many files of one commit. Each reserves its
-//! space with a *claim*, which expires unless it is renewed.
+//! A *fetch* downloads one file, and a *pull* fetches many files of one commit. Each holds a
+//! *claim*, which expires unless it is renewed. A fetch's claim reserves the file's space. A pull's
+//! claim reserves none, but keeps the commit's files from being evicted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,5 @@
-//! Compares the users and settings of the two sites by their content, not by their revisions.
+//! Compares the users and settings of the two sites by their content, not by the IDs of their last
+//! changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,8 @@
 //! The cluster documents that both sites have. Their secrets travel under the link key, and are
 //! encrypted again with the standby's cluster secret.
 //!
-//! The *link key* is the access key with which the two sites call each other.
+//! The *link key* is the access key with which the two sites call each other. Here, a *revision* is
+//! the ID of a document's last change.
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, api::Document};

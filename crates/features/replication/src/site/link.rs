@@ -2,7 +2,8 @@
 //! JSON, encrypted with the link key, and each states its sender's role and term.
 //!
 //! A *term* numbers the period in which one site is the primary. The *link key* is the access key
-//! with which the two sites call each other.
+//! with which the two sites call each other. Here, a *revision* is the ID of the last change of a
+//! document or of a bucket's settings.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -44,7 +45,7 @@ const NOT_PAIRED: &str = "InvalidAccessKeyId";
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum LinkRequest {
-    /// Only exchanges the roles and reports.
+    /// Only lets each site learn the other's role and report.
     Hello,
     /// Makes the other site send [`Self::Hello`], and returns the error if it cannot.
     /// The reply's report lists the quarantined versions.
@@ -161,8 +162,8 @@ impl SitePeer {
         Ok(Self { state, keys, destination, client, chosen: Mutex::default() })
     }
 
-    /// Exchanges roles with the other site, updates this site's state to match, and returns the
-    /// other site's role.
+    /// Reports this site's role to the other site, updates this site's state to match the reply,
+    /// and returns the other site's role.
     pub(super) async fn hello(&self, site: &LocalSite) -> Result<ClusterRole, StoreError> {
         let reply = self.greet(site, losses::report(site, &self.state).await?).await?;
         Box::pin(observe(site, &self.state, &reply)).await?;

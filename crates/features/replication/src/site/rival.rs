@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::{link::SitePeer, local::LocalSite, refused};
 
-/// The commands for an emergency wait this long for a site that may be lost.
+/// Failover commands such as `site promote` wait this long for a site that may be lost.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fails if the other site takes clients and could not learn of this site's promotion.
@@ -41,7 +41,8 @@ pub(super) async fn check_promotion(
     )))
 }
 
-/// The URL of the primary that this site left as a standby, if it still takes clients.
+/// If this site left its pair while it was the standby, returns the URL of its former primary,
+/// provided that the primary still takes clients.
 pub(super) async fn find_former<'a>(site: &LocalSite, state: &'a SiteState) -> Option<&'a String> {
     let urls = state.left_unpromoted.then_some(&state.former.endpoints)?;
     find(site, None, urls).await
@@ -56,8 +57,8 @@ async fn find<'a>(
     urls.get(join_all(checks).await.iter().position(|it| matches!(it, Ok(true)))?)
 }
 
-/// Exchanges the roles with the other site if this one is or was the primary. Returns the other's
-/// role if it responds soon.
+/// Reports this site's role to the other site, if this site is or was the primary. Returns the
+/// other site's role if it responds within [`REPLY_TIMEOUT`].
 pub(super) async fn exchange_roles(site: &LocalSite) -> Result<Option<ClusterRole>, StoreError> {
     let state = site.state().read().await?;
     if (state.role.sends() || state.role == ClusterRole::Demoted)

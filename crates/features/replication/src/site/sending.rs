@@ -1,6 +1,7 @@
 //! Sends the primary's users, KMS key names and buckets to the standby.
 //!
-//! A *revocation* is a change of the users that takes access away.
+//! A *revocation* is a change of the users that takes access away. Here, a *revision* is the ID of
+//! the last change of a document or of a bucket's settings.
 //!
 //! The primary asks for the standby's revision first, then reads its own state, and replaces only
 //! that revision. So a late request never brings back an older state (INV-SITE-5).
@@ -58,8 +59,9 @@ async fn send_users(
     site.state().revocations.remove(&unconfirmed).await
 }
 
-/// Removes the logged revocations if the standby has the current users. The worker of the previous
-/// release sends the users, but does not know the log.
+/// Removes the logged revocations if the standby has the current users. This is needed during an
+/// upgrade: a node of the previous release may send the users, and it does not clear the log of
+/// revocations.
 pub(super) async fn confirm_revocations(
     site: &LocalSite,
     state: Arc<SiteState>,

@@ -32,7 +32,8 @@ pub(super) struct SiteProgress {
     /// A version that the standby lacks in spite of that point.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<String>,
-    /// At the standby: the primary's revision of each document that has arrived.
+    /// At the standby: for each document that has arrived, the ID of its last change at the
+    /// primary.
     pub(super) documents: BTreeMap<String, OperationId>,
     /// Why the worker's last round failed.
     pub(super) problem: String,

@@ -2,10 +2,10 @@
 //!
 //! A *switch* is a planned exchange of the two sites' roles.
 //!
-//! Each round applies the role to the buckets, and exchanges roles and positions (see `history`)
-//! with the other site. A primary then sends users, settings and the recovery point, and advances a
-//! switch. A rejoining site saves the versions that only it has. A *resync* is a repair job that
-//! compares all objects with the standby and sends those that it lacks.
+//! Each round applies the role to the buckets, and the two sites report their roles and positions
+//! (see `history`) to each other. A primary then sends users, settings and the recovery point, and
+//! advances a switch. A rejoining site saves the versions that only it has. A *resync* is a repair
+//! job that compares all objects with the standby and sends those that it lacks.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! What a destination is known to have, so that lifecycle rules may delete it (INV-FEED-6).
+//! Determines which versions have arrived at a destination, so that lifecycle rules may delete them
+//! at the source (INV-FEED-6).
 //!
 //! A *repair* compares a bucket with its destination, and queues a change for each difference. The
 //! *ledger* stores each destination's last repair. A *scan* of the feed finds a time before which
@@ -178,7 +179,8 @@ impl Verifier {
         context.ledger.change(&store).await.map(drop)
     }
 
-    /// The revision of a destination's scope; `None` while it gets nothing.
+    /// The value that identifies a destination's present scope (`DestinationScope::revision`);
+    /// `None` while nothing is sent to the destination.
     async fn active_scope(
         &self,
         destination: &RemoteDestination,

@@ -10,7 +10,7 @@
 //! | `records`, `objects` | `set`, `empty`, `from` | Reconciles the next batch of registers |
 //! | `close-ranges` | `set`, `empty`, `epoch` | Lets drives count again for the given-up ranges |
 //! | `buckets` | | Checks the records of all buckets |
-//! | `restored` | | Ends the backup, and separates the cluster from its original |
+//! | `restored` | | Ends the backup, and cuts a restored cluster off from its original |
 //! | `finish` | `set`, `empty` | Starts the checks of the shards, and removes the marks |
 
 use std::{collections::BTreeMap, str::FromStr};
@@ -89,8 +89,8 @@ async fn order(admin: &Admin, set: u16, order: AcceptNodeCommand) -> AdminResult
     drives.retain(|drive| drive.set == u32::from(set));
     let reports = admin.nodes()?.ask_all(&NodeQuery::Accept(order)).await;
     let mut results = join_all(reports.into_iter().map(read_report)).await;
-    // The first result is this node's. It always counts, because the URL of a single node may be
-    // outdated in the layout.
+    // The first result is this node's. It always counts, because the layout of a one-node cluster
+    // may have an outdated URL, which the filter below would not match.
     let peers = results.split_off(1);
     results.extend(peers.into_iter().filter(|(node, _)| drives.iter().any(|it| it.node == *node)));
     let errors =

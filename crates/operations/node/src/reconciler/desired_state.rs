@@ -7,8 +7,8 @@ use std::{
 
 use holdfast_types::DriveId;
 
-/// The detail of a drive after `adminctl drive offline`. Other nodes and `adminctl status`
-/// recognize this text.
+/// The reason that a drive's status shows after `adminctl drive offline`. Other nodes and `adminctl
+/// status` recognize this text.
 pub(crate) const TAKEN_OFFLINE: &str =
     "an operator took it out; put it back with `adminctl drive online`";
 

@@ -39,8 +39,9 @@ impl Condition {
         Ok(Self { key: key.to_ascii_lowercase(), operator, values })
     }
 
-    /// Finds an AWS account number that is compared with an account key. Such a value is a mistake,
-    /// because these keys contain user names in Holdfast.
+    /// Finds an AWS account number that is compared with a condition key such as
+    /// `aws:PrincipalAccount`. Such a value is a mistake, because these keys contain user names in
+    /// Holdfast.
     pub(crate) fn account_number(&self) -> Option<&str> {
         let is_account = matches!(
             self.key.as_str(),

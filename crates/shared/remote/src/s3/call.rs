@@ -53,9 +53,9 @@ impl S3Call {
         self
     }
 
-    /// Asks for the stored bytes of an object with `Content-Encoding: gzip`, which some clouds
-    /// decompress otherwise. The `Accept-Encoding` header that asks for this is not signed, because
-    /// their proxies rewrite it.
+    /// Asks the server not to decompress an object that is stored with `Content-Encoding: gzip`, as
+    /// some clouds do by default. The `Accept-Encoding` header that asks for this is not signed,
+    /// because their proxies rewrite it.
     pub const fn accepting_gzip(mut self, accepts: bool) -> Self {
         self.accepts_gzip = accepts;
         self

@@ -1,5 +1,5 @@
-//! The segment files of the log, `log/00000001.seg` and so on. Each is filled with zeros before
-//! use.
+//! The segment files of the log, `log/00000001.seg` and so on. A new segment is filled with zeros,
+//! and a reused one keeps its old content.
 //!
 //! A segment is *free* if nothing in it is needed any more. A file is *lost* if it is missing or
 //! its inode cannot be read.

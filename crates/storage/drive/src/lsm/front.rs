@@ -63,7 +63,7 @@ pub(crate) fn key_of(register: &[u8]) -> &[u8] {
     &register[..register.len().saturating_sub(VERSION_BYTES)]
 }
 
-/// The name in a register, without the reference counting of [`RegisterKey::name_in`].
+/// The name within a register's key, without the reference counting of [`RegisterKey::name_in`].
 pub(crate) fn name_of(register: &Bytes) -> Result<Cow<'_, [u8]>, CodecError> {
     match key_of(register).get(SCOPE_BYTES..) {
         Some([name @ .., 0, 1]) if !name.contains(&0) => Ok(Cow::Borrowed(name)),

@@ -1,5 +1,5 @@
-//! Claims keep all nodes from sending feed records again while a slow target is still receiving
-//! them.
+//! While a slow target is still receiving feed records, a *claim* on those records stops any node
+//! from sending them again.
 //!
 //! A claim is a record without events, whose metadata has the *nonces* (random IDs) of the claimed
 //! records. It only prevents duplicates, so one that is lost, late or left behind loses no event.

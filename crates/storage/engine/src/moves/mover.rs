@@ -3,7 +3,8 @@
 //! on condition that the record is unchanged.
 //!
 //! A *window* is a range of keys. The parent module describes its steps: open, copy, freeze, hand
-//! over, clear and close.
+//! over, clear and close. A *task* is a piece of a window that any node may copy. A key is *left
+//! behind* if it stays in the source when its window is handed over.
 //!
 //! A crash at any point leaves a state that the next mover can take over. That mover copies the
 //! window again, but reuses the verified parts of objects whose copy was not finished.
@@ -69,8 +70,8 @@ pub(super) struct Mover<'a> {
     opened: Option<KeyRange>,
     /// When this mover began.
     since: HybridTime,
-    /// Below this key, there is no need to look for clients that append rising keys (see
-    /// `plan::range_ahead`).
+    /// Below this key, there is no need to look for clients that write new keys in ascending order
+    /// (see `plan::range_ahead`).
     bounded_until: Bytes,
     /// The earliest time for the next window. Windows are spaced out, because each of their steps
     /// makes every gateway read the record.

@@ -32,7 +32,7 @@ const REGISTERS_MIN: usize = 500;
 /// bodies for each node.
 const BODIES_PER_NODE: u64 = 4;
 
-/// This many new keys in a row are taken as a sign of a client that appends rising keys.
+/// This many new keys in a row are taken as a sign of a client that writes keys in ascending order.
 const RISING_RUN_MIN: usize = 32;
 
 /// What one keyspace of one source set may contribute to a window.
@@ -127,9 +127,9 @@ async fn end_in(
     Ok(None)
 }
 
-/// Finds the empty range ahead of clients that append rising keys, if `rest` begins with a run of
-/// keys that were written after `since`. Handing that range over first sends their next keys to the
-/// target, so they cannot outrun the mover. The range's start may equal its end.
+/// Finds the empty range ahead of clients that write new keys in ascending order, if `rest` begins
+/// with a run of keys that were written after `since`. Handing that range over first sends their
+/// next keys to the target, so they cannot outrun the mover. The range's start may equal its end.
 pub(super) async fn range_ahead(
     set: &Set,
     stamp: BucketStamp,

@@ -1,5 +1,7 @@
 //! Which drives hold a register's settled entry, and whether that entry is still its value.
 //!
+//! A drive's *purge floor* is the ballot up to which it may have purged entries.
+//!
 //! A drive that was rolled back, for example to a snapshot, can show an entry whose tombstone the
 //! other drives have purged. A *witness* of such a delete is a drive that holds neither the entry
 //! nor an older one, and whose purge floor is at or above the entry. A settled entry had W holders,

@@ -1,5 +1,7 @@
 //! Installs a settled entry, with its shards, on drives that lack it.
 //!
+//! A drive's *purge floor* is the ballot up to which it may have purged entries.
+//!
 //! 1. The first Install carries no shard, because a drive often has its shard already.
 //! 2. A drive whose purge floor is at or above the entry refuses it. If a new read shows that the
 //!    entry is still the register's value, the Install is repeated as a recheck (INV-PURGE-2).

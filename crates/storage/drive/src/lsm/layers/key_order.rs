@@ -4,8 +4,8 @@
 //! The keys of a bucket share long prefixes, and reading a key is a cache miss. Each leaf therefore
 //! stores, for each key, the four bytes that follow the leaf's common prefix. This module calls
 //! those bytes the key's *head*. A search reads the key itself only if the heads are equal. Each
-//! leaf has a *separator*, the lowest key that it covers. The right leaf is found in the same way,
-//! by the 16 bytes after the separators' common prefix.
+//! leaf has a *separator*, the lowest key that it covers. The leaf for a key is found in the same
+//! way, by the 16 bytes after the separators' common prefix.
 
 use super::slots::Slots;
 

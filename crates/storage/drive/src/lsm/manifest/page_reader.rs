@@ -3,7 +3,7 @@
 //!
 //! A *page* is 32 KiB of a bitmap, and a *patch* lists later changes to pages. Both are stored in
 //! *slots*, which are fixed-size ranges of one file. In memory, a page becomes *leaves* of 65,536
-//! blocks each.
+//! blocks each. Here, a *block* is a 4 KiB unit of a volume.
 //!
 //! A full 15 TB drive has 14,000 pages, or 460 MB. They are read in slot order, many at a time. The
 //! reads bypass the page cache, because filling it would cost more CPU than building the bitmaps.

@@ -1,8 +1,8 @@
 //! Writes the allocation bitmaps of the volumes for a manifest, as pages and patches.
 //!
-//! A *page* is 32 KiB of a volume's bitmap, which covers 1 GiB of blocks. It is stored in a *slot*
-//! of `manifest/pages`. If little of a page has changed since the last manifest, the page stays as
-//! it is and the changes go into the new manifest's *patch*, so that the bytes written are
+//! A *page* is 32 KiB of a volume's bitmap, which covers 1 GiB of the volume. It is stored in a
+//! *slot* of `manifest/pages`. If little of a page has changed since the last manifest, the page
+//! stays as it is and the changes go into the new manifest's *patch*, so that the bytes written are
 //! proportional to the changes. A page that has been patched for a while is rewritten, and a patch
 //! is dropped once no page needs it.
 

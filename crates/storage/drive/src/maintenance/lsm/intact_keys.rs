@@ -1,5 +1,9 @@
-//! [`IntactKeys`]: a drive keeps the current keys of its corrupt ranges, because the other drives
-//! of its set, if it has any, may be unable to refill them (INV-FILL-3).
+//! [`IntactKeys`]: a drive keeps the intact keys of its corrupt ranges, because the other drives of
+//! its set, if it has any, may be unable to refill them (INV-FILL-3).
+//!
+//! An *item* is a key with its value. It is *current* if the corrupt block cannot have replaced it.
+//! A corrupt range is first *hidden*, and serves nothing. Once it is *open*, it accepts writes
+//! again.
 //!
 //! 1. A manifest records the hidden range. Its keys cannot change now, and the runs that tell which
 //!    of them are current are not merged.
@@ -9,7 +13,7 @@
 //! 4. A log record opens the range, and voids only what is not newer than the corrupt block. For
 //!    registers, this waits until a refill begins or an operator accepts the loss.
 //!
-//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
+//! `lsm::corruption` describes all states of a corrupt range.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
