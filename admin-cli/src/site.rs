@@ -47,8 +47,8 @@ pub(crate) enum SiteCommand {
     ///
     /// If both sites were the primary, or the primary has lost data, run this at the site whose
     /// data and users you want to keep, and then `site rejoin` at the other one. After `site
-    /// remove` at a standby, it lets /_health/primary pass.
-    /// It is refused while the other site passes that check and is no longer linked with this one.
+    /// remove` at a standby, run this there to make it pass /_health/primary. The command is
+    /// refused while the other site passes that check and is no longer linked with this one.
     Promote {
         /// Accept that changes after the recovery point may be missing.
         #[arg(long)]
@@ -84,8 +84,8 @@ pub(crate) struct AddStandbyArgs {
     /// Accept SSE-C writes without replicating them. By default they are refused.
     #[arg(long)]
     exclude_sse_c: bool,
-    /// Give up the state of a former partner that has left the pair. It becomes read-only and
-    /// serves only root, until `site rejoin` there has replaced its data and users.
+    /// Give up the state of a former partner that has left the pair. That cluster becomes read-only
+    /// and serves only root, until `site rejoin` there has replaced its data and users.
     #[arg(long)]
     give_up_other: bool,
 }

@@ -63,16 +63,18 @@ pub(crate) enum ReplicateCommand {
         /// The destination's ID, ARN or URL. Defaults to all of the bucket's destinations.
         destination: Option<String>,
     },
-    /// Let deletes pass versions that keep failing, and the recovery point unreadable ones.
+    /// Stop versions that keep failing from holding back later deletes.
     ///
-    /// If such a version came from a rename, the destination loses the object's old name too.
+    /// The recovery point also stops waiting for those that are unreadable. If an unblocked version
+    /// came from a rename, the destination loses the object's old name too.
     Unblock {
         /// The destination's ID.
         destination: String,
         /// The failing keys at the source. Later writes to them hold back deletes again.
         #[arg(value_name = "BUCKET/PREFIX")]
         path: String,
-        /// Also let lifecycle rules delete the present versions there that the destination lacks.
+        /// Also let lifecycle rules delete the existing versions of these keys, even if the
+        /// destination lacks them.
         #[arg(long)]
         expire: bool,
     },
