@@ -123,8 +123,8 @@ def shoot_manual(directory: Path, seconds: float) -> None:
     with shared(4, 2) as cluster, chromium() as browser:
         keys = add_user(cluster, "maria", allow("s3:*", "*"), allow("admin:*"))
         tab = Tab(browser, console_url(cluster.log(1)), **LOOKS["light"]).sign_in(*keys)
-        # The overview's list of risks begins below this, and names temporary directories.
-        tab.page.set_viewport_size({"width": 1200, "height": 644})
+        # This fits the menu, but not the overview's list of risks, which names temporary directories.
+        tab.page.set_viewport_size({"width": 1200, "height": 651})
         fill(cluster)
         make_traffic(cluster, seconds)
         for name, page in MANUAL.items():
