@@ -91,9 +91,12 @@ class Load:
     """A client that writes and tags objects at one node and checks them at another."""
 
     STEPS_PER_PHASE = 6
+    PAUSE_SECONDS = 0.05
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, gateway_urls=()):
+        """Gateways are numbered after the nodes."""
         self.clients = [cluster.s3(node + 1) for node in range(len(cluster.endpoints))]
+        self.clients += [client(url, *root_keys(cluster)) for url in gateway_urls]
         self.objects, self.failures = {}, []
         self.steps = 0
         self.avoided, self.stopping = None, threading.Event()
@@ -102,7 +105,7 @@ class Load:
         self.thread.start()
 
     def work(self):
-        while not self.stopping.wait(0.05):
+        while not self.stopping.wait(self.PAUSE_SECONDS):
             with self.busy:
                 writer, reader = random.sample([s3 for n, s3 in enumerate(self.clients, 1) if n != self.avoided], 2)
                 try:
@@ -129,7 +132,7 @@ class Load:
             with self.busy:
                 self.avoided, goal = avoided, self.steps + self.STEPS_PER_PHASE
             until("the load should go on", lambda: self.failures or self.steps >= goal)  # noqa: B023
-        assert self.failures == []
+        assert self.failures == [], "\n".join(self.failures)
 
     def stop(self):
         self.stopping.set()
