@@ -15,9 +15,6 @@ use super::plan::Shape;
 /// The error of a new version that a reader may have adopted below a newer one.
 const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
 
-/// The error of a write that only the drives accepted that had missed the deletion of its bucket.
-const BUCKET_GONE: &str = "the bucket changed while it was written to: bucket";
-
 /// Part of the error of a write to a full set.
 const NO_SPACE: &str = "drives with free space";
 
@@ -177,10 +174,7 @@ impl Availability {
             || message.is_empty()
             || message.starts_with(NO_RESPONSE);
         match request.purpose {
-            Purpose::BucketRace
-                if self.concurrent(request).next().is_some()
-                    || (message.contains(BUCKET_GONE) && self.recent_restarts(request) > 0) =>
-            {
+            Purpose::BucketRace if self.concurrent(request).next().is_some() => {
                 Some("exception: bucket race")
             }
             Purpose::NewVersion | Purpose::NullVersion
@@ -227,11 +221,6 @@ impl Availability {
             && self.during(&request.time).any(|(outage, _)| matches!(outage, Outage::Drive(..)));
         [Method::PUT, Method::POST].contains(&request.method)
             && (self.is_out(Outage::Full, &request.time) || (has_full_drive && shape.parity() == 1))
-    }
-
-    fn recent_restarts(&self, request: &Request) -> usize {
-        let recently = request.time.start.saturating_sub(FORGETFUL_FOR)..request.time.end;
-        self.during(&recently).filter(|(outage, _)| matches!(outage, Outage::Node(_))).count()
     }
 
     /// Whether a write competed for its key while a drive was offline or had just restarted.

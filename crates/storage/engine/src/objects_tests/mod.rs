@@ -7,6 +7,7 @@ mod bulk;
 mod cached_documents;
 mod copy;
 mod cut_short;
+mod deleted_buckets;
 mod documents;
 mod encryption;
 mod entry_cache;

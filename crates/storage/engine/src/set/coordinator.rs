@@ -214,6 +214,24 @@ impl<M: Machine> QuorumCoordinator<M> {
         waits::waited(took, || self.late_drives());
     }
 
+    /// Whether a failed write found its bucket already deleted: its first round was refused for
+    /// that reason, and no more drives were unaware than can miss a deletion. A write that came
+    /// earlier may have taken effect, such as a delete that emptied the bucket.
+    pub(super) async fn came_after_deletion(&mut self) -> bool {
+        if !matches!(self.bucket.refused(), Some(StoreError::NoSuchBucket { .. })) {
+            return false;
+        }
+        let quorum = self.drives().quorum.write();
+        let timeout = self.drives().deadline(Wait::Stuck);
+        while self.rounds.after_deletion.count() < quorum
+            && let Some((round, results)) = self.rounds.calls.next_within(timeout).await
+        {
+            self.take(round, results);
+        }
+        !self.rounds.after_deletion.is_empty()
+            && self.rounds.before_deletion.count() <= self.drives().n() - quorum
+    }
+
     /// The addresses of the drives that have not replied yet, and of the one that replied last.
     fn late_drives(&self) -> Vec<String> {
         let late = self.rounds.unheard.iter().chain(self.rounds.heard_last);
@@ -558,9 +576,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     fn take(&mut self, round: u32, results: Vec<(u8, DriveResult)>) {
         self.rounds.replies.reserve_exact(results.len());
         for (shard, result) in results {
-            self.rounds.heard_last = Some(shard);
             let reply = self.reply_of(shard, result);
-            self.rounds.replies.push_back((Round(round), shard, reply));
+            self.rounds.receive(Round(round), shard, reply);
         }
     }
 

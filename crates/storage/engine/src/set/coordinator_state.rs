@@ -11,7 +11,7 @@ use std::{collections::VecDeque, time::Duration};
 use holdfast_drive_api::{DriveError, InlineShard, Scope};
 use holdfast_register::{Command, HolderMask, KeyView, Refusal, Reply, Round};
 use holdfast_types::{
-    Ballot, BucketStamp, Drawn, Entry, ErrorClass, HybridTime, OperationId, SetEpoch,
+    Ballot, BucketPhase, BucketStamp, Drawn, Entry, ErrorClass, HybridTime, OperationId, SetEpoch,
 };
 use tokio::time::Instant;
 
@@ -112,6 +112,11 @@ pub(super) struct RoundState {
     /// Whether to stop waiting for drives with the status `DriveStatus::Stuck`. They then count as
     /// silent, but only if the other drives are enough for another attempt.
     pub(super) leaves_stuck: bool,
+    /// The drives that got the machine's first round after they had learned that the bucket is
+    /// deleted.
+    pub(super) after_deletion: HolderMask,
+    /// The other drives that replied to the first round.
+    pub(super) before_deletion: HolderMask,
 }
 
 impl RoundState {
@@ -127,6 +132,8 @@ impl RoundState {
             installed: HolderMask::default(),
             grace_at: None,
             leaves_stuck: false,
+            after_deletion: HolderMask::default(),
+            before_deletion: HolderMask::default(),
         }
     }
 
@@ -147,6 +154,23 @@ impl RoundState {
     pub(super) fn expect_reply(&mut self, shard: u8) {
         self.unheard = self.unheard.with(shard);
         self.asked = self.asked.with(shard);
+    }
+
+    /// Queues a reply that came from a drive.
+    pub(super) fn receive(&mut self, round: Round, shard: u8, reply: Reply) {
+        self.heard_last = Some(shard);
+        if round == Round(1) {
+            match &reply {
+                Reply::Silent => {}
+                Reply::Refused(Refusal::BucketOutdated { current })
+                    if current.phase == BucketPhase::Deleted =>
+                {
+                    self.after_deletion = self.after_deletion.with(shard);
+                }
+                _ => self.before_deletion = self.before_deletion.with(shard),
+            }
+        }
+        self.replies.push_back((round, shard, reply));
     }
 
     /// Queues `reply` for each of the current round's `commands`, instead of sending them.
