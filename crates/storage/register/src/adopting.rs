@@ -36,6 +36,8 @@ pub(crate) struct Adopting {
     need: u8,
     /// Whether the drives that have no space were sent the entry without their shards.
     has_omitted: bool,
+    /// Whether the body cannot be restored, so that a drive counts as a holder without its shard.
+    is_corrupt: bool,
 }
 
 /// The next step of an adoption that got too few holders, when its entry only needs to be readable.
@@ -86,9 +88,29 @@ impl Adopting {
             "an entry that is short of shards is adopted only with `own` set"
         );
         let commands = adopt(&head, ballot, drives.up, own.unwrap_or_default());
-        let need = drives.quorum.acknowledged(head.entry.data_shards());
+        (Self::new(drives.quorum, drives.up, head, ballot), commands)
+    }
+
+    /// Starts adopting a head that has too few shards, on the drives that have its entry. Each
+    /// keeps what it has of its shard (INV-REG-10).
+    pub(crate) fn begin_corrupt(
+        quorum: Quorum,
+        head: Candidate,
+        ballot: Ballot,
+    ) -> (Self, Vec<(u8, Command)>) {
+        let accept = |drive| {
+            let entry = head.entry.adopted_under(ballot);
+            (drive, Command::Accept { version: head.version, entry, source: Source::Omitted })
+        };
+        let commands = head.holders.iter().map(accept).collect();
+        (Self { is_corrupt: true, ..Self::new(quorum, head.holders, head, ballot) }, commands)
+    }
+
+    fn new(quorum: Quorum, asked: HolderMask, head: Candidate, ballot: Ballot) -> Self {
+        let need = quorum.acknowledged(head.entry.data_shards());
         let candidate = Candidate { entry: head.entry.adopted_under(ballot), ..head };
-        (Self { round: AcceptRound::new(drives.up), candidate, need, has_omitted: false }, commands)
+        let round = AcceptRound::new(asked);
+        Self { round, candidate, need, has_omitted: false, is_corrupt: false }
     }
 
     /// Records a reply. Returns false if none was expected from this drive.
@@ -99,7 +121,10 @@ impl Adopting {
     /// `grace_over` says that the grace time for further holders has passed.
     pub fn progress(&self, grace_over: bool) -> AdoptionProgress {
         let Self { round, need, .. } = self;
-        let have = round.acknowledging(&self.candidate.entry);
+        let have = match self.is_corrupt {
+            true => round.accepted.count(),
+            false => round.acknowledging(&self.candidate.entry),
+        };
         let idle = round.waiting.is_empty();
         if have >= *need {
             return if idle || grace_over {
@@ -178,7 +203,11 @@ impl Adopting {
 
     /// Ends an adoption whose entry was chosen. The caller may then settle that entry.
     pub fn chosen(self) -> LateReplies {
-        let Self { round, candidate, .. } = self;
+        let Self { mut round, candidate, is_corrupt, .. } = self;
+        if is_corrupt {
+            // Name the holders that the writer's own Settle would have named.
+            round.whole = round.accepted;
+        }
         LateReplies::settling(round, candidate.version, &candidate.entry, candidate.flagged)
     }
 

@@ -104,7 +104,7 @@ pub enum Source {
     /// The caller must first restore the shard from other shards of the body. If that fails, it
     /// does not send the command, and replies with [`Reply::Silent`] or [`Reply::Full`].
     Restore,
-    /// The drive has no space for it, and stores only the entry.
+    /// The drive stores only the entry, because it has no space or the body cannot be restored.
     Omitted,
 }
 

@@ -7,8 +7,7 @@
 //! ```text
 //! start -> Ballot -> Prepare, evaluate the replies
 //!                      |- settled or absent, and nothing to do (see ResolveMode) --> done
-//!                      |- chosen, but corrupt before its Settle (sweeps only) ----> done
-//!                      |- fewer than k_v shards ----------------------------------> Failure::Short
+//!                      |- fewer than k_v shards (but see settles_as_corrupt) -----> Failure::Short
 //!                      `- otherwise adopt: Accept, with restored shards where they are missing
 //!                               |- A_v holders -----------------------------------> done
 //!                               `- refused: start again with a higher ballot
@@ -214,38 +213,30 @@ impl Resolve {
     }
 
     fn adopt(&mut self, round: ViewRound, ballot: Ballot, head: Candidate) -> Step<ResolveOutcome> {
-        if let Some(TooFew { need, have }) = shortage(&head) {
-            if !round.waiting.is_empty() {
-                return self.wait(round, ballot, Step::Wait);
+        let (adopting, commands) = match shortage(&head) {
+            None => Adopting::begin(self.drives, head, ballot, None),
+            Some(_) if !round.waiting.is_empty() => return self.wait(round, ballot, Step::Wait),
+            Some(_) if self.settles_as_corrupt(&round, &head) => {
+                Adopting::begin_corrupt(self.drives.quorum, head, ballot)
             }
-            if matches!(self.reach, ResolveMode::Sweep(_)) && self.is_corrupt(&round, &head) {
-                let head = Candidate { verdict: Verdict::Settled, ..head };
-                return self.end(LateReplies::known(&head), Ok(Some(head)));
+            Some(TooFew { need, have }) => {
+                return self.fail(Failure::Short { operation: head.entry.operation, need, have });
             }
-            return self.fail(Failure::Short { operation: head.entry.operation, need, have });
-        }
-        let (adopting, commands) = Adopting::begin(self.drives, head, ballot, None);
+        };
         self.round.0 += 1;
         self.phase = ResolvePhase::Adopting(adopting);
         Step::Send { round: self.round, commands }
     }
 
-    /// Whether an open head with too few shards was chosen, and lost them before it was settled
-    /// (INV-REG-10). It may have been acknowledged, so it cannot be given up, and nothing can adopt
-    /// it. Once it is settled, it is listed, quarantined and deleted like any corrupt version. Its
-    /// Settle names fewer than `A_v` holders, so the drives keep the previous value.
-    fn is_corrupt(&self, round: &ViewRound, head: &Candidate) -> bool {
-        let has_accepted = |answer: &&Answer| {
-            let Answer::View(view) = answer else { return false };
-            let register = view.registers.get(&head.version);
-            let held = register.and_then(|it| it.of_operation(head.entry.operation));
-            held.is_some_and(|held| held.entry.ballot == head.entry.ballot)
-        };
+    /// Whether to adopt an open head although it has too few shards (INV-REG-10). With `A_v`
+    /// holders it may have been acknowledged, so it can never be given up, and the register would
+    /// stay open. Once settled, it is listed, quarantined and deleted like any corrupt version.
+    fn settles_as_corrupt(&self, round: &ViewRound, head: &Candidate) -> bool {
         let quorum = self.drives.quorum;
-        let need = quorum.acknowledged(head.entry.data_shards());
-        head.verdict == Verdict::Open
+        matches!(self.reach, ResolveMode::Sweep(_))
+            && head.verdict == Verdict::Open
             && round.counting() == quorum.n()
-            && round.answers.iter().filter(has_accepted).count() >= usize::from(need)
+            && head.holders.count() >= quorum.acknowledged(head.entry.data_shards())
     }
 
     fn after_adopt(&mut self, mut adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {

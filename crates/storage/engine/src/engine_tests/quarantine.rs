@@ -37,14 +37,14 @@ async fn heal(world: &World) {
 
 /// Reports every shard as unreadable, as a reader would, so that each drive checks its own.
 async fn read(world: &World, key: &str) {
-    report_shards(world, key, world.operation(key).await).await;
+    report_shards(world, key, world.operation(key).await, 4).await;
 }
 
-async fn report_shards(world: &World, key: &str, operation: OperationId) {
+async fn report_shards(world: &World, key: &str, operation: OperationId, count: usize) {
     let key = register(key);
     let set = world.engine.sets().of(&key).drives.clone();
     let route = set.route(&key).unwrap();
-    for shard in 0..set.n() {
+    for shard in 0..count as u8 {
         let version = VersionId::NULL;
         let suspected =
             crate::drives::corruption_reports::UnreadableShard { version, operation, shard };
@@ -101,7 +101,10 @@ async fn a_version_that_is_corrupted_before_it_is_settled_is_quarantined() {
         for (node, drive) in &world.drives()[intact..] {
             assert!(node.with_drive(*drive, |drive| drive.lose_shard(operation)));
         }
-        report_shards(&world, "k", operation).await;
+        // A reader adopts the entry on those drives that have not noticed their loss yet.
+        report_shards(&world, "k", operation, drives / 2).await;
+        assert!(world.get("k").await.is_err());
+        report_shards(&world, "k", operation, drives).await;
         tokio::time::sleep(Duration::from_secs(30)).await;
 
         let rows = on_record(&world).await;

@@ -158,11 +158,11 @@ impl HealOptions<'_> {
     ) -> Result<bool, StoreError> {
         Ok(match self.claim {
             HealClaim::Responsible => false,
-            // If only other drives are listed as holders, they have repair records for the shard,
-            // and their nodes heal it.
+            // If no drive lists this node's drive as a holder, the holders have repair records for
+            // the shard, and their nodes heal it.
             HealClaim::OwnShard(shard) => Box::pin(EntryCopies::read(register))
                 .await?
-                .is_some_and(|copies| !copies.named.is_empty() && !copies.named.has(shard)),
+                .is_some_and(|copies| !copies.named.has(shard)),
             HealClaim::Stalled(time) => {
                 let limit = Some(self.throttle.pause_and_limit().1).filter(|limit| *limit > 0);
                 let rate = limit.unwrap_or(u64::MAX).min(SLOWEST_BYTES_PER_SECOND);
