@@ -191,6 +191,19 @@ def test_a_gateway_needs_no_internet_and_no_settings(cluster, upstream, hubs, st
     assert hubs[0].request("POST", "api/holdfast/peer", body='["Status", false]').status == 403
 
 
+def test_a_small_file_that_is_stored_during_its_fetch_is_served(cluster, upstream, hubs):
+    """A node of release 0.3 or an import stores the file without the mark of a verified fetch."""
+    model = upstream.add("o/raced", FILES)
+    model.stall_at = 0
+    s3 = cluster.s3()
+    with ThreadPoolExecutor() as pool:
+        reply = pool.submit(hubs[0].get, "o/raced/resolve/main/config.json")
+        until("the download should begin", lambda: upstream.count("o/raced/blobs/"))
+        s3.put_object(Bucket="hub", Key=f"models/o/raced/{model.commit}/config.json", Body=b"{}")
+        model.stall_at = sys.maxsize
+        assert reply.result().body == b"{}"
+
+
 def test_upstreams_refusals_reach_the_client(upstream, hubs, folder):
     masked = upstream.add("o/masked", FILES)
     masked.entries[-1]["lfs"]["oid"] = "*" * 64

@@ -79,7 +79,14 @@ impl FileTransfer<'_> {
         let waiting = || self.admit("it waits for other fetches to make space");
         let storing = Box::pin(self.store(replaced.as_deref()));
         let outcome = space::with_space(self.hub, claim, &waiting, storing).await;
-        let is_done_elsewhere = outcome.is_err() && self.is_fetched().await.unwrap_or(false);
+        let is_fetched = outcome.is_err() && self.is_fetched().await.unwrap_or(false);
+        // An import or a node of an earlier release may have stored the file during this fetch.
+        let stored = match outcome.is_err() && !is_fetched {
+            true => self.inspect_stored().await.ok().flatten(),
+            false => None,
+        };
+        let intact = stored.and_then(|(etag, is_intact)| is_intact.then_some(etag));
+        let is_done_elsewhere = is_fetched || intact.is_some();
         let upload = self.fetch.progress.borrow().upload.filter(|_| outcome.is_err());
         // After other failures, the next fetch continues the upload.
         if let Some(upload) = upload
@@ -89,7 +96,7 @@ impl FileTransfer<'_> {
             tracing::warn!("cannot abort the upload of {}: {error}", self.key);
         }
         if is_done_elsewhere {
-            return Ok(());
+            return self.publish(intact.as_deref()).await;
         }
         let etag = outcome?;
         self.hub.config.counters.stored.fetch_add(1, Relaxed);
