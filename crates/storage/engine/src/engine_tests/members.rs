@@ -5,10 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_drive_api::{DriveRequest, MemberRequest, Standing, node::Node};
 use holdfast_engine_api::{StoreError, api::Wanted};
-use holdfast_types::{DriveId, NodeIndex, SetEpoch, SetIndex};
+use holdfast_placement::SetLayout;
+use holdfast_types::{BucketStamp, DriveId, NodeIndex, SetEpoch, SetIndex, VersionId};
 
 use crate::{
     Knobs, ReplacedDriveData,
+    set::draft::Draft,
     testing::{Cluster, pattern},
 };
 
@@ -115,17 +117,35 @@ async fn coordinators_of_an_older_epoch_start_again() {
     let decide = |current: Option<&holdfast_register::Candidate>| {
         let operation = third.sets().draw_operation();
         assert!(current.is_some());
-        Ok(crate::set::draft::DraftDecision::Write(
-            crate::set::draft::Draft::tombstone(operation),
-            (),
-        ))
+        Ok(crate::set::draft::DraftDecision::Write(Draft::tombstone(operation), ()))
     };
-    set.update(scope, key, holdfast_types::VersionId::NULL, decide).await.unwrap();
+    set.update(scope, key, VersionId::NULL, decide).await.unwrap();
     assert!(get(&here, "k", Wanted::Whole).await.is_err());
     let fourth = engine(5);
     let (space, start) = (holdfast_types::Keyspace::Object, Bytes::new());
     let page = fourth.sets().all()[0].scan(scope, space, start, None, 10).await.unwrap();
     assert_eq!(page.entries.len(), 1);
+}
+
+/// After an unknown outcome, only the set's register may have a replacement. The next attempt is
+/// refused, and must learn which drive has the slot, so that the one after it succeeds.
+#[tokio::test(start_paused = true)]
+async fn a_replacement_that_was_decided_but_not_issued_can_be_repeated() {
+    let world = World::new(4, 1);
+    let set = world.engine.sets().first();
+    let membership = &world.engine.membership;
+    let (node, old) = world.drives()[1].clone();
+    let slot = set.membership().slot_of(old).unwrap();
+    let decided = set.membership().with_replaced(slot, DriveId(71)).unwrap();
+    let draft = Draft::record(world.engine.sets().draw_operation(), decided.to_bytes().into());
+    let key = SetLayout::register(SET);
+    set.write(BucketStamp::UNFENCED, key, VersionId::NULL, draft).await.unwrap();
+
+    node.wipe(old, DriveId(72));
+    membership.replace_drive(SET, old, DriveId(72)).await.unwrap_err();
+    let gone = set.membership().drives[slot].drive;
+    membership.replace_drive(SET, gone, DriveId(72)).await.unwrap();
+    membership.admit_drive(SET, DriveId(72)).await.unwrap();
 }
 
 /// A second drive of a set cannot be replaced until the first is rebuilt, but a drive that dies

@@ -190,7 +190,28 @@ impl SetMembership<'_> {
             Ok(DraftDecision::Write(draft, next))
         };
         let key = SetLayout::register(self.0.index());
-        self.0.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await
+        let decided = self.0.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await;
+        if matches!(decided, Err(StoreError::InvalidArgument { .. })) {
+            // The change may conflict with one that was decided but never issued. No drive reports
+            // that one, so the caller would otherwise propose the same change forever.
+            self.learn().await;
+        }
+        decided
+    }
+
+    /// Reads the newest membership from the set's register.
+    async fn learn(&self) {
+        let set = self.0;
+        let key = SetLayout::register(set.index());
+        match set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await {
+            Ok(found) => match self.newest(found.as_ref()) {
+                Ok(newest) => set.drives.learn_membership(&newest).await,
+                Err(error) => tracing::error!(%error, "cannot load the set's membership"),
+            },
+            Err(error) => {
+                tracing::debug!(set = %set.index(), %error, "cannot load the set's membership");
+            }
+        }
     }
 
     /// The newer of the register's membership and the one that this process knows.
@@ -599,16 +620,7 @@ impl Membership {
     #[dyn_async]
     pub async fn learn(&self) {
         for set in self.sets.all() {
-            let key = SetLayout::register(set.index());
-            match set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await {
-                Ok(found) => match SetMembership(set).newest(found.as_ref()) {
-                    Ok(newest) => set.drives.learn_membership(&newest).await,
-                    Err(error) => tracing::error!(%error, "cannot load the set's membership"),
-                },
-                Err(error) => {
-                    tracing::debug!(set = %set.index(), %error, "cannot load the set's membership");
-                }
-            }
+            SetMembership(set).learn().await;
         }
     }
 
