@@ -9,6 +9,9 @@
 //! Until its signature is verified, a token's content only selects the provider and the key.
 
 mod claims;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod key;
 mod kubernetes;
 mod login;

@@ -5,10 +5,12 @@ mod error;
 pub mod fault;
 pub mod frame;
 mod member;
-pub(crate) mod packed;
-pub(crate) mod packed_reply;
+pub mod packed;
+pub mod packed_reply;
 mod reply;
 mod request;
+#[cfg(any(test, debug_assertions))]
+pub mod samples;
 mod scrub;
 pub mod sealed;
 #[cfg(test)]

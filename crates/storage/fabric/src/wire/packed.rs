@@ -34,10 +34,7 @@ const READ: u8 = 3;
 const SETTLE_BATCH: u8 = 4;
 
 /// A batch as a packed message; `None` if one of its requests has no packed form.
-pub(crate) fn call(
-    deadline: Duration,
-    batch: &[(DriveId, DriveRequest)],
-) -> Option<v1::CallRequest> {
+pub fn call(deadline: Duration, batch: &[(DriveId, DriveRequest)]) -> Option<v1::CallRequest> {
     if !batch.iter().all(|(_, request)| is_packable(request)) {
         return None;
     }

@@ -28,7 +28,7 @@ const REPEATED_VIEW: u8 = 254;
 const DONE: u8 = 255;
 
 /// Results as a packed message; `None` if one has no packed form, or they are very long.
-pub(crate) fn reply<'a>(results: impl Iterator<Item = &'a DriveResult>) -> Option<v1::CallReply> {
+pub fn reply<'a>(results: impl Iterator<Item = &'a DriveResult>) -> Option<v1::CallReply> {
     let mut out = Writer::with_capacity(768);
     let mut shards = Vec::new();
     let mut shard_bytes = 0;
@@ -59,10 +59,7 @@ pub(crate) fn reply<'a>(results: impl Iterator<Item = &'a DriveResult>) -> Optio
 }
 
 /// The results of a message that [`reply`] created.
-pub(crate) fn read_replies(
-    packed: &[u8],
-    shards: Vec<Bytes>,
-) -> Result<Vec<DriveReply>, CodecError> {
+pub fn read_replies(packed: &[u8], shards: Vec<Bytes>) -> Result<Vec<DriveReply>, CodecError> {
     let mut input = Reader::new(packed);
     let mut shards = shards.into_iter();
     let mut replies = Vec::new();
