@@ -15,6 +15,7 @@ use reed_solomon_erasure::galois_8::ReedSolomon;
 
 use crate::{
     MinioError,
+    s2::S2Reader,
     xl_meta::{METADATA_FILE, XlCoding, XlPart, format_id},
 };
 
@@ -196,7 +197,7 @@ impl PartSlice {
         let block = Cursor::default();
         let stored = StoredPart { files: files.clone(), part, next_block, block, code: None };
         let reader: Box<dyn Read + Send> =
-            if is_compressed { Box::new(minlz::Reader::new(stored)) } else { Box::new(stored) };
+            if is_compressed { Box::new(S2Reader::new(stored)) } else { Box::new(stored) };
         let skip_bytes = range.start - next_block * block_bytes;
         Self { reader, skip_bytes, left_bytes: range.end - range.start }
     }

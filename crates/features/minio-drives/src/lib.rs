@@ -8,7 +8,7 @@
 //! | `buckets`, `identities` | bucket settings and users, which MinIO stores as objects |
 //! | `walk` | the keys of a bucket, in order |
 //! | `versions` | the versions of a key on which enough drives agree |
-//! | `body` | the bytes of a version |
+//! | `body`, `s2` | the bytes of a version |
 //! | `fingerprint` | hashes that show later changes |
 //! | `xl_meta`, `msgpack` | one drive's metadata of a key |
 
@@ -18,6 +18,7 @@ mod fingerprint;
 mod identities;
 mod layout;
 mod msgpack;
+mod s2;
 #[cfg(test)]
 mod tests;
 mod versions;
