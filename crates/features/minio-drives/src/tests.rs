@@ -298,3 +298,17 @@ fn fuzzed_formats_are_refused_or_opened_without_a_panic() {
         }
     }
 }
+
+#[test]
+fn a_drive_that_lists_a_version_twice_counts_once() {
+    let recorded = RecordedDrives::unpack("pools");
+    let files = recorded.copies("history/doc/xl.meta");
+    let doubled = with_block(&fs::read(&files[0]).unwrap(), |block| {
+        [&block[..2], &[2 * block[2]], &block[3..], &block[3..]].concat()
+    });
+    files.iter().for_each(|file| fs::remove_file(file).unwrap());
+    fs::write(&files[0], doubled).unwrap();
+    let found = recorded.open("").unwrap().key("history", "doc");
+    assert!(found.versions.is_empty() && !found.problems.is_empty());
+    assert!(found.problems.iter().all(|(_, error)| matches!(error, MinioError::Leftover(_))));
+}

@@ -171,7 +171,10 @@ fn read_set(set: &MinioSet, directory: &Path) -> Result<Vec<SetVerdict>, MinioEr
         let versions = read_metadata(&directory, *slot).map_err(|error| errors.push(error));
         for (position, version) in versions.into_iter().flatten().enumerate() {
             let group = groups.entry(version.identity.clone()).or_insert((position, Vec::new()));
-            group.1.push((directory.clone(), version));
+            // A drive counts once, even if its file repeats the version.
+            if group.1.last().is_none_or(|(last, _)| *last != directory) {
+                group.1.push((directory.clone(), version));
+            }
         }
     }
     let readable = set.drives.len() - errors.len();
