@@ -64,7 +64,9 @@ impl SpaceUpkeep {
         if let Some(job) = self.release_job(core) {
             return Some(job);
         }
-        if volumes.wants_more() && !core.is_tight() && !core.shares_disk() && !waits {
+        // After a refused upload, the drive reports that it is full until its volumes grow.
+        let is_due = volumes.has_refused_upload() || (volumes.wants_more() && !core.shares_disk());
+        if is_due && !core.is_tight() && !waits {
             self.has_volume_job = true;
             return Some(Job::new("write volume", move || {
                 SpaceOutcome::Volume(volumes.grow_ahead())

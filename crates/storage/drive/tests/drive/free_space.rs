@@ -194,6 +194,17 @@ fn holes_wait_for_the_cluster_level() {
     check(&disk, &mut rig, &kept);
 }
 
+#[test]
+fn a_drive_that_refused_an_upload_notices_free_space_without_another_one() {
+    let (disk, mut rig) = drive(64 * MIB, without_moves());
+    tend(&mut rig);
+    disk.set_capacity(8 * MIB);
+    assert_eq!(put(&mut rig, LARGE), Err(ErrorClass::Full));
+    disk.set_capacity(64 * MIB);
+    tend(&mut rig);
+    assert_eq!(rig.drive.facts().reason, "");
+}
+
 /// A hole that cannot be allocated again fences nothing, and is filled later.
 #[test]
 fn a_hole_that_cannot_be_filled_does_no_harm() {
