@@ -251,7 +251,6 @@ impl<'a> Writing<'a> {
         let scope = if may_retry { coordinator.retry_scope(failure).await } else { None };
         self.scope = scope.unwrap_or(self.scope);
         if coordinator.came_after_deletion().await {
-            // Traces in a deleted bucket are never read, so the request can start again.
             return Err(StoreError::BucketChanged { current: BucketStamp::gone(self.scope.id) });
         }
         let again = scope.is_some();
