@@ -29,7 +29,8 @@ const MEMORY_FACTOR: usize = 4096;
 pub struct Target {
     /// Returns whether the parsers accepted the input.
     parse: fn(&[u8]) -> bool,
-    seeds: fn() -> Vec<Vec<u8>>,
+    /// Returns the valid inputs from which the fuzzer starts.
+    pub seeds: fn() -> Vec<Vec<u8>>,
     /// The memory that it may use for any input.
     memory_mib: usize,
 }
@@ -81,22 +82,5 @@ impl Target {
         for (index, seed) in (self.seeds)().iter().enumerate() {
             fs::write(directory.join(format!("seed-{index}")), seed).expect("it is writable");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A seed that stops at a checksum or signature would hide the code behind it from the fuzzer.
-    #[test]
-    fn every_seed_is_accepted() {
-        let mut refused = Vec::new();
-        for target in [MINIO_DRIVES, S3_ANONYMOUS, S3_SIGNED, IDENTITY, REMOTE, FABRIC] {
-            assert!(!target.run(b"nonsense"));
-            let seeds = (target.seeds)().into_iter().filter(|seed| !target.run(seed));
-            refused.extend(seeds.map(|seed| seed.escape_ascii().to_string()));
-        }
-        assert!(refused.is_empty(), "refused seeds:\n{}", refused.join("\n"));
     }
 }

@@ -51,9 +51,6 @@ fn send_all(store: &StubStore, input: &[u8], sign: fn(&mut TextRequest), code: &
             sign(&mut request);
             let response = exchange(&gateway, request, 1 + input.len() % 5).await;
             let status = response.get(9..12).unwrap_or_default();
-            if cfg!(test) {
-                println!("{response}");
-            }
             assert!(status != "500", "{response}");
             is_accepted.get_or_insert(status.starts_with(['2', '3']) || response.contains(code));
         }
