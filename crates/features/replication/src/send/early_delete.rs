@@ -19,11 +19,11 @@ use super::{
     transfer::{ChangeTransfer, SourceState},
 };
 
-/// Fails unless the delete may be sent now.
-pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+/// Fails unless the delete may be sent now. Returns whether the destination has an object to free.
+pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<bool> {
     let ChangeTransfer { context, link, destination, change, .. } = *transfer;
     if transfer.keeps_deleted() {
-        return Ok(());
+        return Ok(false);
     }
     let is_removal = change.kind == ChangeKind::Removed;
     let hides_current =
@@ -45,7 +45,7 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         Err(error) if error.status() == Some(400) => return Err(SendError::KeyReused),
         found => found?,
     };
-    let Some(found) = found else { return Ok(()) };
+    let Some(found) = found else { return Ok(false) };
     // A scan that has found no delete has not read the writes.
     if change.is_delete() && scan.delete_after(key_hash(change), 0).is_none() {
         return Err(SendError::KeyReused);
@@ -63,9 +63,15 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     if link.kept_deletes.keeps((size, etag.to_owned()), rank, copies, is_next) {
         return Err(SendError::KeyReused);
     }
-    // A standby deletes a whole bucket only after all earlier writes, which may need its space.
-    if destination.kind == DestinationKind::Site
-        && is_removal
+    Ok(true)
+}
+
+/// Sends the delete if its delivery skipped it because the bucket is gone. A standby deletes a
+/// whole bucket only after all earlier writes, which may need its space. This check follows the
+/// delivery, because the bucket can be deleted at any moment before that.
+pub(super) async fn finish(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    if transfer.destination.kind == DestinationKind::Site
+        && transfer.change.kind == ChangeKind::Removed
         && matches!(transfer.read_state().await?, SourceState::BucketGone)
     {
         holdfast::remove_from_deleted_bucket(transfer).await?;

@@ -207,14 +207,18 @@ impl Replicator {
             admitted_bytes: 0,
             progress: Mutex::default(),
         };
-        if is_early {
+        let frees_space = is_early && {
             let _permit = link.admit(0).await;
-            early_delete::prepare(&transfer(change)).boxed().await?;
-        }
+            early_delete::prepare(&transfer(change)).boxed().await?
+        };
         let mut outcome = attempts::deliver(transfer(change)).boxed().await;
         if let Err(SendError::NeedsSpare(spare)) = outcome {
             attempts::deliver(transfer(change).of_spare(&spare)).boxed().await?;
             outcome = attempts::deliver(transfer(change)).boxed().await;
+        }
+        if frees_space && outcome.is_ok() {
+            let _permit = link.admit(0).await;
+            early_delete::finish(&transfer(change)).boxed().await?;
         }
         let Arrival::Overtaken(correction) = outcome? else { return Ok(SendOutcome::Done) };
         if correction.deleted_micros().is_some() {
