@@ -104,10 +104,18 @@ impl Nodes {
         };
         let waited = tokio::time::timeout(BACK_WAIT, spared).await;
         waited.map_err(|_| format!("not restarted because {why}"))?;
-        let before = self.send_process_command(node.to_owned(), ProcessCommand::Restart).await.1?;
+        let state = || async { process(self.reports.ask(node, &NodeQuery::Process).await).await.1 };
+        let before = state().await?;
+        let sent = self.send_process_command(node.to_owned(), ProcessCommand::Restart).await.1;
+        // A node can exit before its reply is sent. It has refused only if the same process runs.
+        if let Err(why) = sent
+            && state().await.is_ok_and(|now| now.began_at == before.began_at)
+        {
+            return Err(why);
+        }
         let is_back = async {
             loop {
-                let said = process(self.reports.ask(node, &NodeQuery::Process).await).await.1;
+                let said = state().await;
                 if said.is_ok_and(|now| now.began_at != before.began_at && now.is_ready) {
                     return;
                 }
