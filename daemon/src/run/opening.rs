@@ -93,8 +93,8 @@ pub(super) fn seat_factory(
 /// The ID of the drive that may be opened in a directory. That is the drive found there if it was
 /// last opened on this node, and otherwise the layout's drive for the path. A drive of the cluster
 /// that was last on another node is not opened until the other nodes have been queried
-/// ([`holdfast_node::reconciler::action`], INV-MEMBER-4). If the layout has that same drive at the
-/// path, the result is therefore `DriveId::NIL`.
+/// ([`holdfast_node::reconciler::action`], INV-MEMBER-4). To keep it closed even if the layout has
+/// it at this path, this returns `DriveId::NIL`, which matches no drive.
 fn expected(
     layout: &Layout,
     me: NodeIndex,

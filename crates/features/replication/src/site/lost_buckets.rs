@@ -20,7 +20,8 @@ use super::{
 #[dyn_async]
 pub async fn recreate_lost_buckets(site: &LocalSite) -> Result<(), StoreError> {
     let state = site.state().read().await?;
-    // Without a recorded loss, an empty bucket would hide that the standby has the only copies.
+    // Recreate buckets only after the loss has been recorded. Otherwise the new, empty bucket would
+    // hide the fact that only the standby has its objects.
     if state.role != ClusterRole::Primary || losses::current(site, &state).await?.loss.is_none() {
         return Ok(());
     }

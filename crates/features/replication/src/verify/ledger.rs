@@ -1,7 +1,8 @@
 //! The *ledger*: each destination's last repair, and when the next one is due. Pure.
 //!
 //! A *repair* is a job that compares a bucket with its destination, and queues a change for each
-//! difference. A destination's *scope* is the versions that it should have.
+//! difference. A destination's *scope* is the versions that it should have. The *first copy* is the
+//! repair that fills a new destination with the bucket's existing versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,8 @@ use super::arguments::{CONTENT, UNMATCHED, Unmatched};
 pub(super) const DOCUMENT: &str = "replication-repairs";
 pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";
 
-/// The argument of a repair with the ID of the remote bucket, if that has one. The argument
-/// `REPEATED` is `true` if an earlier repair has made the first copy there.
+/// The names of two arguments of a repair job. `REMOTE_BUCKET_ID` is the remote bucket's ID, if it
+/// has one. `REPEATED` is `true` if an earlier repair has made the first copy to that bucket.
 pub(super) const REMOTE_BUCKET_ID: &str = "remote_bucket_id";
 pub(super) const REPEATED: &str = "repeated";
 
@@ -50,16 +51,17 @@ pub(super) type RepairLedger = BTreeMap<String, RepairRecord>;
 pub(super) struct RepairRecord {
     /// The revision of the destination's scope when the repair began.
     pub(super) scope: String,
-    /// How often the feed had lost a set by then.
+    /// The number of times that an operator had given up a set, or accepted its loss of writes,
+    /// when the repair began. Either can lose changes that wait in the feed.
     pub(super) losses: usize,
     /// The job of the last repair: its state at the start or, once it is done, its final state.
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.
     pub(super) complete_micros: Option<u64>,
-    /// How far versions are known to have arrived. This is `None` from a loss at the destination,
-    /// or the start of an operator's repair, until a repair has queued all that the destination
-    /// lacks. A node of an older release drops this field whenever it changes the ledger, also when
-    /// it records a loss.
+    /// How far versions are known to have arrived. It is cleared when the destination loses data or
+    /// an operator starts a repair, and set again once a repair has queued all that the destination
+    /// lacks. A node of an older release drops this field whenever it changes the ledger, so the
+    /// field is also cleared if such a node records a loss.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) arrived: Option<ArrivedMark>,
 }
@@ -76,7 +78,8 @@ pub(super) struct ArrivedMark {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RepairStep<'a> {
     None,
-    /// Nothing is known about the present scope.
+    /// A repair from the beginning, because the destination is not known to be complete: it is new,
+    /// its scope has changed, the feed may have lost changes, or versions are undecided.
     First,
     Weekly,
     /// A repair that continues from the position of this job, which ended early or never started.
@@ -114,7 +117,7 @@ impl RepairRecord {
         if is_due { RepairStep::Continue(job) } else { RepairStep::None }
     }
 
-    /// Whether only a decision about unmatched versions is needed for a recovery point.
+    /// Whether the repair has ended, but there is no recovery point because versions are undecided.
     pub(super) fn is_undecided(&self) -> bool {
         self.complete_micros.is_none() && self.job.has_ended() && self.job.count(UNDECIDED) > 0
     }
@@ -144,8 +147,9 @@ impl RepairRecord {
         new
     }
 
-    /// The time up to which deletes must wait for the writes of a repair, or `u64::MAX` until it
-    /// has ended. `is_current` says that the record has the present scope and losses.
+    /// Deletes must wait for the writes that a repair has queued up to the returned time. The time
+    /// is `u64::MAX` while the repair may queue more, but a weekly repair keeps the earlier time.
+    /// `is_current` says that the record has the present scope and losses.
     ///
     /// A first copy holds back nothing, because the destination has no object that it could lose.
     pub(super) fn horizon(&self, is_current: bool) -> u64 {

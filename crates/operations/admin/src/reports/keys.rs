@@ -60,7 +60,8 @@ pub fn probe(keys: &KeyRing, probe: RootKeyProbe) -> ReportStream {
     })
 }
 
-/// The state of the ring as this node last found it; `None` if the ring cannot be read now.
+/// Reads the ring and returns its state, without unwrapping its keys again; `None` if the ring
+/// cannot be read now.
 #[dyn_async]
 pub async fn status(keys: &KeyRing) -> Option<RingStatus> {
     tokio::time::timeout(STATUS_WAIT, keys.status()).await.ok()?.ok()

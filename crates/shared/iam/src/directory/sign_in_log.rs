@@ -164,7 +164,8 @@ pub fn apply(directory: &mut Arc<Directory>, content: &[u8]) -> Result<(), Direc
 }
 
 /// The content of [`slot`] with one more entry. `None` if the directory must be rewritten instead,
-/// because it has no log, is at its size limit, or has a full ring.
+/// because it has no log, the ring is full, or `content` is corrupt or a later page. It is also
+/// `None` if the directory exceeds its size limit, which is checked only when a page is started.
 #[must_use]
 pub fn extend(directory: &Directory, content: &[u8], sign_in: &LoggedSignIn) -> Option<Vec<u8>> {
     let at = directory.log.filter(|at| at.page - at.stored.0 < LOG_SLOTS)?;

@@ -128,7 +128,8 @@ impl ConfiguredProviders for NodeProviders {
 
     fn subject_policies(&self, claims: &BTreeMap<String, String>) -> Option<&SubjectPolicies> {
         let openid = self.openid.of_claims(claims)?;
-        // A provider that is down may not be the user's, so its settings can refuse but not grant.
+        // While a provider is down, `of_claims` may return it for another provider's user. Its
+        // settings may then deny access, but grant policies only if the issuer matches.
         let subject = claims.get("jwt:sub").map_or("", String::as_str);
         if policies_of_subject(&openid.assigned, subject).next().is_some()
             && !claims.get("jwt:iss").is_some_and(|issuer| openid.is_known_as(issuer))

@@ -43,7 +43,8 @@ use std::{
 use holdfast_types::DriveIo;
 use parking_lot::Mutex;
 
-/// The unit of alignment and of atomic writes, in bytes: one page, and one sector of a modern disk.
+/// The unit of alignment, in bytes: one page, and one sector of a modern disk. A crash can tear a
+/// block that has not been synced.
 pub const BLOCK: usize = 4096;
 
 /// [`BLOCK`] for offsets.
@@ -250,7 +251,8 @@ pub trait DiskFile: Send + Sync {
     /// them.
     ///
     /// # Errors
-    /// Any error is final for the drive: never retry (INV-DRIVE-FENCE).
+    /// An error is final for the drive: never retry (INV-DRIVE-FENCE). The exception is a sync that
+    /// never ran, because the file could not be reopened (`DiskError::did_nothing`).
     fn sync(&self) -> Result<(), DiskError>;
 }
 
@@ -308,7 +310,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Calls fsync on a directory, which makes the names in it durable.
     ///
     /// # Errors
-    /// Any error is final for the drive.
+    /// An error is final for the drive, except that a lack of space may fail only the creation or
+    /// removal of a file (INV-DRIVE-FENCE). It is then unknown which names survive a crash.
     fn sync_dir(&self, directory: &str) -> Result<(), DiskError>;
 
     /// Space of the file system.

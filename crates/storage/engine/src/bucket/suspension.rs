@@ -24,7 +24,8 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// When this process last ran.
 #[derive(Default)]
 pub(super) struct Heartbeat {
-    /// The boot time by which the next heartbeat is due; 0 before the first.
+    /// The deadline for the next heartbeat, on the clock of [`Clock::boottime_micros`]; 0 before
+    /// the first heartbeat.
     due_micros: AtomicU64,
 }
 

@@ -29,7 +29,8 @@ use tokio::sync::{OnceCell, OwnedMutexGuard};
 use super::Set;
 
 /// The distance between the ballots of a batch. It is two, because the ballot directly above an
-/// entry is reserved for repeating the entry's deletion (INV-PURGE-3).
+/// entry must stay unused: a comparison writes a tombstone with that ballot to drives that missed
+/// the entry's deletion (INV-PURGE-3).
 const BALLOT_STEP: u128 = 2;
 
 /// The low bits of the writer ID that number the ballots of a batch. The others are random.

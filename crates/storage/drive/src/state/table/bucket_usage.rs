@@ -1,8 +1,8 @@
 //! [`UsageCounts`]: how much each bucket contains on this drive (INV-USAGE-1).
 //!
-//! Only the head of each register is counted, so a write counts as soon as it is acknowledged. Each
-//! change of a register adjusts the counts by the difference that it makes, also during replay.
-//! When the counts are unknown, a walk over all objects restores them:
+//! Only the head of each register is counted, so a write counts as soon as this drive accepts it.
+//! Each change of a register adjusts the counts by the difference that it makes, also during
+//! replay. When the counts are unknown, a walk over all objects restores them:
 //!
 //! ```text
 //! registers:  counted; changes are applied  |  changes are ignored until the walk arrives

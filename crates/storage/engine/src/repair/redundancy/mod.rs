@@ -96,9 +96,9 @@ impl Comparisons {
         });
     }
 
-    /// Keeps this node from starting passes and read repairs, and its resolver from sealing lost
-    /// writes, during `adminctl drive accept`. They would remove differences between the drives
-    /// before the command has reported them.
+    /// While suspended, this node starts no passes or read repairs, and its resolver seals no lost
+    /// writes. `adminctl drive accept` needs this, because that work would remove differences
+    /// between the drives before the command has reported them.
     pub fn set_suspended(&self, is_suspended: bool) {
         self.throttle.suspend(is_suspended);
     }
