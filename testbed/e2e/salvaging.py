@@ -30,11 +30,11 @@ class Store:
         self.volumes = [f"{root}/{pool}{numbers}" for pool in pools]
 
     @contextmanager
-    def running(self, stop: signal.Signals = signal.SIGTERM) -> Iterator[Any]:
+    def running(self, stop: signal.Signals = signal.SIGTERM, binary: Path = BIN / "holdfastd") -> Iterator[Any]:
         is_new = not self.drives[0].exists()
         env = LOGIN | SECRET | {"HOLDFAST_SCALE": "8", "HOLDFAST_TRUSTED_PROXIES": "127.0.0.1"}
         options = ["--address", f"127.0.0.1:{self.port}", "--allow-root-disk", *self.options]
-        daemon = Daemon(self.root, *options, *self.volumes, env=env)
+        daemon = Daemon(self.root, *options, *self.volumes, env=env, binary=binary)
         try:
             wait_ready(daemon, self.port)
             self.wait_healthy()

@@ -47,7 +47,7 @@ class Nodes:
     def url(self, node):
         return f"http://127.0.0.1:{self.ports[node]}"
 
-    def start(self, *nodes):
+    def start(self, *nodes, binary=BIN / "holdfastd"):
         hosts = [self.url(node) if len(self.all) > 1 else "" for node in self.all]
         volumes = [f"{hosts[n]}{self.data(n)}/{d}" for d in self.drives for n in self.all]
         for node in nodes or self.all:
@@ -55,7 +55,7 @@ class Nodes:
                 (self.data(node) / str(drive)).mkdir(parents=True, exist_ok=True)
             address = f"127.0.0.1:{self.ports[node]}"
             arguments = ["server", "--address", address, "--allow-root-disk", *volumes]
-            self.running[node] = Daemon(self.data(node).parent, *arguments, env=SECRETS | SETTINGS)
+            self.running[node] = Daemon(self.data(node).parent, *arguments, env=SECRETS | SETTINGS, binary=binary)
         for node in nodes or self.all:
             until("it should respond", lambda n=node: self.admin("drive", "list", node=n).stdout)
 
@@ -148,9 +148,9 @@ class Nodes:
 def form(folder):
     formed = []
 
-    def form_one(count, drives):
+    def form_one(count, drives, **options):
         formed.append(nodes := Nodes(folder, count, drives))
-        nodes.start()
+        nodes.start(**options)
         nodes.wait_healthy()
         nodes.s3().create_bucket(Bucket="data")
         return nodes
@@ -511,8 +511,12 @@ def test_a_backup_restores_oldest_first_and_without_one_node(form, missing, othe
         shutil.rmtree(nodes.data(3))
     if other_hosts:
         nodes.ports = [free_port() for _ in nodes.all]
-    for node in nodes.all:
-        nodes.start(node)
+        # If all addresses are new, a node responds only once most nodes run.
+        nodes.start(0, 1, 2)
+        nodes.start(3)
+    else:
+        for node in nodes.all:
+            nodes.start(node)
     losses = nodes.accept("--restored")
     assert {key for _, key in losses} <= {"after-1", "after-2"}
     if missing:

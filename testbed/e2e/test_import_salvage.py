@@ -4,11 +4,11 @@ import json
 import os
 import shutil
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 from harness import BIN, run
 from salvaging import LOGIN, SECRET, Salvage, Store, put_all, put_parts
+from test_upgrade import old as released_binary  # noqa: F401
 
 DETAILS = {"ContentType": "a/b", "CacheControl": "no-cache", "Metadata": {"n": "v w"}, "Tagging": "t=1&u=a%20b"}
 POLICY = {
@@ -71,10 +71,10 @@ def contents(store, s3):
     return found
 
 
-@pytest.fixture(scope="module")
-def source(tmp_path_factory):
-    store = Store(tmp_path_factory.mktemp("source"), 4)
-    with store.running() as s3:
+def write_source(root, binary):
+    """Returns the drives of a stopped node, and their contents."""
+    store = Store(root, 4)
+    with store.running(binary=binary) as s3:
         prepare(store)
         put_all(s3, {f"many/{n}": b"x" for n in range(600)})
         put_all(s3, {"a": b"file", "a/b": b"below", "../odd ü": b"odd", "dir/": b""}, **DETAILS)
@@ -93,9 +93,14 @@ def source(tmp_path_factory):
         for bucket, name, arguments in SETTINGS:
             getattr(s3, f"put_{name}")(Bucket=bucket, **arguments)
         store.adminctl("bucket", "quota", "set", "data", "1GiB")
-        expected = contents(store, s3)
-    yield store.drives, expected
-    shutil.rmtree(store.root)
+        return store.drives, contents(store, s3)
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    root = tmp_path_factory.mktemp("source")
+    yield write_source(root, BIN / "holdfastd")
+    shutil.rmtree(root)
 
 
 @pytest.fixture
@@ -118,14 +123,17 @@ def problems(report):
 
 
 @pytest.mark.parametrize("release", ["this", pytest.param("previous", marks=pytest.mark.long)])
-def test_versions_metadata_locks_and_settings_are_imported(source, target, folder, release):
-    drives, expected = source
-    programs = BIN if release == "this" else os.environ.get("HOLDFAST_RELEASED_BIN")
-    if not programs:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
+def test_versions_metadata_locks_and_settings_are_imported(request, target, folder, release):
+    if release == "this":
+        binary = BIN / "holdfastd"
+        drives, expected = request.getfixturevalue("source")
+    else:
+        # A release cannot salvage the drives of a later cluster level, so it writes its own.
+        binary = request.getfixturevalue("released_binary")
+        drives, expected = write_source(folder / "source", binary)
     out = folder / "out"
     for selection in (["data", "--prefix", "many/1"], ["data"], ["locked"], ["empty"], ["data", "--prefix", "h"]):
-        run(Path(programs) / "holdfastd", "salvage", *drives, "--to", out, "--bucket", *selection, env=SECRET)
+        run(binary, "salvage", *drives, "--to", out, "--bucket", *selection, env=SECRET)
     step(target, "plan", out)
     step(target, "run", out, "--bucket", "data", "--prefix", "many/2")
     step(target, "verify", out, code=1)
