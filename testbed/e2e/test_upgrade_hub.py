@@ -4,11 +4,12 @@ import itertools
 import json
 import os
 import random
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
-from harness import free_port, wait_ready
+from harness import free_port, shared, until, wait_ready
 from hub_upstream import pull_upstream
 from model_hub import HubClient, hub_client
 from replication import create_versioned, root_keys, two_clusters, wait_equal, with_keys
@@ -148,3 +149,23 @@ def test_a_hub_with_a_gateway_and_a_standby_is_upgraded_without_a_failed_request
                 assert read(random.choice(load.clients), "data", key) == body, key
             for model in writes.models:
                 check_model(random.choice(load.clients).meta.endpoint_url, load.token, model)
+
+
+@pytest.mark.long("it needs the previous release")
+def test_nodes_of_both_releases_finish_the_same_fetch_at_once(old):  # noqa: F811
+    with pull_upstream() as upstream, shared(3, 1, holdfastd=old, env=upstream.settings()) as cluster:
+        restart(cluster, 1, NEW)
+        cluster.wait_healthy()
+        token = hub_client(cluster).token
+        for number in range(12):
+            model = upstream.add(f"o/raced-{number}", {"w.bin": os.urandom(WEIGHT_SIZES[number % 4])})
+            model.stall_at = 0
+            blobs = f"{model.name}/blobs/"
+            with ThreadPoolExecutor() as pool:
+                loads = [pool.submit(check_model, url, token, model) for url in cluster.endpoints]
+                try:
+                    until("both downloads should begin", lambda blobs=blobs: upstream.count(blobs) > 1)
+                finally:
+                    model.stall_at = sys.maxsize
+                for load in loads:
+                    load.result()

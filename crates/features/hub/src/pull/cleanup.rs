@@ -4,14 +4,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_hub_format::{FetchState, HubListing, HubReader as _, Repository};
+use holdfast_hub_format::FetchState;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
-use serde::Deserialize;
 
 use super::{
     calls::OwnerCall,
-    lookup,
+    lookup, old_fetches,
     state::{HubNode, StaleTag},
     tags,
 };
@@ -25,21 +24,6 @@ const ROUNDS_PER_DAY: u32 = 288;
 
 /// An interrupted fetch can be continued for an hour after its last part.
 const UPLOAD_LIVES_PER_DAY: u32 = 24;
-
-/// Where earlier releases kept the status of their fetches, which they rewrote every few seconds.
-const OLD_RECORDS: &str = ".fetches/";
-const OLD_RECORD_SECONDS: u64 = 600;
-
-#[derive(Deserialize)]
-struct OldFetchRecord {
-    repository: String,
-    commit: String,
-    path: String,
-    updated_at: u64,
-    /// The number that names the directory with the fetch's pieces.
-    generation: u64,
-    upload: Option<String>,
-}
 
 pub(crate) struct FetchCleanup(pub(crate) Arc<HubNode>);
 
@@ -124,28 +108,7 @@ impl FetchCleanup {
     }
 
     async fn delete_old_records(&self) -> HubResult<()> {
-        let bucket = &*self.0.bucket;
-        let deleting = async {
-            let mut listing = HubListing::new(bucket, OLD_RECORDS.to_owned());
-            while let Some(entry) = listing.next_entry().await? {
-                let key = format!("{OLD_RECORDS}{}", entry.path);
-                let record =
-                    serde_json::from_slice::<OldFetchRecord>(&bucket.get(&key, &[]).await?);
-                let is_idle =
-                    |it: &OldFetchRecord| it.updated_at + OLD_RECORD_SECONDS < bucket.now_seconds();
-                let Some(record) = record.ok().filter(is_idle) else { continue };
-                let Some(repository) = Repository::parse(&record.repository) else { continue };
-                if let Some(upload) = &record.upload {
-                    let file = repository.files_prefix(&record.commit) + &record.path;
-                    bucket.abort_upload(&file, upload).await?;
-                }
-                let pieces = format!(".fetch/{:016x}", record.generation);
-                bucket.erase(&repository.files_prefix(&pieces)).await?;
-                bucket.erase(&key).await?;
-            }
-            Ok(())
-        };
-        match deleting.await {
+        match old_fetches::delete_idle_records(&self.0.bucket).await {
             Err(error) if !has_status(&error, 404) => Err(HubError::unavailable(error)),
             _ => Ok(()),
         }

@@ -24,6 +24,7 @@
 //! | `pulls` | fetching many files: for `adminctl hub pull`, and before a tag moves |
 //! | `stream` | the response to a waiting client |
 //! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
+//! | `old_fetches` | the claims and records of release 0.3 |
 //! | `space`, `uses` | the keeper's work |
 //! | `operator` | the admin API's operations |
 //! | `cleanup` | the worker that rechecks stale tags and cleans up after interrupted fetches |
@@ -34,6 +35,7 @@ mod commits;
 mod documents;
 mod fetch;
 pub(crate) mod lookup;
+mod old_fetches;
 mod operator;
 pub(crate) mod owner;
 mod parts;

@@ -20,6 +20,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::{
     calls::{FileRequest, SpaceClaim},
+    old_fetches::OldFetchClaim,
     parts::{FileFetch, FilePart},
     reader, space,
     state::{HubNode, NO_RESUMING_MICROS, RATE_LIMITS_MAX},
@@ -58,7 +59,7 @@ pub(super) fn copy_file<'a>(
 impl FileTransfer<'_> {
     async fn run(mut self) -> HubResult<()> {
         let FileRequest { repository, commit, file, is_for_pull, .. } = self.request;
-        if self.is_fetched().await? {
+        if self.bucket.fetched_etag(&self.key, file).await?.is_some() {
             return Ok(());
         }
         self.hub.check_writable().await?;
@@ -77,34 +78,35 @@ impl FileTransfer<'_> {
             is_for_pull: *is_for_pull,
         };
         let waiting = || self.admit("it waits for other fetches to make space");
-        let storing = Box::pin(self.store(replaced.as_deref()));
+        let mut old_claim = None;
+        let storing = Box::pin(self.store(replaced.as_deref(), &mut old_claim));
         let outcome = space::with_space(self.hub, claim, &waiting, storing).await;
-        let is_fetched = outcome.is_err() && self.is_fetched().await.unwrap_or(false);
-        // An import or a node of an earlier release may have stored the file during this fetch.
-        let stored = match outcome.is_err() && !is_fetched {
-            true => self.inspect_stored().await.ok().flatten(),
-            false => None,
-        };
-        let intact = stored.and_then(|(etag, is_intact)| is_intact.then_some(etag));
-        let is_done_elsewhere = is_fetched || intact.is_some();
+        let stored_elsewhere = if outcome.is_err() { self.find_intact().await } else { None };
         let upload = self.fetch.progress.borrow().upload.filter(|_| outcome.is_err());
         // After other failures, the next fetch continues the upload.
         if let Some(upload) = upload
-            && (is_done_elsewhere || outcome.as_ref().is_err_and(is_wasted))
+            && (stored_elsewhere.is_some() || outcome.as_ref().is_err_and(is_wasted))
             && let Err(error) = self.bucket.abort_upload(&self.key, &upload.to_string()).await
         {
             tracing::warn!("cannot abort the upload of {}: {error}", self.key);
         }
-        if is_done_elsewhere {
-            return self.publish(intact.as_deref()).await;
+        self.hub.config.counters.stored.fetch_add(outcome.is_ok().into(), Relaxed);
+        let needs_entry = outcome.is_err() || self.bucket.has_older_nodes().await;
+        let etag = stored_elsewhere.map_or(outcome, Ok)?;
+        self.publish(needs_entry.then_some(&etag)).await?;
+        if let Some(claim) = old_claim {
+            claim.release(self.bucket, &etag).await;
         }
-        let etag = outcome?;
-        self.hub.config.counters.stored.fetch_add(1, Relaxed);
-        self.publish(self.bucket.has_older_nodes().await.then_some(&etag)).await
+        Ok(())
     }
 
-    async fn is_fetched(&self) -> HubResult<bool> {
-        Ok(self.bucket.fetched_etag(&self.key, &self.request.file).await?.is_some())
+    /// The file's ETag, if another node or an import has stored it during this fetch.
+    async fn find_intact(&self) -> Option<String> {
+        if let Ok(Some(etag)) = self.bucket.fetched_etag(&self.key, &self.request.file).await {
+            return Some(etag);
+        }
+        let (etag, is_intact) = self.inspect_stored().await.ok()??;
+        is_intact.then_some(etag)
     }
 
     /// Records an `etag` in the commit's list of files, for an object that would not be found
@@ -129,8 +131,13 @@ impl FileTransfer<'_> {
         });
     }
 
-    /// Returns the stored file's ETag.
-    async fn store(&self, replaced: Option<&str>) -> HubResult<String> {
+    /// Returns the stored file's ETag. The caller releases `old_claim` once it has published the
+    /// file.
+    async fn store(
+        &self,
+        replaced: Option<&str>,
+        old_claim: &mut Option<OldFetchClaim>,
+    ) -> HubResult<String> {
         let file = &self.request.file;
         let headers = [(HASH_HEADER, file.content_hash()), (VERIFIED_HEADER, file.content_hash())];
         let has_parts = self.fetch.progress.borrow().parts.len() > 1;
@@ -162,6 +169,7 @@ impl FileTransfer<'_> {
                 FilePart::Missing | FilePart::Loading(_) => unreachable!("all parts are loaded"),
             }
         }
+        *old_claim = Box::pin(OldFetchClaim::take(self.bucket, self.request)).await;
         let condition = replacing(replaced);
         let Some(upload) = self.upload() else {
             let headers = [&headers[..], &[condition]].concat();
