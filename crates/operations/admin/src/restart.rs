@@ -62,8 +62,7 @@ impl Nodes {
         let others =
             join_all(others.into_iter().map(|node| self.send_process_command(node, order))).await;
         let here = self.send_process_command(here, order).await;
-        let all = others.into_iter().chain([here]);
-        all.map(|(node, said)| (node, said.map(drop))).collect()
+        others.into_iter().chain([here]).collect()
     }
 
     pub(crate) async fn restart(&self) -> Vec<(String, NodeOutcome)> {
@@ -133,13 +132,13 @@ impl Nodes {
         (here, names.collect())
     }
 
-    /// Sends a command to a node, and returns the state of its process from before the command.
     async fn send_process_command(
         &self,
         node: String,
         order: ProcessCommand,
-    ) -> (String, Result<ProcessView, String>) {
-        process(self.reports.ask(&node, &NodeQuery::Order(order)).await).await
+    ) -> (String, NodeOutcome) {
+        let (node, reply) = process(self.reports.ask(&node, &NodeQuery::Order(order)).await).await;
+        (node, reply.map(drop))
     }
 }
 

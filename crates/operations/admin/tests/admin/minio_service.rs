@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 const NODES: [&str; 3] = ["http://n1:9000", "http://n2:9000", "http://n3:9000"];
 
 /// Three nodes with a drive each.
+#[derive(Default)]
 struct Three {
     /// How many of the drives may fail.
     failures_left: u32,
@@ -31,6 +32,8 @@ struct Three {
     happened: Mutex<Vec<String>>,
     /// The nodes that objects with reduced redundancy need.
     needed: Mutex<Vec<String>>,
+    /// The node that exits before it replies to a restart.
+    silent: Mutex<Option<usize>>,
 }
 
 impl Three {
@@ -52,6 +55,9 @@ impl Three {
             NodeQuery::Order(ProcessCommand::Restart) => {
                 self.note("restart", node);
                 (*starts, *waits) = (*starts + 1, 3);
+                if *self.silent.lock().unwrap() == Some(node) {
+                    return Err("the connection was closed".to_owned());
+                }
             }
             NodeQuery::Order(ProcessCommand::Stop) => self.note("stop", node),
             NodeQuery::Order(ProcessCommand::CheckRestart) if node == 2 => {
@@ -126,8 +132,7 @@ impl AdminView for Three {
 }
 
 fn cluster(failures_left: u32, lost: Option<usize>) -> (Harness, Arc<Three>) {
-    let (nodes, happened) = (Mutex::default(), Mutex::default());
-    let three = Arc::new(Three { failures_left, lost, nodes, happened, needed: Mutex::default() });
+    let three = Arc::new(Three { failures_left, lost, ..Three::default() });
     let harness = Harness::with_admin(
         |_| {},
         |config| {
@@ -172,6 +177,15 @@ async fn nodes_restart_one_after_the_other() {
     let (harness, three) = cluster(0, None);
     service("action=restart").send(&harness).await.ok();
     assert_eq!(happened(&three), "restart n2, restart n3, restart n1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_exits_before_it_replies_is_waited_for() {
+    let (harness, three) = cluster(1, None);
+    *three.silent.lock().unwrap() = Some(1);
+    let answer = service("action=restart").send(&harness).await;
+    assert!(results(&answer).iter().all(|(_, error)| error.is_empty()), "{answer:?}");
+    assert_eq!(happened(&three), "restart n2, ready n2, restart n3, ready n3, restart n1");
 }
 
 /// If a node does not come back, the remaining nodes are not restarted.
