@@ -119,6 +119,13 @@ impl DiskError {
     pub(crate) const fn did_nothing(&self) -> bool {
         matches!(self.kind, DiskErrorKind::Exhausted) || self.means_corruption()
     }
+
+    /// Makes the error of a sync fence the drive even if its cause is a lack of space, because a
+    /// second sync could succeed without storing the data (INV-DRIVE-FENCE).
+    #[must_use]
+    pub(crate) fn of_sync(self) -> Self {
+        if self.did_nothing() { self } else { Self { kind: DiskErrorKind::Failed, ..self } }
+    }
 }
 
 /// The problems that calls have found on a device since it was opened.

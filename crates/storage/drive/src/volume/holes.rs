@@ -17,7 +17,7 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use crate::{
-    device::{BLOCK_U64, DiskError, DiskErrorKind},
+    device::{BLOCK_U64, DiskError},
     value::Extent,
 };
 
@@ -146,10 +146,7 @@ impl VolumeSet {
     fn sync_all(&self, volumes: BTreeSet<u32>) -> Result<(), DiskError> {
         for volume in volumes {
             match self.sync(volume) {
-                // A failed sync is final, even if it failed for lack of space.
-                Err(error) if !error.did_nothing() => {
-                    return Err(DiskError { kind: DiskErrorKind::Failed, ..error });
-                }
+                Err(error) if !error.did_nothing() => return Err(error.of_sync()),
                 _ => {}
             }
         }

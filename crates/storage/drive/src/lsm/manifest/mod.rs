@@ -268,7 +268,7 @@ impl ManifestStore {
             unlinked => unlinked?,
         }
         if is_any {
-            self.disk.sync_dir(MANIFEST_DIRECTORY)?;
+            self.disk.sync_dir(MANIFEST_DIRECTORY).map_err(DiskError::of_sync)?;
         }
         Ok(())
     }
@@ -321,7 +321,7 @@ impl ManifestStore {
             return Err(ManifestError::Garbled);
         }
         self.disk.rename(TEMPORARY, &path_of(checkpoint.sequence))?;
-        self.disk.sync_dir(MANIFEST_DIRECTORY)?;
+        self.disk.sync_dir(MANIFEST_DIRECTORY).map_err(DiskError::of_sync)?;
         if let Some(last) = self.kept.last_mut() {
             last.volumes = RecordedBlocks::default();
         }

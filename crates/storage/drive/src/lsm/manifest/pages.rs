@@ -197,7 +197,7 @@ impl<'a> PageWriter<'a> {
         }
         refs.patches = self.end_patch(&refs, last.map_or(&[], |(refs, _)| &refs.patches))?;
         if self.wrote {
-            self.file.sync()?;
+            self.file.sync().map_err(DiskError::of_sync)?;
         }
         Ok(refs)
     }

@@ -114,7 +114,7 @@ pub fn store<'a>(
         pages.insert(*number, SegmentPage { slot, bytes, checksum });
     }
     if wrote {
-        file.sync()?;
+        file.sync().map_err(DiskError::of_sync)?;
     }
     Ok(pages)
 }

@@ -9,7 +9,7 @@ use holdfast_types::{
 
 use crate::{
     device::{
-        BLOCK,
+        BLOCK, DiskErrorKind,
         sim::{InjectedFault, SimDisk},
     },
     log::inventory::SegmentUse,
@@ -411,4 +411,21 @@ fn pages_are_read_together_and_lost_alone() {
     assert_eq!(store.unread.pages, (2..7).collect());
     (2..7).for_each(|page| stored.volumes.give(extent(1, page * PAGE + page, 9)));
     assert_eq!(found.volumes, stored.volumes);
+}
+
+/// INV-DRIVE-FENCE. Only the temporary file may be synced again, because each try creates it anew.
+#[test]
+fn a_sync_without_space_is_final() {
+    let random = SeededRandom::new(1);
+    let mut final_syncs = 0;
+    for call in 0.. {
+        let disk = SimDisk::new(1 << 40);
+        let mut store = ManifestStore::create(shared(&disk)).unwrap();
+        disk.plan(call, InjectedFault::Full);
+        let Err(ManifestError::Disk(error)) = store.store(&checkpoint(1, &random)) else { break };
+        let is_final = error.call.contains("sync") && error.path != TEMPORARY;
+        assert_eq!(error.kind == DiskErrorKind::Failed, is_final, "{error}");
+        final_syncs += u32::from(is_final);
+    }
+    assert_eq!(final_syncs, 3, "the pages, the segments and the directory are synced");
 }
