@@ -134,9 +134,6 @@ impl Drive {
             Self { parked: Parked::new(), parts: Parts::new(recover(disk, options, clock)?) };
         drive.parts.core.share_space();
         drive.raise_open_count()?;
-        if drive.parts.core.options.accepts_loss {
-            drive.cover_loss()?;
-        }
         drive.record_corruption();
         drive.flush();
         Ok(drive)
@@ -175,6 +172,10 @@ impl Drive {
         if core.record(&record, true).is_err() {
             let cause = "no log segment for the first batch; is the disk full?".to_owned();
             return Err(DriveFault::Fenced { path, cause });
+        }
+        // The new count lets later openings pass `check_age`, so the floor must be in its batch.
+        if core.options.accepts_loss {
+            self.cover_loss()?;
         }
         self.flush();
         let fenced = self.parts.core.commits.fenced();

@@ -214,8 +214,10 @@ impl ReplayWalk {
         if let Some(found) = begins.find(|(_, number)| *number > end.batch) {
             return Ok(Some(found));
         }
-        let mut suspects: BTreeMap<u32, u64> =
-            self.unrecognized.iter().map(|id| (*id, 0)).collect();
+        // If a segment begins with the header of the next batch, that batch's records are corrupt.
+        let corrupt = self.first.iter().filter(|(_, header)| header.number == end.batch);
+        let whole = self.unrecognized.iter().chain(corrupt.map(|(id, _)| id));
+        let mut suspects: BTreeMap<u32, u64> = whole.map(|id| (*id, 0)).collect();
         suspects.insert(end.segment, end.offset);
         for (id, from) in suspects {
             let Some(file) = self.files.get_mut(&id) else { continue };

@@ -4,11 +4,17 @@ use std::sync::Arc;
 
 use holdfast_drive::{
     Drive, DriveFault, DriveOptions,
-    device::{Access, Disk, sim::SimDisk},
+    device::{
+        Access, Disk,
+        sim::{InjectedFault, SimDisk},
+    },
 };
-use holdfast_types::seam::ManualClock;
+use holdfast_types::seam::{ManualClock, SeededRandom};
 
 use crate::rig::*;
+
+/// The size of a batch's header (docs/internals/format/log.md).
+const HEADER_BYTES: u64 = 96;
 
 /// The file, offset and number of each batch in the log.
 fn batches(disk: &SimDisk) -> Vec<(String, u64, u64)> {
@@ -60,7 +66,7 @@ fn corruption_of_the_last_records_is_lost_memory() {
     };
     let (path, offset, _) = &all[written - 1];
     // One offset in the header, and one in the records.
-    for at in [20, 100] {
+    for at in [20, HEADER_BYTES + 1] {
         let corrupt = disk.fork();
         corrupt.flip_bits(path, offset + at, 1);
         assert!(matches!(open(&corrupt), Err(DriveFault::Amnesic { .. })), "byte {at}");
@@ -69,6 +75,49 @@ fn corruption_of_the_last_records_is_lost_memory() {
     let corrupt = disk.fork();
     corrupt.flip_bits(path, offset + 20, 1);
     assert_eq!(open(&corrupt), Ok(()), "a batch without records loses nothing");
+}
+
+/// INV-LOG-4 for every batch but the last, including the first one of each segment.
+#[test]
+fn corruption_of_any_batch_is_lost_memory() {
+    let (disk, mut rig) = Rig::sim();
+    rig.put("a", 1, b"body").unwrap();
+    rig.reopen();
+    rig.put("b", 2, b"body").unwrap();
+    rig.put("c", 3, b"body").unwrap();
+    let all = batches(&disk);
+    for (path, offset, number) in &all[..all.len() - 1] {
+        for at in [20, HEADER_BYTES + 1] {
+            let corrupt = disk.fork();
+            corrupt.flip_bits(path, offset + at, 1);
+            let opened = Drive::open(Arc::new(corrupt), options(), Arc::new(rig.clock.clone()));
+            assert!(matches!(opened, Err(DriveFault::Amnesic { .. })), "batch {number}, byte {at}");
+        }
+    }
+}
+
+/// A drive that lost power while its loss was accepted stays closed, or refuses old ballots.
+#[test]
+fn an_accepted_loss_raises_the_floor_with_the_open_count() {
+    for call in 0.. {
+        let (disk, mut rig) = Rig::sim();
+        rig.clock.advance_micros(1_000);
+        let open = |accepts_loss| {
+            let options = DriveOptions { opened_before: 2, accepts_loss, ..options() };
+            Drive::open(Arc::new(disk.clone()), options, Arc::new(rig.clock.clone()))
+        };
+        disk.plan(call, InjectedFault::PowerOff);
+        drop(open(true));
+        if !disk.is_off() {
+            assert!(call > 0, "the opening writes");
+            return;
+        }
+        disk.crash(&SeededRandom::new(call));
+        if let Ok(drive) = open(false) {
+            rig.drive = drive;
+            assert!(rig.put("a", 1, b"body").is_err(), "power cut at call {call}");
+        }
+    }
 }
 
 /// INV-MEMBER-3: a drive whose open count is below the one that other nodes remember is refused. A
