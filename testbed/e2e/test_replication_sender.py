@@ -71,6 +71,15 @@ def test_a_copy_keeps_headers_checksums_parts_and_encryption(pair, link, options
     assert "Uploads" not in destination.list_multipart_uploads(Bucket=bucket)
 
 
+def test_a_quota_at_the_destination_stops_no_replica(pair):
+    bucket = pair.new_bucket()
+    replicate(*pair, bucket)
+    pair.destination.adminctl("bucket", "quota", "set", bucket, "1MiB")
+    for size in (2 * MIB, 9 * MIB):
+        pair.source.s3().put_object(Bucket=bucket, Key=str(size), Body=bytes(size))
+    wait_equal(pair.source.s3(), pair.destination.s3(), bucket)
+
+
 def test_a_small_version_and_new_tags_take_one_request_each(pair, link):
     bucket, proxy = link
     at = {"Bucket": bucket, "Key": "counted"}

@@ -17,7 +17,7 @@ use crate::{
     convert::{etag, part_number, set_checksum, upload_id},
     dates::timestamp,
     error::{invalid, s3_error},
-    headers::{conditions, original_headers::OriginalHeaders},
+    headers::{conditions, minio_extensions::is_replica_write, original_headers::OriginalHeaders},
     ops::{
         Gateway,
         copy::{source, source_error},
@@ -45,6 +45,7 @@ pub(crate) async fn upload(
         number: part_number(input.part_number)?,
         length: announced.length,
         checksum: None,
+        is_replica: is_replica_write(&request.headers),
     };
     if announced.checksum.is_none() {
         // Compute a checksum for this part, because the whole object would have no checksum if one

@@ -567,6 +567,8 @@ pub struct PutPart {
     pub checksum: Option<Algorithm>,
     /// The key of an upload with SSE-C.
     pub customer_key: Option<Key>,
+    /// Whether the part belongs to a replica, to which no quota applies.
+    pub is_replica: bool,
 }
 
 /// A part as ListParts shows it.

@@ -141,6 +141,7 @@ impl<'a> VersionFetch<'a> {
                 length: Some(size),
                 checksum: algorithm,
                 customer_key: None,
+                is_replica: true,
             };
             let end = start.saturating_add(size);
             let body = self.read(version, start..end, checksum.clone()).await?;

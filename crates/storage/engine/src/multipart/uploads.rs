@@ -175,14 +175,17 @@ impl Uploads {
         check_kind(state.record(), put.checksum)?;
         let register = at.part(put.number);
         let bodies = &self.sets.at(at.set)?.bodies;
-        check_quota(&self.buckets, &put.bucket, &live, put.length.unwrap_or(0)).await?;
+        let is_replica = put.is_replica || state.record().replica.is_some();
+        if !is_replica {
+            check_quota(&self.buckets, &put.bucket, &live, put.length.unwrap_or(0)).await?;
+        }
         let object_key =
             encrypted::key_of(&self.keys, &at, state.record(), put.customer_key.as_ref()).await?;
         let part = put.number.into();
         let target = BodyTarget { bodies, stamp: at.stamp, register: &register, operation, part };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
-        if put.length.is_none() {
+        if put.length.is_none() && !is_replica {
             check_quota(&self.buckets, &put.bucket, &live, received.size).await?;
         }
         self.buckets.reauthorize(&put.bucket).await?;

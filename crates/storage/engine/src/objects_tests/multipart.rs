@@ -484,7 +484,7 @@ async fn contradictions_are_refused_and_the_upload_stays_open() {
         number: 1,
         length: Some(7),
         checksum: Some(Algorithm::Crc32),
-        customer_key: None,
+        ..PutPart::default()
     };
     let other = engine.store.put_part(put, body(pattern(1, 7))).await;
     assert!(matches!(other, Err(StoreError::InvalidRequest { .. })), "{other:?}");
