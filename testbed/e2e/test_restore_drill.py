@@ -113,7 +113,8 @@ def test_nodes_that_were_started_with_wrong_host_names_return_with_the_old_volum
     live.assert_contents(expected | live.put("new", 100_000))
 
 
-def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form, folder, request):
+@pytest.mark.parametrize("is_from_backup", [True, False])
+def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form, folder, request, is_from_backup):
     """Before that, it has tried to connect, because all copies were taken at once and have a quorum."""
     mirror = Nodes(folder / "mirror", 1, 1)
     request.addfinalizer(lambda: mirror.stop(how=signal.SIGKILL))
@@ -125,7 +126,8 @@ def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form
     command = ["--endpoint", copy.url(0), "replicate", "mirror", "data", f"{mirror.url(0)}/data"]
     run(BIN / "adminctl", *command, env=os.environ | SECRETS | keys)
     mirror.stop(how=signal.SIGKILL)
-    assert copy.admin("backup", "start").returncode == 0
+    if is_from_backup:
+        assert copy.admin("backup", "start").returncode == 0
     copy.accept("--restored")
     mirror.start()
     mirror.wait_healthy()

@@ -49,20 +49,15 @@ impl RestoreDocument {
 pub struct RestoreState<'a>(pub(crate) &'a Moves);
 
 impl RestoreState<'_> {
-    /// Records that the cluster was restored. If its drives were copied during a backup, this ends
-    /// that backup and pauses replication. The caller then adds a separation to the layout. The
-    /// stored document already counts that separation, so adding it does not pause replication.
+    /// Records that the cluster was restored, which pauses replication. If its drives were copied
+    /// during a backup, this also ends that backup.
     ///
     /// # Errors
     /// When a set has no write quorum.
     #[dyn_async]
     pub async fn note_restore(&self) -> Result<(), StoreError> {
-        let is_from_backup = read_progress(&self.0.buckets).await?.backup_until_micros > 0;
-        let separations = self.0.sets.layout().separations();
         let edit = |document: &mut RestoreDocument| {
-            document.is_paused = is_from_backup || document.pauses(separations);
-            // A single node is never separated by a restore.
-            document.separations = separations + u32::from(self.0.sets.layout().nodes.len() > 1);
+            document.is_paused = true;
             document.is_just_restored = true;
         };
         self.edit_restore(&edit).await?;
