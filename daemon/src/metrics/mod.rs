@@ -10,9 +10,8 @@
 //!
 //! A scrape reads memory and `/proc`, and queries each drive of the cluster for its status. It may
 //! also read the bucket list, a move's status and the key ring. Each wait is limited, usually to
-//! [`TIMEOUT`]. Objects are counted in the background, every few minutes while MinIO's pages are
-//! being scraped ([`holdfast_services::usage`]). Abandoned uploads are also counted in the
-//! background.
+//! [`TIMEOUT`]. MinIO's pages also query the usage of the buckets
+//! ([`holdfast_services::usage`]). Abandoned uploads are counted in the background.
 
 mod access;
 mod cluster;

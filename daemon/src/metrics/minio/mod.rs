@@ -13,7 +13,6 @@ use holdfast_admin::Admin;
 use holdfast_engine_api::ObjectStore as _;
 use holdfast_fabric::RemoteNode;
 use holdfast_s3_gateway::activity::buckets::SECONDS_MAX;
-use holdfast_services::usage::Usage;
 use holdfast_types::view::{ClusterView, NodeQuery};
 
 use super::{
@@ -70,7 +69,7 @@ pub async fn of_cluster(sources: &MetricSources, admin: &Admin) -> Vec<MetricFam
     let own = async { of_node(sources, &sources.measure().await) };
     let others = of_peers(sources, &NodeQuery::Metrics);
     let view = admin.health.view();
-    let usage = usage_of(admin);
+    let usage = admin.usage.current_with_age();
     let (buckets, own, others, view, usage) =
         tokio::join!(count_buckets(sources), own, others, view, usage);
     let cluster = |view: Arc<ClusterView>| cluster::families(&view, buckets);
@@ -88,14 +87,9 @@ pub(crate) fn of_buckets(sources: &MetricSources) -> Vec<MetricFamily> {
 /// The bucket page: every node's requests by bucket, and the usage of each bucket.
 pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let others = of_peers(sources, &NodeQuery::BucketMetrics);
-    let (others, usage) = tokio::join!(others, usage_of(admin));
+    let (others, usage) = tokio::join!(others, admin.usage.current_with_age());
     let usage = usage.map(|(usage, _)| usage::of_buckets(&usage)).unwrap_or_default();
     merged(named(sources, usage).chain(of_buckets(sources)).chain(others))
-}
-
-/// The usage of the buckets, and its age in microseconds.
-async fn usage_of(admin: &Admin) -> Option<(Arc<Usage>, u64)> {
-    tokio::time::timeout(TIMEOUT, admin.usage.current_with_age()).await.ok()?
 }
 
 /// The metrics of all other nodes that reply in time.
