@@ -200,7 +200,7 @@ enum AdminCommand {
     Quarantine(QuarantineCommand),
     /// Create or update the buckets, policies, users, groups and access keys that a file lists.
     ///
-    /// Validates the whole file first, and never deletes anything that the file omits. Needs the
+    /// Validates the whole file first, and deletes nothing without --prune. Needs the
     /// root credentials. See docs/provisioning.md for the format.
     Apply(apply::ApplyArgs),
     /// Show how much each bucket contains, and set its quota and handling of keys.

@@ -249,7 +249,7 @@ impl WarmTask {
         }
         let mut gap = (found.unfetched > 0).then(|| {
             let count = found.unfetched;
-            format!("pull-through has not fetched {count} of its files; run `adminctl hub import`")
+            format!("pull-through has not fetched {count} of its files; run `adminctl hub pull`")
         });
         let mut unread = None;
         let mut objects = BTreeMap::new();
