@@ -57,8 +57,9 @@ pub const S3_SIGNED: Target = Target {
 pub const IDENTITY: Target =
     Target { parse: identity::parse, seeds: identity::seeds, memory_mib: 2 };
 
-/// Responses of other servers, the hub's documents, and zip archives.
-pub const REMOTE: Target = Target { parse: remote::parse, seeds: remote::seeds, memory_mib: 2 };
+/// Responses of other servers, the hub's documents, and zip archives. The zip library reserves
+/// memory for the entries that an archive claims to have: up to 16 MiB for 65,535.
+pub const REMOTE: Target = Target { parse: remote::parse, seeds: remote::seeds, memory_mib: 18 };
 
 /// Messages between nodes.
 pub const FABRIC: Target = Target { parse: fabric::parse, seeds: fabric::seeds, memory_mib: 2 };
