@@ -25,9 +25,9 @@ pub const UNSETTLED_SPACE: u8 = 0x83;
 /// First byte of the pending items for settled tombstones. The time of acceptance follows.
 pub const TOMBSTONE_SPACE: u8 = 0x84;
 
-/// The most ranges that a drive records, which is 2 MiB of run blocks. Beyond this, requests for
-/// corrupt keys still fail, but the affected runs are not merged, and a replay that needs those
-/// keys stops.
+/// The most ranges that a drive records. With one run block in each range, they cover 2 MiB. Beyond
+/// this limit, requests for corrupt keys still fail, but the affected runs are not merged, and a
+/// replay that needs those keys stops.
 pub const RANGES_MAX: usize = 256;
 
 /// The first key after all pending items.

@@ -12,7 +12,8 @@
 //!
 //! A drive's *index*, in this module, is the list of all its registers and their entries.
 //!
-//! `corruption` defines the states of a corrupt range: *hidden*, *open* and *filled*.
+//! The module [`crate::corruption`] defines the states of a corrupt range: *hidden*, *open* and
+//! *filled*.
 
 use std::cmp::Reverse;
 
@@ -224,10 +225,10 @@ pub enum MemberRequest {
     Rebuilt(SetEpoch),
     /// -> [`MemberReply::Ranges`]
     Ranges,
-    /// Open the hidden ranges of registers that were recorded under an older epoch than this one.
-    /// Before that, min(W, n - 1) other drives must have adopted this epoch (INV-FILL-1). Safe to
-    /// repeat. Fails as `Overloaded` while the drive is writing a memtable, or is still copying
-    /// those records of the ranges that are provably current. -> `Done`
+    /// Open the hidden ranges of registers that were recorded before the given set epoch. Before
+    /// that, min(W, n - 1) other drives must have adopted this epoch (INV-FILL-1). Safe to repeat.
+    /// Fails as `Overloaded` while the drive is writing a memtable, or is still copying those
+    /// records of the ranges that are provably current. -> `Done`
     Fill(Issue),
     /// Declare open ranges of registers filled, so that their keys count from now on. A range that
     /// has changed since the comparison began is ignored. -> `Done`
@@ -245,7 +246,8 @@ pub enum MemberReply {
     Issued(Issued),
     /// The membership that the drive adopted last.
     Membership {
-        /// The adopted set epoch. It is newer than the document's if a request brought a newer one.
+        /// The adopted set epoch. It can be newer than the epoch of `document`, because the drive
+        /// also learns epochs from requests that carry no document.
         epoch: SetEpoch,
         /// The membership document. Empty if the drive has never received one.
         document: Bytes,

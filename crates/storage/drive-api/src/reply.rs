@@ -45,10 +45,10 @@ pub struct ScanPage {
     /// The ranges of names, in ascending order, in which settled tombstones were left out. For a
     /// name in one of them, the page does not distinguish a tombstone from no entry (INV-LIST-3).
     pub skipped: Vec<Gap>,
-    /// Set when the page ends early. The page then covers the names below this one, even if it has
-    /// no keys.
+    /// The name at which the scan continues, if the page ends early. The page then covers all names
+    /// below this name, even if `keys` is empty.
     pub next: Option<Bytes>,
-    /// The page also covers those versions of the key `next` whose IDs are below this one.
+    /// The page also covers those versions of the key `next` whose IDs are below this ID.
     pub next_version: VersionId,
     /// The XXH3-128 of the keys' [`crate::DigestInput`]. If it is set, `keys` is empty.
     pub digest: Option<[u8; 16]>,
@@ -120,8 +120,8 @@ pub struct DriveFacts {
     pub open_count: u64,
     /// The fdatasync calls since it was opened, to check the budget of one sync for each write.
     pub syncs: u64,
-    /// The number of times since it was opened that its index was discarded, because the index
-    /// failed or differed from the runs. No data is lost by that.
+    /// How many times the drive has discarded its index since the drive was opened. An index is
+    /// discarded if it fails or differs from the sorted runs, and this loses no data.
     pub index_faults: u64,
     /// Its device and file system, boxed to keep replies small.
     pub device: Box<DeviceFacts>,
@@ -141,15 +141,16 @@ pub struct DeviceFacts {
     /// The part of [`DriveFacts::free_bytes`] that is certain to be available for large shards.
     /// `None` from older releases.
     pub volume_free_bytes: Option<u64>,
-    /// Bytes that background work may add to the log without stopping clients' writes. Small shards
-    /// cannot use the free blocks of volumes. `None` from older releases.
+    /// Bytes that background work may add to the log without stopping clients' writes. This is
+    /// reported separately, because small shards are stored in the log and cannot use the free
+    /// blocks of volumes. `None` from older releases.
     pub log_spare_bytes: Option<u64>,
     /// Totals over the drive's objects, which show how much space they take beyond their size and
     /// the usual parity. `None` while the drive is still computing the totals, and from older
     /// releases.
     pub footprint: Option<Footprint>,
-    /// For how long its log or its reads have waited for the device without any completion. `None`
-    /// from older releases.
+    /// How long the drive's log writes or its reads have been waiting without the device completing
+    /// any of them. `None` from older releases.
     pub stalled_micros: Option<u64>,
 }
 

@@ -40,7 +40,8 @@ pub(crate) struct Adopting {
     is_corrupt: bool,
 }
 
-/// The next step of an adoption that got too few holders, when its entry only needs to be readable.
+/// The next step of an adoption that got fewer than `A_v` holders. It is for callers that only need
+/// to read the entry, and so can continue with fewer holders.
 pub(crate) enum Fallback {
     /// The entry is chosen, and every drive that could add a spare shard is offline or full.
     Thin,
@@ -191,7 +192,8 @@ impl Adopting {
         self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
     }
 
-    /// If no drive accepted, the last refusal that named no higher ballot.
+    /// The last refusal whose reason was not a higher ballot. `None` if there was no such refusal,
+    /// or if any drive accepted.
     pub fn refusal(&self) -> Option<Refusal> {
         self.round.refusal.filter(|_| self.round.accepted.is_empty())
     }
@@ -205,7 +207,8 @@ impl Adopting {
     pub fn chosen(self) -> LateReplies {
         let Self { mut round, candidate, is_corrupt, .. } = self;
         if is_corrupt {
-            // Name the holders that the writer's own Settle would have named.
+            // Name every drive that accepted as a holder, even without its shard. The Settle of the
+            // entry's original writer would have named these drives too.
             round.whole = round.accepted;
         }
         LateReplies::settling(round, candidate.version, &candidate.entry, candidate.flagged)

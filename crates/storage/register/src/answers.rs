@@ -2,7 +2,7 @@
 //!
 //! A conditional write may be decided several times, because other writers change the key
 //! meanwhile. An earlier decision can turn out to have taken effect, so the result of every
-//! decision is kept, and the operation that was written selects one.
+//! decision is kept. The caller gets the result of the decision whose operation was written.
 
 use holdfast_types::OperationId;
 

@@ -49,8 +49,9 @@ impl Drives {
 /// its order after some drive may have accepted it ends as [`Failure::Overtaken`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Destination {
-    /// This register, where the entry needs no new rank among the key's versions: the key has no
-    /// others, or the entry keeps its order, or it is a tombstone.
+    /// The register of the given version. This is for an entry that needs no new rank among the
+    /// key's versions, because the key has no other versions, the entry keeps its order, or the
+    /// entry is a tombstone.
     Register(VersionId),
     /// The version `null`, which becomes the latest of the key's versions.
     NullVersion,
@@ -199,10 +200,13 @@ pub struct Settlement {
     pub version: VersionId,
     /// The operation that was chosen.
     pub operation: OperationId,
-    /// The drives known to hold the entry with its shard. These are at least `A_v`, unless drives
-    /// accepted an entry without data of its own while they lacked shards of its parts.
+    /// The drives known to hold the entry with its shard. These are at least `A_v`, with two
+    /// exceptions. An entry without data of its own can have fewer, because drives that lack shards
+    /// of its parts are left out. For an entry that is settled as corrupt (INV-REG-10), drives
+    /// without their shard are included.
     pub holders: HolderMask,
-    /// See [`Candidate::owes_event`]. If so, the Settle must wait until the event is stored.
+    /// Whether the entry's event may still be missing from the feed ([`Candidate::owes_event`]). If
+    /// so, the Settle must wait until the event is stored.
     pub owes_event: bool,
 }
 

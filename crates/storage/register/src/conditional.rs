@@ -249,7 +249,8 @@ impl Conditional {
         VersionWalk::new(Basis::Prepare, self.drives.quorum, &round.answers, ignored, through)
     }
 
-    /// The version that the next Prepare must reach, if replies end too early for the condition.
+    /// The version that the next Prepare must reach, if the replies have too few versions to
+    /// evaluate the condition.
     fn needed_version(&self, round: &ViewRound, ignored: &[OperationId]) -> Option<VersionId> {
         if matches!(self.subject, Subject::Register | Subject::Behind(_)) {
             return None;
@@ -460,9 +461,9 @@ impl Conditional {
         }
     }
 
-    /// Whether an attempt deletes a version, and the register shows that it was never chosen. The
-    /// head alone shows this: no client replaces the tombstone of a version, so a chosen tombstone
-    /// would still be the head.
+    /// Whether an attempt is the deletion of a version, and the register shows that the attempt was
+    /// never chosen. The head is enough evidence: no client replaces the tombstone of a version, so
+    /// a chosen tombstone would still be the head.
     fn is_lost_deletion(&self, head: &Judgement, index: usize) -> bool {
         let own = &self.attempts[index].entry;
         self.subject == Subject::Register

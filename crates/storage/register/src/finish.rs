@@ -63,8 +63,9 @@ impl FailedRounds {
 
     /// Whether the replies to a Prepare show nothing but failed writes since the first of a
     /// writer's `own` ballots. This check does not need the drives' memory. If an entry had been
-    /// chosen, one of the drives would show that entry or its replacement, and a purge would have
-    /// left no entry at all (INV-PURGE-1).
+    /// chosen, one of the drives would show that entry or its replacement, unless the register was
+    /// purged. A purge leaves no entry at all (INV-PURGE-1), so the replies must show at least one
+    /// entry.
     pub(crate) fn explain_all(
         &self,
         quorum: Quorum,
@@ -129,8 +130,8 @@ pub(crate) fn effect(
     }
 }
 
-/// Whether the replies to a Prepare show that a new version was never chosen. This needs no memory,
-/// because only a tombstone removes an entry from a version's register.
+/// Whether the replies to a Prepare show that a new version was never chosen. This check does not
+/// need the drives' memory, because only a tombstone removes an entry from a version's register.
 ///
 /// `seal` is the writer's own tombstone. An adoption replaces an entry's ballot, and so hides
 /// whether the entry was chosen under the earlier ballot. A failed adoption is therefore evidence
@@ -168,8 +169,8 @@ pub(crate) fn is_unchosen(
 }
 
 /// Whether the replies to a Prepare show that the register has the value that it had before the
-/// first of a writer's `own` ballots. This needs no memory: a chosen entry, or whatever replaced
-/// it, would be the head.
+/// first of a writer's `own` ballots. This check does not need the drives' memory: if the writer's
+/// entry had been chosen, that entry or its replacement would be the head.
 ///
 /// `order` is the order of the writer's entry, which is below that first ballot if the entry keeps
 /// an older order. `seal` is the writer's tombstone, which the writer sends only after it has found
@@ -198,13 +199,16 @@ pub(crate) fn is_unchanged_since(
         Judgement::Found(Candidate { entry, .. }) => {
             entry.ballot < *first || is_older(entry.order) || entry.operation == seal
         }
-        // A purge empties the register too, but leaves no older entry on any drive (INV-PURGE-1).
+        // The register would also have no value if the write had been chosen, deleted and purged.
+        // But a purge leaves no older entry on any drive (INV-PURGE-1), so a drive that still holds
+        // the writer's entry rules out a purge.
         Judgement::Absent => answers.iter().any(holds_own),
         Judgement::Unknown { .. } => false,
     }
 }
 
-/// Whether a drive has accepted `operation` only under the ballots that its reply shows.
+/// Whether a drive's reply is certain to show every ballot under which the drive has accepted
+/// `operation`.
 fn has_complete_memory(answer: &Answer, operation: OperationId) -> bool {
     let Answer::View(view) = answer else { return false };
     let mut held = view.registers.values().flat_map(|r| &r.entries);

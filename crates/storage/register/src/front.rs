@@ -22,7 +22,7 @@ pub enum KeyExtent {
     /// The front.
     #[default]
     Front,
-    /// The front, extended so that it ends after this version.
+    /// The front, extended to the first settled and live version that is older than this version.
     Through(VersionId),
     /// One register.
     Only(VersionId),

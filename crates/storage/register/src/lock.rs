@@ -1,10 +1,11 @@
 //! Object lock: the rules for replacing a version that has a retention or a legal hold.
 //!
 //! The coordinator of a conditional write evaluates the lock with [`may_replace`], on the value
-//! that a quorum showed under its promise (INV-LOCK-1). An entry that passes carries a lock record,
-//! even an empty one, as its *mark*. Drives only insist on that mark (INV-LOCK-2). They evaluate
-//! neither the lock nor the time, because a drive that was offline while a hold was lifted would
-//! otherwise refuse the version's deletion forever.
+//! that a quorum showed under its promise (INV-LOCK-1). If that value has a lock record, the entry
+//! that replaces it gets a lock record too, which may be empty. This record is the entry's *mark*.
+//! Drives check only that the mark is present (INV-LOCK-2). They evaluate neither the lock nor the
+//! time, because a drive that was offline while a hold was lifted would otherwise refuse the
+//! version's deletion forever.
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -67,9 +68,9 @@ pub fn may_replace(
     }
 }
 
-/// Adds the mark to the `metadata` with which a move between pools replaces `current`. Returns
-/// `None` if `current` has no lock record, or `metadata` already has one. The version itself stays
-/// protected in the set that owns its key.
+/// Adds the mark to `metadata`, so that a move between pools can replace `current` with an entry
+/// that has this metadata. Returns `None` if `current` has no lock record, or `metadata` already
+/// has one. The version itself stays protected in the set that owns its key.
 #[must_use]
 pub fn marked_over(current: &Entry, metadata: &[u8]) -> Option<Bytes> {
     let needs_mark =

@@ -47,8 +47,9 @@ impl OverwriteCheck {
         self.highest_sent = self.highest_sent.max(ballot);
     }
 
-    /// Records that `count` drives accepted `ballot`. A read quorum includes a holder of every
-    /// chosen entry, and that drive would have refused a lower ballot.
+    /// Records that `count` drives accepted `ballot`. If they are a read quorum, they include a
+    /// holder of every entry that was chosen before this write began. A holder refuses ballots
+    /// below that of its entry, so `ballot` is an upper limit on the ballots of those entries.
     pub(crate) fn note_accepted(&mut self, quorum: Quorum, ballot: Ballot, count: u8) {
         if count >= quorum.read() {
             self.lower_bound_to(ballot);

@@ -89,7 +89,8 @@ impl QuorumRead {
         &self.round.answers
     }
 
-    /// Starts by asking `count` drives, if that is more than R. The first R replies still decide.
+    /// Starts by asking `count` drives, if that is more than R. The read still ends after R replies
+    /// if those are conclusive.
     pub fn start_with(&mut self, count: u8) -> Step<ReadOutcome> {
         let need = self.drives.quorum.read();
         let have = self.order.len() as u8;

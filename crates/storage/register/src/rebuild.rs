@@ -22,8 +22,9 @@ pub struct Indexed {
 ///
 /// The drive needs every entry at or above `settled_here`, because any of them may have been
 /// chosen: an acknowledged write can be below an open one until either is settled. It is not enough
-/// that other drives have settled a higher entry. A reader could query one drive before that write
-/// arrived and this drive afterwards, and would find neither that write nor the previous one.
+/// that other drives have settled a higher entry. A reader could query another drive before the
+/// higher entry arrived there, and this drive after its rebuild. The reader could then find neither
+/// the higher entry nor the entry that it replaced.
 #[must_use]
 pub fn is_lacking(
     shown: impl Iterator<Item = Indexed>,

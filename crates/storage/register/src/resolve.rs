@@ -229,8 +229,9 @@ impl Resolve {
     }
 
     /// Whether to adopt an open head although it has too few shards (INV-REG-10). With `A_v`
-    /// holders it may have been acknowledged, so it can never be given up, and the register would
-    /// stay open. Once settled, it is listed, quarantined and deleted like any corrupt version.
+    /// holders it may have been acknowledged, so it can never be given up. Without this adoption,
+    /// the register would stay open forever. Once settled, it is listed, quarantined and deleted
+    /// like any corrupt version.
     fn settles_as_corrupt(&self, round: &ViewRound, head: &Candidate) -> bool {
         let quorum = self.drives.quorum;
         matches!(self.reach, ResolveMode::Sweep(_))

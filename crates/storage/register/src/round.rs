@@ -78,7 +78,8 @@ impl AcceptRound {
         if entry.data_shards() == 0 { self.accepted.count() } else { self.whole.count() }
     }
 
-    /// The number of drives that hold the entry with its shard, or still may.
+    /// The number of drives that hold the entry with its shard, plus those whose reply is
+    /// outstanding.
     pub fn possible(&self) -> u8 {
         self.whole.count() + self.waiting.count()
     }
@@ -93,7 +94,8 @@ pub(crate) struct LateReplies {
 }
 
 impl LateReplies {
-    /// The state if no entry may be settled. Late replies are recorded, but have no effect.
+    /// The state of a machine that has no entry to settle. Late replies are recorded, but have no
+    /// effect.
     pub fn of(round: AcceptRound) -> Self {
         Self { round, settlement: None }
     }

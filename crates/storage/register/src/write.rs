@@ -1,8 +1,8 @@
 //! [`UnconditionalWrite`]: an unconditional write, which normally takes one round of Accept.
 //!
 //! A failed round leaves *traces* if any drive may have accepted its entry. A reader could adopt
-//! that entry, so the writer cannot simply write again. It *finishes* the write: it sends a Prepare
-//! to learn whether the write took effect (see `finish.rs`).
+//! that entry, so the writer cannot simply write again. The writer *finishes* the write instead: it
+//! sends a Prepare to learn whether the write took effect (see `finish.rs`).
 //!
 //! ```text
 //! start -> Ballot -> Accept on all online drives
@@ -138,8 +138,9 @@ impl UnconditionalWrite {
     }
 
     /// Makes this a client's unconditional write: it succeeds as soon as another such write has
-    /// overwritten it, and it lets others do the same (see [`crate::overwrite`]). Has no effect on
-    /// a version other than `null`, because such versions do not overwrite each other.
+    /// overwritten it. Its ballots are marked, so that the writes that it overwrites can succeed in
+    /// the same way (see [`crate::overwrite`]). Has no effect on a version other than `null`,
+    /// because such versions do not overwrite each other.
     #[must_use]
     pub fn last_writer_wins(self) -> Self {
         let is_null = self.destination.version(Ballot::ZERO).is_null();
@@ -446,9 +447,9 @@ impl UnconditionalWrite {
     /// another coordinator adopted this write, because an adoption keeps the order of the attempt
     /// that lost.
     ///
-    /// This counts even if the other version has been deleted since, because there was then no
-    /// moment during the request at which this write was the latest version. A tombstone has no
-    /// rank, so it is never outranked.
+    /// The result is true even if the other version has been deleted since. In that case too, this
+    /// write was not the latest version at any moment during the request. A tombstone has no rank,
+    /// so it is never outranked.
     fn was_outranked(&self, round: &ViewRound, head: &Candidate) -> bool {
         self.entry.kind != EntryKind::Tombstone
             && outranked(self.drives.quorum, &round.answers, self.version, head.entry.order)
@@ -477,7 +478,8 @@ impl UnconditionalWrite {
                 }
                 self.confirm(round, ballot, head, by_us)
             }
-            // A reader has encoded the version again, which keeps its rank.
+            // The head has this write's order but another operation ID, because a reader has
+            // encoded the version again. The new encoding has the same rank as this write.
             Judgement::Found(head)
                 if !by_us
                     && head.entry.order == self.entry.order

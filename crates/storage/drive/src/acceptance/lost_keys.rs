@@ -1,5 +1,5 @@
-//! Lists the keys that the only drive of a set loses if an operator accepts the loss of its corrupt
-//! ranges (INV-FILL-3).
+//! Lists the keys that are lost if an operator accepts the loss of a drive's corrupt ranges
+//! (INV-FILL-3). This applies to a set with a single drive, where no other drive can refill them.
 //!
 //! A corrupt block's own keys are unreadable, so they are inferred from their *traces*: older
 //! values in other runs, old log records, and the extent headers of shards that no readable
@@ -31,15 +31,18 @@ use crate::{
     volume::{extent::ExtentHeader, volume_path},
 };
 
-/// The most keys that are listed, because they are kept in memory and sent in one response.
+/// The search stops once it has traces of this many keys, because the keys are kept in memory and
+/// sent in one response.
 const NAMES_MAX: usize = 100_000;
 
-/// This many of the newest segments, 1 GiB by default, are searched even if no shard location
-/// points to them, because the locations of their shards may have been in the corrupt block too.
+/// The number of newest log segments that are searched even if no shard location points to them.
+/// The locations of their shards may have been in the corrupt block too. With the default segment
+/// size, they add up to 1 GiB.
 const NEWEST_SEGMENTS: usize = 64;
 
-/// The Bloom filter of operations that readable registers refer to is sized for at most this many,
-/// and then takes 96 MiB. On a drive with more, some lost shards are overlooked.
+/// The most operations that the Bloom filter of `named_operations` is sized for. At this size, the
+/// filter takes 96 MiB. If readable registers refer to more operations, false positives become more
+/// frequent, and the search overlooks some lost shards.
 const OPERATIONS_MAX: u64 = 64 << 20;
 
 const CACHE_BYTES: usize = 1 << 20;

@@ -52,8 +52,8 @@ pub fn tried(offset: u64, read: &[u8]) -> (usize, usize) {
     (at, lost)
 }
 
-/// The most bad blocks that are recorded. Further ones are handled in the same way, but not
-/// counted.
+/// The most bad blocks that are recorded. Further bad blocks are also filled with [`LOST`], but are
+/// not counted.
 const NOTED_MAX: usize = 4096;
 
 /// The known bad sectors and errors of a device. All its files share this.

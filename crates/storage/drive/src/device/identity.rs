@@ -125,8 +125,9 @@ impl Identity {
         found.map(Some).map_err(unreadable)
     }
 
-    /// The identity in the file or its copy, or `None` if both are missing or corrupt. Fails if the
-    /// first intact one of the two was written by a newer release.
+    /// The identity in the file or its copy, or `None` if both are missing or corrupt. The file is
+    /// tried first, and then the copy. Fails if the first with a valid checksum was written by a
+    /// newer release.
     pub(crate) fn load_either(disk: &dyn Disk) -> std::io::Result<Option<Self>> {
         for path in [IDENTITY_FILE, IDENTITY_COPY] {
             let bytes = read_file(disk, path, IDENTITY_BYTES).unwrap_or_default();

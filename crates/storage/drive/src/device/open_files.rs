@@ -27,9 +27,10 @@ use crate::device::{Access, Disk, DiskError, DiskErrorKind, DiskFile};
 pub const OPEN_FILES_MAX: usize = 256;
 
 /// The number of files of one kind that a drive may keep open under this process's descriptor
-/// limit. With sixteen drives and two descriptors for each segment, the segments use half of that
-/// limit. Keeping more files open is better, because a small object in an open segment can be read
-/// without an I/O thread.
+/// limit. The result is 1/64 of the limit, but at least [`OPEN_FILES_MAX`] and at most 16,384. At
+/// 1/64, the log segments of sixteen drives use half of the limit, because each segment has two
+/// descriptors. Keeping more files open is better, because a small object in an open segment can be
+/// read without an I/O thread.
 #[must_use]
 pub fn open_files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);

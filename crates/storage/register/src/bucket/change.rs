@@ -289,7 +289,8 @@ impl<E> BucketChange<E> {
 
     fn on_failure(self, state: BucketStep<E>, error: E, now_micros: u64) -> BucketFlow<E> {
         match state {
-            // The bucket may not be empty, so it stays. Drives learn that from the next request.
+            // The bucket is not known to be empty, so it becomes live again. Drives learn the new
+            // stamp from the next request.
             BucketStep::Spreading(deleting) | BucketStep::Relisting(deleting) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
                 self.enter(BucketStep::Deciding(deleting, outcome, Some(error)))

@@ -9,7 +9,7 @@ use holdfast_types::BucketStamp;
 
 use crate::{command::Failure, decide::Refusal};
 
-/// The bucket of one machine. `E` is the reason why a client's write may not continue.
+/// The bucket stamp of one machine. `E` is the reason why a client's write may not continue.
 #[derive(Clone, Debug)]
 pub struct FollowedBucket<E> {
     stamp: BucketStamp,

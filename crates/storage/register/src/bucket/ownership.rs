@@ -193,7 +193,8 @@ impl Ownership {
         self.window.is_none().then(|| self.clone().remapped(range, (from, to), &[]))
     }
 
-    /// Gives the window to another mover. This ends a freeze, because that mover has to copy first.
+    /// Gives the window to another mover. This ends a freeze, because the new mover must copy the
+    /// keys before it can hand them over.
     #[must_use]
     pub fn taken_over(&self, mover: OperationId) -> Option<Self> {
         let mut next = self.unfrozen().unwrap_or_else(|| self.clone());

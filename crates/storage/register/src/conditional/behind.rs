@@ -23,8 +23,8 @@ pub(super) struct Successors {
     pub(super) newest: Ballot,
 }
 
-/// The version ID just before `anchor`. A front that is extended through this ID ends at `anchor`,
-/// if that version is settled and live.
+/// The version ID just before `anchor`. Newer versions have lower IDs, so a front that is extended
+/// through this ID ends at `anchor`, if `anchor` is settled and live.
 pub(super) const fn before(anchor: VersionId) -> VersionId {
     VersionId(anchor.0 - 1)
 }

@@ -143,8 +143,8 @@ enum UploadStep<T, E> {
     WritingObject {
         until_micros: u64,
     },
-    /// Marks the upload as completed. The object exists even if this fails, and the next request
-    /// that settles the upload will find it.
+    /// Marks the upload as completed. The object exists even if this step fails, and the next
+    /// request that settles the upload will find the object.
     Marking(T),
     Rejecting(E),
     Aborting,

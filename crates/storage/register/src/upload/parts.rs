@@ -17,11 +17,11 @@ use crate::{
 /// The conclusion from all drives' replies about an upload that a completion has frozen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum FreezeStatus {
-    /// These drives have frozen the upload, so their parts are final. A drive that missed the
-    /// freeze could still accept a part that others accepted earlier, and so make it chosen after
-    /// the parts were determined.
+    /// These drives have frozen the upload, so their parts are final. Only these drives are used to
+    /// determine the parts. A drive that missed the freeze could still accept a part that other
+    /// drives accepted earlier, so that the part would be chosen after the parts were determined.
     By(HolderMask),
-    /// Another request treated the completion as timed out, or the upload has ended.
+    /// Another request treated the completion as overdue, or the upload has ended.
     Not,
     /// Too few drives replied, which does not prove that the upload is gone (INV-UPLOAD-5).
     Unheard {

@@ -30,7 +30,8 @@ const OPEN: u8 = 1;
 const COMPLETING: u8 = 2;
 const COMPLETED: u8 = 3;
 
-/// A completion picks ballots for its object only within this time; see [`SETTLE_AFTER_MICROS`].
+/// A completion picks ballots for its object only within this time after it froze the upload; see
+/// [`SETTLE_AFTER_MICROS`].
 pub(crate) const COMPLETE_MICROS: u64 = 20_000_000;
 
 /// The time after which a completion is overdue, and any request may end it. It exceeds
