@@ -1,8 +1,9 @@
 //! [`SPANS`]: which keys an index holds.
 //!
 //! The index has uploads, parts, buckets, documents, the feed and repair records. These are queues
-//! and small tables with few live records, whose runs are full of the records of deleted keys,
-//! which slow scans down. Object registers and shard locations are stored only in the runs.
+//! and small tables with few live records. Scanning them in the runs is slow, because the runs are
+//! full of the records of their deleted keys. Object registers and shard locations are stored only
+//! in the runs.
 
 use crate::value::REPAIR_SPACE;
 

@@ -148,7 +148,8 @@ impl FromIterator<(u32, SegmentUse)> for SegmentMap {
 pub(crate) struct SegmentInventory {
     map: SegmentMap,
     count: usize,
-    /// Empty segments that are not free yet, each with the batch that dropped its last shard.
+    /// Empty segments that are not free yet, each with the batch that dropped its last shard. The
+    /// batch is 0 if the segment was already empty in the manifest, or has never had a shard.
     empty: BTreeMap<u32, u64>,
     /// Share and number of the segments with live shards, except those in `compacted`.
     live: BTreeSet<(u16, u32)>,
@@ -260,7 +261,7 @@ impl SegmentInventory {
             return;
         }
         if let Some(known) = known {
-            // A segment that stays empty keeps the later of the two batches.
+            // If the segment stays empty, it keeps its recorded batch unless `batch` is later.
             let dropped_at = self.empty.remove(&id).unwrap_or(0);
             self.live.remove(&(self.rank(id, &known), id));
             return self.classify(id, &used, dropped_at.max(batch));
@@ -391,8 +392,8 @@ impl SegmentInventory {
         from_start.take_while(|id| *id < ids.end).any(is_sparse)
     }
 
-    /// Excludes a segment from compaction because all its readable shards are being moved. `false`
-    /// makes it a candidate again, after the move was given up.
+    /// Excludes a segment from compaction because all its readable shards are being moved. If the
+    /// move is given up, a call with `is_read_out` unset makes the segment eligible again.
     pub(crate) fn set_compacted(&mut self, id: u32, is_read_out: bool) {
         let Some(used) = self.map.get(id).copied() else { return };
         if is_read_out {

@@ -166,19 +166,22 @@ pub enum Record {
         /// Every key counts as promised at this ballot or higher.
         floor: Ballot,
     },
-    /// Marks these open ranges as filled. The record can also name a hidden range, which is then
-    /// opened and keeps the keys whose values are provably current: see `CorruptRanges::fill`.
+    /// Marks these open ranges as filled. The record can also name a hidden range. Such a range is
+    /// opened instead, and keeps the keys whose values are provably current: see
+    /// `CorruptRanges::fill`.
     Filled(Vec<CorruptRange>),
     /// These filled ranges have no void item left in the runs or the index, and are forgotten.
     Healed(Vec<CorruptRange>),
-    /// Starts the recount of the ranges of shard locations and pending items that are hidden, or
-    /// whose last recount did not finish. All earlier records of their keys become void.
+    /// Starts the recount of corrupt ranges of shard locations and pending items. It covers the
+    /// hidden ranges, and the ranges whose last recount did not finish. All earlier records of the
+    /// keys in these ranges become void.
     Recount {
         /// Whether all pending items are recounted too, hidden or not.
         pending: bool,
     },
-    /// The recount has reached a register. Within the ranges being recounted, the shards that it
-    /// refers to get a reference and count as missing, and its pending items are recreated.
+    /// The recount has reached a register. Each shard that the register refers to gets a reference
+    /// and counts as missing, and the register's pending items are recreated. This affects only the
+    /// shard locations and pending items in the ranges being recounted.
     Named {
         /// The encoded register key.
         register: Bytes,
@@ -373,8 +376,8 @@ impl Record {
     }
 
     /// Reads one record from `input`, which has the remaining records of a batch. `end` is the file
-    /// offset at which those end. Also returns the file offset at which this record, and so its
-    /// inline shard, ends.
+    /// offset at which `input` ends. Also returns the file offset at which the record ends. An
+    /// inline shard is the last part of its record, so it ends at the same offset.
     ///
     /// # Errors
     /// [`CodecError`] when the bytes are not a record.

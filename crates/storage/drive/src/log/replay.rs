@@ -37,7 +37,8 @@ pub struct Replayed {
     pub generation: u64,
     /// The numbers of all segments, in ascending order.
     pub there: Vec<u32>,
-    /// The lengths of the segments that may hold batches after the start. No others were opened.
+    /// The lengths of the segments that may hold batches after the replay's start position. The
+    /// replay opened no other segment.
     pub lengths: BTreeMap<u32, u64>,
     /// The segments in which batches were replayed.
     pub visited: BTreeSet<u32>,
@@ -77,7 +78,8 @@ pub fn replay(
     walk.finish(disk)
 }
 
-/// Reads every record from `start` to the end of the chain, whatever follows it.
+/// Applies every record from `start` to the end of the chain, and returns that end. Unlike
+/// [`replay`], this does not check whether later batches exist.
 pub(super) fn chain_end(
     (disk, files): (&dyn Disk, &Arc<OpenFiles>),
     drive: DriveId,
@@ -341,8 +343,8 @@ impl SegmentReader {
             // Bypasses the page cache, because filling it would cost more than all the rest of the
             // replay.
             self.file.read_medium(start, &mut self.window)?;
-            // A read gives up after many bad sectors. The rest is dropped from the buffer and read
-            // again later, so that it does not count as lost too (INV-LOG-4).
+            // A read gives up after many bad sectors. The part that it did not try is dropped from
+            // the buffer and read later, so that it does not count as lost too (INV-LOG-4).
             let (tried, lost) = tried(start, &self.window);
             self.window.set_len(tried.max(needed as usize));
             self.has_lost |= lost > 0;

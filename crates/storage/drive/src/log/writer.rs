@@ -145,9 +145,10 @@ impl LogWriter {
         }
     }
 
-    /// Appends an empty batch if the log has been idle for a while since a batch with records. If
-    /// those records become corrupt, replay then sees a gap in the chain, and does not mistake it
-    /// for the log's end (docs/internals/drive.md). Corruption of the empty batch loses nothing.
+    /// Appends an empty batch if the last batch had records and the log has been idle for a while.
+    /// If those records become corrupt, replay finds the empty batch after them. It therefore sees
+    /// a gap in the chain, instead of the log's end (docs/internals/drive.md). Corruption of the
+    /// empty batch loses nothing.
     pub(crate) fn append_idle(&mut self, now: u64) {
         let due = self.last.is_some_and(|left| now.saturating_sub(left) >= IDLE_BATCH_MICROS);
         // If the log is full, the next call tries again.

@@ -118,8 +118,9 @@ pub struct BasePage {
 pub struct RemovedKeys {
     /// How many there were.
     pub count: usize,
-    /// The first and last key of each long stretch of removed keys, in ascending order. The first
-    /// key has the count 1, and the last key has the rest of the stretch's length.
+    /// Two elements for each stretch of at least `STRETCH_MIN` consecutive removed keys, in
+    /// ascending order: the first key with the count 1, and the last key with the count of all the
+    /// others. The two counts add up to the stretch's length.
     pub marks: Vec<(Bytes, usize)>,
     /// If the removed keys ended the page early, the first key that the page does not cover.
     pub stopped_at: Option<Bytes>,

@@ -65,7 +65,7 @@ impl LogPosition {
 /// Drive-wide facts that every restart needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DurableFacts {
-    /// How often the drive was opened.
+    /// The number of times that the drive was opened.
     pub open_count: u64,
     /// The set epoch it has adopted.
     pub set_epoch: SetEpoch,

@@ -24,10 +24,11 @@
 //! recount has visited every register. A range is *silent* while it serves nothing: when it is
 //! hidden, and during its recount.
 //!
-//! Normally a drive first copies the older items that are provably current, and then opens the
-//! range *with its intact keys*. Items that are newer than the corrupt block then stay valid, and
-//! only the others become void (INV-FILL-3). Below cluster level 5, a drive that is not alone in
-//! its set voids the whole range with `Fill` or `Recount` instead, as the previous release does.
+//! Normally a drive opens a range *with its intact keys*: items that are newer than the corrupt
+//! block stay valid, and only the others become void (INV-FILL-3). To keep the older items that are
+//! provably current, the drive copies them before it opens the range. Below cluster level 5, a
+//! drive that is not alone in its set voids the whole range with `Fill` or `Recount` instead, as
+//! the previous release does.
 
 mod contested;
 
@@ -121,9 +122,10 @@ impl CorruptRanges {
         self
     }
 
-    /// The log position up to which an item of a hidden range may be outdated although no corrupt
-    /// block hides it. That happens if a merge has dropped the corrupt block, or if the item was
-    /// void before the range was hidden again. Returns 0 if there is no such item.
+    /// The log position up to which the readable items of a hidden range cannot be proven current.
+    /// Such an item may be outdated even if no corrupt block in the runs covers its key. That
+    /// happens if a merge has dropped the corrupt block, or if the item was void before the range
+    /// was hidden again. Returns 0 if neither applies to the range.
     pub(crate) fn unproven_upto(&self, range: &CorruptRange) -> Lsn {
         self.unproven.get(&range.start).copied().unwrap_or(Lsn(0))
     }
@@ -173,7 +175,8 @@ impl CorruptRanges {
         &self.ranges
     }
 
-    /// The ranges of registers and of shard locations. Pending items can always be recomputed.
+    /// The ranges of registers and of shard locations. Ranges of pending items are left out,
+    /// because those items can always be recomputed.
     pub(crate) fn of_data(&self) -> impl Iterator<Item = &CorruptRange> {
         self.ranges.iter().filter(|range| range.start.first() < Some(&REPAIR_SPACE))
     }

@@ -16,8 +16,9 @@
 //! A write into a range drops that range from the cache, unless it leaves a settled tombstone.
 //! Ranges are short, so the next walk has to reread only a few records.
 //!
-//! Removed keys that no merge has dropped yet count as tombstones. Walks that also skip the keys
-//! whose latest version is a delete marker have a cache of their own.
+//! A *removed key* is one whose newest record in a memtable or a run says that it was deleted.
+//! Until a merge drops that record, this module counts it as a tombstone. Walks that also skip the
+//! keys whose latest version is a delete marker have a cache of their own.
 
 use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 
@@ -57,7 +58,8 @@ const DEFERRED_TOMBSTONES_MAX: usize = 16_384;
 /// Buckets whose new tombstones are tracked at once.
 const UNREAD_MAX: usize = 64;
 
-/// Ranges of registers that hold nothing but settled tombstones. In memory only.
+/// Ranges of registers that hold nothing but settled tombstones. The cache for walks that skip
+/// delete markers also covers the keys whose latest version is such a marker. In memory only.
 #[derive(Default)]
 pub(crate) struct DeletedRanges {
     /// The ranges by their start. They do not overlap, and each start and end begins with an
@@ -119,8 +121,8 @@ struct RangeBuilder<'a> {
     current: Option<(Bytes, DeletedRange)>,
 }
 
-/// Whether a register is the settled tombstone of a key without versions. Other tombstones are not
-/// skipped, because readers compare the ballots of all versions of a key.
+/// Whether a register is of version `null`, and its head is a settled tombstone. Tombstones of
+/// other versions are not skipped, because readers compare the ballots of all versions of a key.
 fn is_deleted(register: &[u8], value: &Value) -> bool {
     settled_head(value).is_some_and(|held| held.entry.kind == EntryKind::Tombstone)
         && register.ends_with(&VersionId::NULL.0.to_be_bytes())
@@ -131,12 +133,14 @@ fn settled_head(value: &Value) -> Option<&Held> {
     record.state.head().filter(|held| held.settled)
 }
 
-/// Whether a key's whole front is a tombstone for which [`is_deleted`] holds, or a settled delete
-/// marker with at most an older, settled `null`.
+/// Whether a walk that skips delete markers may skip the key with this `front`, in which `None`
+/// stands for a cut. The front must be either a single tombstone for which [`is_deleted`] holds, or
+/// a single settled delete marker. Beside the marker, the key may have a `null` version that is
+/// settled and older than the marker.
 ///
-/// A marker below a tombstone is not skipped, because that tombstone may be the only sign that a
-/// marker on another drive was deleted (INV-LIST-5). A marker whose version is `null` is not
-/// skipped either, because walks would also skip the tombstone that deletes it.
+/// A marker is not skipped if a newer version of its key is a tombstone. That tombstone may be the
+/// only sign that a marker on another drive was deleted (INV-LIST-5). A marker whose version is
+/// `null` is not skipped either, because walks would also skip the tombstone that deletes it.
 fn is_deleted_key(front: &[(Bytes, Option<Arc<Value>>)]) -> bool {
     if let [(register, Some(value))] = front {
         return is_deleted(register, value);
@@ -243,8 +247,9 @@ impl DeletedRanges {
         self.ranges.range::<[u8], _>((Bound::Included(position), Bound::Unbounded))
     }
 
-    /// The end of the adjoining ranges that start with the one containing `position`. It stops at
-    /// the first end that reaches `limit`.
+    /// Starts at the range that contains `position`, follows the ranges that adjoin it, and returns
+    /// the end of the last one. It stops at the first end that reaches `limit`. `None` if no range
+    /// contains `position`.
     fn jump(&self, position: &[u8], limit: Option<&Bytes>) -> Option<Bytes> {
         let mut end = self.end_before(position).filter(|end| position < &end[..])?;
         for (start, range) in self.starting_at(end) {
@@ -276,7 +281,7 @@ impl DeletedRanges {
         {
             range = DeletedRange { tombstones: range.tombstones + behind.tombstones, ..behind };
         }
-        // Copies, because keys share the buffers of run blocks.
+        // Copy the keys, because they would otherwise keep whole blocks of runs in memory.
         range.end = Bytes::copy_from_slice(&range.end);
         self.insert(Bytes::copy_from_slice(&start), range);
         if self.bytes > RANGES_BYTES_MAX {

@@ -198,8 +198,8 @@ impl Layers {
 
 impl Page {
     /// Adds registers up to the end of a front, and returns `Continue` with the position after that
-    /// key. Returns `Break` when `merged` ends, or with the register at which `entries_left` ran
-    /// out.
+    /// key. Returns `Break(None)` when `merged` ends. Each register from a memtable uses up one of
+    /// `entries_left`, and the first that exceeds this limit is returned in `Break`.
     fn add_until_cut<'a>(
         &mut self,
         merged: impl Iterator<Item = Newest<'a, Arc<Value>>>,

@@ -6,8 +6,10 @@
 //! below the memtables: the sorted runs and the index. An *encoded key* is a register's key without
 //! the version at its end.
 //!
-//! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
-//! record is in the log, it must be applied without waiting for the device.
+//! No result of a single lookup is evicted during a decision, because a record that is in the log
+//! must be applied without waiting for the device. The block cache cannot ensure that, since it may
+//! drop a block at any moment. A lookup of a key's versions does replace the versions that the
+//! previous such lookup cached.
 
 use std::{collections::HashMap, ops::Range};
 

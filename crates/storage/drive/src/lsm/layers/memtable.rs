@@ -50,7 +50,8 @@ pub struct MemtableEntry {
     pub value: Option<Arc<Value>>,
     /// Replies that depend on this entry wait for this batch.
     pub basis: u64,
-    /// Whether no lower layer has the key. Removing it then needs no removal to be stored.
+    /// Whether no lower layer has the key. Deleting the key then drops this entry, and leaves no
+    /// removal.
     pub fresh: bool,
 }
 
@@ -367,8 +368,9 @@ impl Memtable {
     }
 
     /// The estimated CPU time to rebuild the memtable from the log. Changes that undo each other
-    /// take no memory, but do take this time. Every key that was replayed counts as a read from a
-    /// run, so that a long tail is flushed soon after the drive opens.
+    /// take no memory, but do add to this time. Each key that a replay added is charged as a read
+    /// from a run. After a long replay the estimate is therefore high, and the memtable is flushed
+    /// soon.
     #[must_use]
     pub(crate) const fn replay_micros(&self) -> u64 {
         self.replay_micros

@@ -59,9 +59,10 @@ const PAGE_RECORDS: usize = 1024;
 /// times that a request may wait for them.
 pub(crate) const PAGES_MAX: usize = 16;
 
-/// Limits how often a page's budget of removed keys doubles. For a request that cannot end early,
-/// the budget doubles with each page after the first [`PAGES_MAX`]. The request can then pass ten
-/// million removed keys before it reaches its limit on waits for I/O threads.
+/// The most times that a page's *budget* doubles, which is the number of removed keys that the page
+/// may read past. For a request that cannot end early, the budget doubles with each page after the
+/// first [`PAGES_MAX`]. The request can then pass ten million removed keys before it reaches its
+/// limit on waits for I/O threads.
 const BUDGET_DOUBLINGS_MAX: usize = 6;
 
 /// The most shard locations that are kept for Settles, in about 3 MB. A memtable is usually flushed
@@ -174,7 +175,8 @@ pub(crate) struct Layers {
     pending: Arc<Value>,
     /// Ranges that contain only settled tombstones.
     pub deleted: DeletedRanges,
-    /// Ranges that contain only settled tombstones and keys behind delete markers.
+    /// Ranges that contain only settled tombstones and keys whose latest version is a settled
+    /// delete marker.
     marked: DeletedRanges,
 }
 
@@ -294,16 +296,17 @@ impl Layers {
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
     }
 
-    /// Adds a register's pending item if it is that of a new Accept, without building its key.
-    /// Otherwise, this returns `false`, and [`Self::put`] has to add it.
+    /// Adds the pending item of a register's unsettled head to the memtable's queue, which avoids
+    /// building the item's key. Returns `false` during replay, for other kinds of pending items,
+    /// and if the item's time is not the latest. [`Self::put`] then has to add the item.
     pub(crate) fn add_unsettled(&mut self, prefix: PendingPrefix, register: &Bytes) -> bool {
         let Some(time) = prefix.unsettled_time().filter(|_| !self.replaying) else { return false };
         self.looked_up.get_mut().note_write(&[UNSETTLED_SPACE]);
         self.memtable.add_unsettled(time, register)
     }
 
-    /// Removes a register's pending item if it is that of a recent Accept, without building its
-    /// key. Otherwise, this returns `false`, and [`Self::put`] has to remove it.
+    /// Removes a pending item that [`Self::add_unsettled`] has queued, without building its key.
+    /// Returns `false` if the item is not in the queue. [`Self::put`] then has to remove it.
     pub(crate) fn remove_unsettled(&mut self, prefix: PendingPrefix, register: &[u8]) -> bool {
         let Some(time) = prefix.unsettled_time() else { return false };
         self.looked_up.get_mut().note_write(&[UNSETTLED_SPACE]);
@@ -483,7 +486,7 @@ impl Layers {
     /// The value of a key.
     ///
     /// # Errors
-    /// If the key is in a corrupt range, is not in memory, or cannot be read.
+    /// If the key is in a silent range or a corrupt block, is not in memory, or cannot be read.
     #[inline(always)]
     pub fn get(&self, key: &[u8]) -> Result<Found, BaseError> {
         if !self.replaying

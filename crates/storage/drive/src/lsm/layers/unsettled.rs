@@ -3,9 +3,10 @@
 //! Every Accept adds such an item, and its Settle removes it within about 100 ms. Their keys start
 //! with the time of the Accept, so a queue keeps them in order without the memtable's indexes.
 //!
-//! Each queued item has a later time than the one before it, and than all keys of its *space* (the
-//! keys with the same first byte) in the indexes. The memtable keeps that true by moving items from
-//! the front into its indexes.
+//! A *space* is all keys with the same first byte, and these items have a space of their own. Each
+//! queued item has a later time than the one before it, and than every key of that space in the
+//! memtable's indexes. To keep that true, the memtable first moves all queued items up to a key's
+//! time into its indexes whenever it puts such a key there.
 
 use std::{
     collections::VecDeque,
@@ -32,7 +33,7 @@ pub(super) struct UnsettledQueue {
     len: usize,
     /// The latest time of any key of this space that the memtable was given.
     latest: u64,
-    /// The entry of every item.
+    /// The memtable entry that all items share.
     entry: MemtableEntry,
 }
 

@@ -30,9 +30,9 @@
 //! the log from its position on. If the newest is corrupt, the older one and a longer replay
 //! therefore give the same state.
 //!
-//! INV-MANIFEST-2: both manifests share pages and patches, so corruption there affects both. Their
-//! content is then recomputed from the shard locations in the runs, and later manifests do not
-//! reuse the corrupt slots. The scrub reads all pages and patches.
+//! INV-MANIFEST-2: both manifests share pages and patches, so corruption there affects both. The
+//! lost content is then recomputed from the shard locations in the runs, and later manifests do not
+//! refer to the corrupt pages and patches. The scrub reads all pages and patches.
 
 mod format;
 #[cfg(test)]
@@ -278,8 +278,8 @@ impl ManifestStore {
     fn unlink_stale(&mut self) -> Result<(), DiskError> {
         let newest = self.kept.last().map_or(0, |kept| kept.sequence);
         while let Some(&sequence) = self.stale.last() {
-            // A damaged file may be impossible to remove. That matters only if it has the highest
-            // number, because it would take effect if it became readable again.
+            // A damaged file may be impossible to remove. That matters only if its number is above
+            // those of the retained manifests, because it would take effect if it became readable.
             let is_harmless = |error: &DiskError| {
                 error.means_corruption() && (error.is_not_found() || sequence < newest)
             };
@@ -355,7 +355,8 @@ impl std::fmt::Debug for ManifestStore {
     }
 }
 
-/// The newest intact manifest, without its pages. It must be of `drive`, if that is known.
+/// The newest intact manifest, without its pages. If `drive` is given, the manifests of other
+/// drives are skipped.
 pub(crate) fn newest_readable(disk: &dyn Disk, drive: Option<DriveId>) -> Option<Checkpoint> {
     list(disk).ok()?.into_iter().rev().find_map(|sequence| {
         let bytes = read_file(disk, &path_of(sequence), u64::MAX).ok()?;

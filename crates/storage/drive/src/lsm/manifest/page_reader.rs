@@ -143,7 +143,8 @@ fn read_pages(
     Ok(())
 }
 
-/// Adds the changes in the patch of manifest `sequence` to the pages not rewritten since then.
+/// Decodes the patch that manifest `sequence` added, and appends each change to its page's
+/// `changes`. Pages that were rewritten after that manifest are skipped.
 fn decode_patch(sequence: u64, bytes: &[u8], volumes: &mut OpeningPages) -> Result<(), CodecError> {
     let mut input = Reader::new(bytes);
     while input.remaining() > 0 {

@@ -36,8 +36,9 @@ pub(super) const PAGE_LEAVES: usize = PAGE_BYTES / LEAF_BYTES;
 /// A page with more changed ranges than this, about 3 KiB of patch, is rewritten.
 pub(super) const CHANGES_MAX: usize = 1024;
 
-/// A page is rewritten after it has been patched for one to two times this many manifests. The age
-/// varies by page, so that they are not all rewritten at once.
+/// A page is rewritten once its first patch reaches a certain age, counted in manifests. That age
+/// is between this number and its double. It varies by page, so that the pages are not all
+/// rewritten at once.
 const PATCHED_FOR: u64 = 32;
 
 /// The content of a page before any patch is applied.

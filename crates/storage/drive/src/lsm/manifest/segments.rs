@@ -73,7 +73,7 @@ impl SegmentPage {
 }
 
 /// Durably writes the groups that differ from the last of the `kept` tables, or whose slots are in
-/// `unread`, the corrupt slots that [`load`] found. A short table needs no pages.
+/// `unread`, the corrupt slots that [`load`] or the scrub found. A short table needs no pages.
 ///
 /// # Errors
 /// When the device fails.
