@@ -78,8 +78,8 @@ pub enum DriveFault {
         /// The problem that was found in it.
         cause: String,
     },
-    /// A write or sync failed, so the content of the medium is unknown, or the log had no segment
-    /// for the records of the opening.
+    /// A write or sync failed, so the content of the medium is unknown. Opening also returns this
+    /// fault if the log has no segment for the records that it has to write.
     #[error(
         "drive {path} is fenced: {cause}; check the device and restart its node, or replace the \
          drive"

@@ -1,8 +1,8 @@
 //! [`RealDisk`]: a drive's directory on a Linux file system.
 //!
 //! An [`Access::Direct`] file has two descriptors: one with `O_DIRECT` for aligned writes and reads
-//! from the medium, and a cached one with `POSIX_FADV_RANDOM` for everything else. They see the
-//! same data, even if a small read has prefetched its surroundings, because the kernel drops the
+//! from the medium, and a cached one with `POSIX_FADV_RANDOM` for everything else. Both descriptors
+//! see the same data, even if a small read has prefetched its surroundings. The kernel drops the
 //! cached pages before and after a direct write, and the drive reads only ranges that are
 //! completely written.
 //!
@@ -73,9 +73,9 @@ pub struct RealDisk {
 #[derive(Debug)]
 struct Device {
     root: PathBuf,
-    /// The path that reaches the directory through its open descriptor. All I/O uses this path, so
-    /// that writes cannot go to the bare mount point, and be acknowledged, if the file system is
-    /// detached from `root`.
+    /// The path that reaches the directory through its open descriptor. It is the same as `root` if
+    /// there is no `/proc`. All calls of [`RealDisk`] use this path. If they used `root` after the
+    /// file system was detached, writes would go to the bare mount point and still be acknowledged.
     held: PathBuf,
     /// Owns the descriptor that `held` goes through, and so must live as long as `held` is used.
     claim: Arc<DirectoryLock>,
@@ -86,8 +86,8 @@ struct Device {
     file_system: u64,
 }
 
-/// Combines a device number with the kernel's random boot ID, which the containers and processes
-/// of one machine share.
+/// An ID for the file system with the device number `device`. It includes the kernel's random boot
+/// ID, so it differs between machines, but not between the containers and processes of one machine.
 fn file_system_id(device: u64) -> Option<u64> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let boot = u64::from_str_radix(boot.replace('-', "").get(..16)?, 16).ok()?;
@@ -291,8 +291,8 @@ impl Disk for RealDisk {
     fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
         let synced = match File::open(self.at(directory)) {
             Ok(dir) => dir.sync_all(),
-            // Renames must still become durable, so sync the file system through the lock's
-            // descriptor.
+            // No descriptor is left to open the directory. Renames must still become durable, so
+            // sync the file system through the lock's descriptor.
             Err(error) if is_exhausted(&error) => self.device.claim.sync_file_system(),
             Err(error) => Err(error),
         };
@@ -338,9 +338,9 @@ struct RealFile {
 }
 
 /// A small read of a segment or volume prefetches the aligned range of this size around it, because
-/// records that were written together are often read together. For the device this is still one
-/// read, a few microseconds longer. Sorted runs are not prefetched, because neighbouring blocks
-/// hold other keys.
+/// records that were written together are often read together. The device still does only one read,
+/// which takes a few microseconds longer. Sorted runs are not prefetched, because neighbouring
+/// blocks hold other keys.
 const AROUND_BYTES: u64 = 32 << 10;
 
 /// The unit of `st_blocks`.

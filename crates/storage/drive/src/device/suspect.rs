@@ -12,9 +12,10 @@
 //! ```
 //!
 //! The threshold for *calm* is lower than that for *slow*, so that a borderline drive does not
-//! flap. A drive is never slow in a window in which all its siblings were idle, which is common on
-//! a quiet node. Time spent in the drive's queues is not measured, so a drive does not become
-//! suspect just because it gets more requests.
+//! flap. If no sibling completed a call in a window, there is no median to compare with, and the
+//! drive counts as calm unless it hangs. Such windows are common on a quiet node. Time spent in the
+//! drive's queues is not measured, so a drive does not become suspect just because it gets more
+//! requests.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -34,7 +35,8 @@ const SLOW_FACTOR: u64 = 8;
 /// A drive is calm up to this multiple of its siblings' median latency.
 const CALM_FACTOR: u64 = 3;
 
-/// A latency up to this is never slow, because hedged reads hide it.
+/// A latency up to this is never slow, because readers hide it by also reading from another drive
+/// (hedged reads). A latency up to half of this is always calm.
 const SLOW_MICROS_MIN: u64 = 40_000;
 
 /// A drive hangs if one call has been in progress for this long, regardless of its siblings.
@@ -43,7 +45,8 @@ const HANG_MICROS: u64 = 2_000_000;
 /// The number of consecutive slow windows that make a drive suspect.
 const WINDOWS_IN: u8 = 3;
 
-/// The number of calm windows, with no slow one between them, that make it healthy again.
+/// The number of calm windows, with no slow one between them, that make a suspect drive healthy
+/// again.
 const WINDOWS_OUT: u8 = 5;
 
 /// The percentile of call durations that is taken as a window's latency.
@@ -73,7 +76,7 @@ impl Latency {
     }
 }
 
-/// Whether one drive is suspect, and how close that is to changing.
+/// Whether one drive is suspect, and how many windows have counted towards the opposite state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Suspicion {
     /// Whether the drive hangs or is much slower than its siblings.

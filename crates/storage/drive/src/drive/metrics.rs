@@ -20,8 +20,9 @@ pub struct DriveMetrics {
     pub errors: u64,
     /// The number of files that can still be created; `None` if only space limits them.
     pub free_inodes: Option<u64>,
-    /// The number of bytes that hold no live data, but that become usable for some objects only
-    /// after other data has been moved.
+    /// The number of unused bytes that the file system gets back only after live data has been
+    /// moved. These are the dead bytes of log segments and, if holes cannot be punched, the free
+    /// blocks of volumes.
     pub stranded_bytes: u64,
     /// Requests that wait for a lookup or for space.
     pub waiting: u64,
@@ -53,7 +54,7 @@ pub struct LsmMetrics {
     pub runs: u64,
     /// Their bytes on the drive.
     pub run_bytes: u64,
-    /// The bytes of memory that the runs occupy.
+    /// The bytes of memory for the runs' block indexes, Bloom filters and cached blocks.
     pub cached_bytes: u64,
 }
 

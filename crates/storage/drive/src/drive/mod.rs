@@ -91,15 +91,16 @@ impl Drive {
 
     /// Processes a request, now or as soon as the data that it needs is in memory. `done` gets the
     /// reply at once, or from the thread that flushes the batch on which the reply depends, or from
-    /// a [`ReadJob`].
+    /// a [`ReadJob`]. If the drive's owner defers replies, a reply may also wait until the owner
+    /// sends it.
     pub fn handle(&mut self, request: DriveRequest, done: Completion) {
         let deadline = self.parts.core.micros().saturating_add(limits::CALL_MICROS);
         self.handle_by(&mut PreparedRequest::new(request), deadline, done);
     }
 
     /// As [`Self::handle`], for a request that may have been prepared at any earlier time. The
-    /// caller drops it afterwards, and must not pass it again. A request that still waits at
-    /// `deadline` on the monotonic clock is not carried out.
+    /// caller drops the request afterwards, and must not pass it again. A request that still waits
+    /// at `deadline` on the monotonic clock is not carried out.
     pub fn handle_by(&mut self, request: &mut PreparedRequest, deadline: u64, done: Completion) {
         self.parked.request(&mut self.parts, request, done, deadline);
     }
@@ -195,8 +196,9 @@ impl Drive {
         }
     }
 
-    /// Writes all pending batches on this thread. Opening and tests use this, and so does a
-    /// shutdown, so that no Settle is lost.
+    /// Writes all pending batches on this thread. Opening and tests use this. A shutdown uses it
+    /// too, because a Settle gets its reply before its record is durable, and the record would
+    /// otherwise be lost.
     pub fn flush(&mut self) {
         self.parts.core.log.mark_urgent();
         while let Some(job) = self.take_batch() {
@@ -206,7 +208,8 @@ impl Drive {
     }
 
     /// Starts a checkpoint, which writes the memtable out as a run, unless one is in progress. The
-    /// drive does this by itself when one is due, but tests and shutdowns may call it at any time.
+    /// drive starts a checkpoint by itself when one is due, but tests and shutdowns may call this
+    /// method at any time.
     pub fn begin_checkpoint(&mut self) {
         self.parts.lsm.begin_checkpoint(&mut self.parts.core);
     }
@@ -276,7 +279,8 @@ impl Drive {
     /// not hidden.
     ///
     /// # Errors
-    /// The first such block, or a corrupt part of a run that no merge has removed yet.
+    /// The first block that belongs to two shards, or a corrupt part of a run that no merge has
+    /// removed yet.
     pub fn audit_claims(&self) -> Result<(), String> {
         audit::claims(&self.parts.core.table)
     }

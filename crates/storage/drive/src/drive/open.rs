@@ -74,8 +74,8 @@ impl Drive {
         Self::format_as(disk, identity, options, Standing::Counting)
     }
 
-    /// As [`Self::format`], with a given stage in joining a set, for example for a drive that joins
-    /// an existing set.
+    /// As [`Self::format`], but `standing` says whether the drive starts as joining, rebuilding or
+    /// counting. This is needed for a drive that joins an existing set.
     ///
     /// # Errors
     /// [`DriveFault::Formatted`]; when the device fails.
@@ -279,9 +279,10 @@ fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
 }
 
 /// The drive's initial memory of promises and Accepts. After a restart, the memory is complete only
-/// from `now` on. The drive can then deny having accepted an operation only if the operation began
-/// after `now` by more than the clock skew. A founding drive of a set has forgotten nothing at its
-/// first opening, so it can deny any operation at once.
+/// from `now` on. The drive can then state that it never accepted an operation only if the
+/// operation began after `now` by more than the clock skew. The exception is the first opening of a
+/// drive that was formatted with its set. That drive has forgotten nothing, so its memory is
+/// complete for all operations.
 fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
     let memory = Promises::new(facts.floor.max(facts.ceiling), now);
     let is_new = open_count == 1 && facts.standing == Standing::Counting;

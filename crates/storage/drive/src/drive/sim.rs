@@ -335,7 +335,8 @@ impl SimDrive {
         false
     }
 
-    /// Overwrites the operation's shard, unknown to the drive. Returns whether the shard existed.
+    /// Overwrites the operation's shard on the disk, without notifying the drive. Returns whether
+    /// the shard existed.
     pub fn lose_shard(&mut self, operation: OperationId) -> bool {
         let had_shard = self.has_shard(operation);
         for span in self.spans(operation) {

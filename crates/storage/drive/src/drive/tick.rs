@@ -1,9 +1,9 @@
 //! Runs the components in `maintenance`. This module collects their jobs for the I/O threads,
 //! delivers the outcomes, and runs the steps that may have to wait for a lookup.
 //!
-//! A *tick* is one call of the drive's maintenance timer, which fires five times a second. A
-//! request is *parked* when it is set aside until its data is in memory or the log has another
-//! segment.
+//! A *tick* is one call of [`Drive::tick`], which the drive's maintenance timer makes five times a
+//! second. A request is *parked* when it is set aside until its data is in memory or the log has
+//! another segment.
 
 use std::sync::Arc;
 

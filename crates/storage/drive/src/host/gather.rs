@@ -132,12 +132,13 @@ pub struct PendingReplies {
     complete: oneshot::Receiver<()>,
     /// The drive of each request; `None` once the caller has its reply.
     waiting: Vec<Option<DriveId>>,
-    /// A request's permits are released when the caller takes its reply or drops this, so a hung
-    /// drive holds no more than its own share (INV-ACTOR-2).
+    /// A request's permits are released when the caller takes its reply or drops this value. A hung
+    /// drive therefore does not hold the permits of the batch's requests to other drives
+    /// (INV-ACTOR-2).
     permits: Option<BatchPermits>,
     until: Instant,
-    /// When to next return the replies that have arrived, without waiting for the rest.
-    /// `check_interval` is the interval from then to the following check.
+    /// The time of the next *check*. A check returns the replies that have arrived, without waiting
+    /// for the rest. The following check comes `check_interval` later.
     check_at: Instant,
     check_interval: Duration,
 }

@@ -21,8 +21,8 @@ use crate::volume::read::Medium;
 /// drive's share of a page cache.
 const SLOTS: usize = 1 << 16;
 
-/// Reads shorter than this always use the page cache, because neighbouring ranges share their
-/// blocks.
+/// Reads shorter than this always use the page cache, because reads of neighbouring small ranges
+/// often need the same blocks.
 const DIRECT_BYTES_MIN: u64 = 512 << 10;
 
 /// A direct read is fast from 1 GB/s on. Local NVMe drives exceed that, and SATA cannot.

@@ -3,8 +3,9 @@
 //!
 //! An index's *certificate* is the log position up to which the index is complete. The index
 //! becomes *trusted* when it is opened with a certificate at or after the manifest's log position,
-//! or when it has been rebuilt from the runs. It stops being trusted after any [`IndexError`], or
-//! if a sample differs from the runs. While no index is trusted, the runs serve all scans.
+//! or when it has been rebuilt from the runs. It stops being trusted after any [`IndexError`], if a
+//! sample differs from the runs, or if it may contain void records. While no index is trusted, the
+//! runs serve all scans.
 //!
 //! A checkpoint makes its run durable, *feeds* it to the index ([`IndexKeeper::apply`]), stores the
 //! manifest, and then drops the memtable. The index is therefore never behind the runs that serve
@@ -98,8 +99,7 @@ impl IndexBackend {
 struct LateRuns {
     /// The queued runs, oldest first. `None` if no index is being opened or rebuilt.
     awaited: Option<Vec<(Arc<Run>, Lsn)>>,
-    /// The newest run. It may not be in the run set yet, so a rebuild that starts now could miss
-    /// it.
+    /// The newest run. It may not be in the run set yet, so each rebuild begins by queueing it.
     last: Option<(Weak<Run>, Lsn)>,
 }
 
@@ -147,8 +147,9 @@ impl IndexKeeper {
     }
 
     /// Opens and verifies the stored index, which reads all of it, and feeds it the queued runs.
-    /// `position` is the last log position of the manifest's runs. Returns `false` if the index is
-    /// damaged or is behind `position`, and so needs a rebuild.
+    /// `position` is the last log position of the manifest's runs. Returns `false` if the index
+    /// cannot be used, for example because it is missing, damaged or behind `position`. It then
+    /// needs a rebuild, unless the backend is off.
     pub fn open(&self, position: Lsn) -> bool {
         let opened = self.backend.open().and_then(|index| match index.certified() {
             Some(certified) if certified >= position => {

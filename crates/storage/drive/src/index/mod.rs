@@ -143,7 +143,8 @@ pub trait MetaIndex: Send + Sync {
     /// `limit.min(SCAN_PAGE_MAX)`, in key order.
     ///
     /// # Errors
-    /// As [`Self::put`], also when the store returns keys out of order or out of range.
+    /// As [`Self::put`]. It is also an error if the underlying database returns keys out of order
+    /// or out of range.
     fn scan(
         &self,
         start: &[u8],

@@ -109,8 +109,9 @@ impl Digest {
     }
 }
 
-/// The checksum at the end of a record. This does not verify it: the caller has done so, or the
-/// digest is later compared with a certificate.
+/// The checksum at the end of a record. This function does not verify the checksum. Either the
+/// caller has verified it, or a wrong checksum is detected later, when the digest is compared with
+/// a certificate.
 fn stored_checksum(record: &[u8]) -> u128 {
     record.last_chunk::<CHECKSUM_BYTES>().map_or(0, |sum| u128::from_be_bytes(*sum))
 }

@@ -176,8 +176,8 @@ impl SimDisk {
         self.shared.state.lock().reads
     }
 
-    /// Injects `fault` after `calls` more calls that change or sync something; 0 means the next
-    /// one.
+    /// Injects `fault` after `calls` more calls that change or sync something. With 0, the next
+    /// such call gets the fault.
     pub fn plan(&self, calls: u64, fault: InjectedFault) {
         let mut state = self.shared.state.lock();
         state.fault = Some((state.calls + calls, fault));
@@ -213,8 +213,8 @@ impl SimDisk {
         self.shared.state.lock().capacity = capacity;
     }
 
-    /// Makes every call hang until [`Self::resume`]. In a simulation, calls cannot block, so only
-    /// the disk's [`Delay`] hangs.
+    /// Makes every blocking call hang until [`Self::resume`]. Non-blocking reads miss the page
+    /// cache meanwhile. In a simulation, calls cannot block, so only the disk's [`Delay`] hangs.
     pub fn hang(&self) {
         self.shared.state.lock().hung = true;
     }
@@ -318,9 +318,9 @@ impl SimDisk {
         Ok(state)
     }
 
-    /// As [`Self::enter`], for a call that changes something, with any planned fault. A power cut
-    /// is returned as `Some(error)` inside `Ok`, so that the caller can apply its change before it
-    /// fails. Any other fault is an `Err`.
+    /// As [`Self::enter`], for a call that changes something. Also injects the fault that is
+    /// planned for this call, if there is one. A power cut is returned as `Some(error)` inside
+    /// `Ok`, so that the caller can apply its change before it fails. Any other fault is an `Err`.
     fn enter_change(
         &self,
         call: &'static str,

@@ -84,7 +84,7 @@ impl DriveParts {
 
     /// Stops the threads and flushes the log. Blocks, and does so forever if the device hangs.
     pub async fn close(self) {
-        // Close this first, so that queued reads get their errors even if a write hangs.
+        // Close the read pool first, so that queued reads get their errors even if a write hangs.
         self.reads.close();
         self.io.close_and_join().await;
         self.reads.close_and_join().await;
@@ -125,9 +125,10 @@ pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 /// 20 % more on the caller's thread.
 const IN_PLACE_MAX: usize = 4;
 
-/// A caller verifies the shards and searches the runs for at most this many of its requests to a
-/// drive, which is as many as the purger sends. This limits how long a large batch holds up the
-/// caller's other work, and how many blocks a queued batch keeps in memory.
+/// Before it takes the lock, a caller verifies the shards of its requests and searches the runs for
+/// their keys. It does so for at most this many requests to a drive, which covers a whole batch of
+/// the purger. The limit bounds how long a large batch holds up the caller's other work, and how
+/// many blocks a queued batch keeps in memory.
 const SEARCHED_MAX: usize = 128;
 
 /// A shared handle to a running drive.
@@ -141,7 +142,8 @@ pub struct DriveHandle {
 #[derive(Default)]
 struct ActorQueue {
     len: AtomicUsize,
-    /// The arrival time of the first health check since a batch last left the queue, or else 0.
+    /// The arrival time of the first health check (a `Facts` request) since a batch last left the
+    /// queue. It is 0 if no health check has arrived since then.
     checked_micros: AtomicU64,
 }
 
@@ -157,7 +159,7 @@ struct SharedDrive {
 }
 
 impl SharedDrive {
-    /// Does the work on requests that needs no lock.
+    /// Prepares requests, which is the part of their processing that needs no lock.
     fn prepare(&self, requests: impl IntoIterator<Item = (DriveRequest, Completion)>) -> Prepared {
         let prepare = |(request, done)| (PreparedRequest::new(request), Some(done));
         let mut prepared: Prepared = requests.into_iter().map(prepare).collect();
@@ -284,8 +286,8 @@ impl DriveHandle {
     /// Processes requests on the caller's thread, which saves two thread switches.
     ///
     /// # Errors
-    /// Returns the requests, to be queued for the actor, if another thread works on the drive or
-    /// waits for it, or if the requests may take long.
+    /// Returns the requests, to be queued for the actor, if another thread holds the drive's lock,
+    /// if earlier requests are still queued, or if the requests may take long.
     pub fn try_handle<R>(&self, requests: R, deadline: u64) -> Result<(), QueuedRequests>
     where
         R: AsRef<[(DriveRequest, Completion)]> + IntoIterator<Item = (DriveRequest, Completion)>,
@@ -365,7 +367,7 @@ struct DriveCell {
     me: Weak<SharedDrive>,
     /// Whether the log's thread is writing a batch or is about to check for one.
     is_writing: bool,
-    /// Whether this turn has set `is_writing`, and has to wake that thread after unlocking.
+    /// Whether this turn has set `is_writing`, and has to wake the log's thread after unlocking.
     wakes_log: bool,
     /// The callback that waits for the parts. While it is set, no new work is started.
     releasing: Option<Released>,
@@ -467,7 +469,8 @@ impl DriveCell {
     }
 
     /// Starts the work that the drive has ready: lookups, urgent jobs for the log, and the next
-    /// batch. For a drive that is being released, it only hands the parts over if it can.
+    /// batch. If the drive is being released, this starts no work. Instead it passes the parts to
+    /// the `releasing` callback, unless the log's thread is still writing.
     fn pump(&mut self) {
         if self.releasing.is_some() {
             return self.hand_out_if_idle();
@@ -507,7 +510,7 @@ impl DriveCell {
             self.with_drive("making a batch", Drive::take_batch).flatten()
         };
         self.is_writing = job.is_some();
-        // After a batch, the turn that delivers its outcome starts the other work.
+        // If there is a batch, `batch_written` starts the drive's other work afterwards.
         if !self.is_writing {
             self.pump();
         }

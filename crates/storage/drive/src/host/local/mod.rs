@@ -36,9 +36,10 @@ use crate::host::{
 /// of a call's deadline.
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
-/// An actor counts as hung if it takes no batch for this long. A sender whose reply is late sends
-/// the drive a health check every 0.5 s, so the sender learns of the hang 3 s after its request, as
-/// it does for a hung device.
+/// An actor counts as hung if it takes no batch for this long. While a reply is late, the sender of
+/// the request sends the drive a health check every 0.5 s. The first check starts this timer, so
+/// the sender learns of the hang 3 s after its request. Detecting a hung device takes the same
+/// time.
 const ACTOR_STALL_MICROS: u64 = 2_400_000;
 
 /// The error message for a request that was not admitted in time.
@@ -199,7 +200,8 @@ impl LocalNode {
 }
 
 /// Whether a drive has several requests in the batch. This takes quadratic time, so the batch must
-/// be short. A batch about one key has only one request for each drive.
+/// be short. The result is usually false for a batch about a single key, which has one request for
+/// each drive.
 fn repeats_a_drive(batch: &[(DriveId, DriveRequest)]) -> bool {
     (1..batch.len()).any(|at| batch[..at].iter().any(|(drive, _)| *drive == batch[at].0))
 }

@@ -30,8 +30,8 @@ use crate::{
 };
 
 /// While this many reads of a drive have missed the page cache and are unfinished, further reads go
-/// straight to the I/O threads. A miss may start I/O, which would block the reader's thread once a
-/// hung device's queue is full (INV-ACTOR-1).
+/// straight to the I/O threads. Even a non-blocking read may start I/O when it misses the cache.
+/// Once a hung device's queue is full, starting I/O would block the reader's thread (INV-ACTOR-1).
 const CACHE_MISSES_MAX: usize = 4;
 
 /// The longest chunk of a read that needs several chunks. Such a read keeps three chunks in memory

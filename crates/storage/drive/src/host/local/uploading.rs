@@ -31,8 +31,9 @@ use crate::{
 /// A drive that accepts no data for this long is lost.
 const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 
-/// The interval at which a waiting upload checks whether it can give a drive up earlier. It can if
-/// the device hangs, another target has written all its data, and [`are_few`] agrees.
+/// The interval at which a waiting upload checks whether it can give a drive up before [`PROGRESS`]
+/// has passed. It can if the drive's device hangs, some target has written all the data that it was
+/// sent, and few enough drives hang ([`are_few`]).
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Until a node has waited this long, it gives up only its share of the drives that the upload can
@@ -75,7 +76,7 @@ struct ReceivingDrive {
     bulk_reserve: usize,
     /// The lanes of all the upload's targets on this node.
     lanes: Arc<[Arc<ShardQueue>]>,
-    /// How many of them may be given up before [`TIMEOUT`].
+    /// How many of these lanes may be given up before [`TIMEOUT`].
     spare: usize,
 }
 
@@ -193,8 +194,9 @@ async fn write_paused_runs(lanes: Weak<[Arc<ShardQueue>]>) {
 }
 
 /// How many drives a node with `count` targets may give up early: its proportional share of the
-/// drives that an upload of this geometry can do without. It is 0 if the upload can do without the
-/// whole node, because the sender then drops the node once enough others are done.
+/// drives that an upload of this geometry can do without. The result is 0 if the upload can do
+/// without all of this node's targets. In that case the sender gives up the whole node once enough
+/// other drives are done.
 fn share_of_spare(count: usize, shape: &Geometry, quorum: Quorum) -> usize {
     // The version has one data shard fewer for each drive that is already offline.
     let down = quorum.data().saturating_sub(shape.data_shards);

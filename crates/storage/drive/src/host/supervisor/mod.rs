@@ -168,14 +168,14 @@ struct SeatState {
     actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
     failures: u32,
-    /// Whether the next opening, and only that one, uses the drive even if it has lost writes
-    /// (INV-ACCEPT-1).
+    /// Whether the next opening uses the drive even if it has lost writes. That opening resets the
+    /// flag (INV-ACCEPT-1).
     accepts_loss: bool,
     /// Incremented at each opening, each [`Reseat`] and each removal from service, so that late
     /// messages about an earlier drive can be ignored.
     incarnation: u64,
-    /// The number of [`DirectoryHold`]s. A reopening waits until there is none, because it would
-    /// overwrite the log that another thread is still writing.
+    /// The number of [`DirectoryHold`]s. A reopening waits until there is none, because it could
+    /// otherwise overwrite the log that another thread is still writing.
     holders: Arc<AtomicUsize>,
     /// The latency measurements of the drive that serves, and whether it is suspect.
     judged: Option<(Arc<Meter>, Suspicion)>,
@@ -451,7 +451,8 @@ impl Handler<OpenAgain> for NodeSupervisor {
     }
 }
 
-/// Closes every drive, with a last flush of its log; `done` is called when all are closed.
+/// Closes every serving drive, with a last flush of its log, and then calls `done`. It does not
+/// wait for drives that are being opened or are already being closed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Shutdown {

@@ -55,7 +55,7 @@ impl Handler<Reseat> for NodeSupervisor {
 pub struct Fail {
     /// The seat.
     pub seat: usize,
-    /// The drive to close. If another drive serves in the seat by now, nothing happens.
+    /// The drive to close. If this drive no longer serves in the seat, nothing happens.
     pub drive: DriveId,
     /// The state to report from now on: faulty, or offline if an operator requested this.
     pub state: DriveState,

@@ -74,9 +74,9 @@ pub(crate) struct SeatView {
     pub state: DriveState,
     /// Why it does not serve.
     pub reason: String,
-    /// The category of that reason, which is reported to other nodes.
+    /// The category of `reason` that is reported to other nodes.
     pub cause: DriveCause,
-    /// The kind of problem behind that reason.
+    /// The kind of problem behind `reason`. The node uses it to choose what to do with the seat.
     pub problem: SeatProblem,
     /// Whether the previous drive is still being closed, so that the directory is not free.
     pub is_closing: bool,
@@ -106,7 +106,8 @@ impl SeatView {
         }
     }
 
-    /// A drive that was taken out of service. Only operators take a drive offline.
+    /// The view of a seat whose drive was taken out of service. If `state` is `Offline`, the
+    /// operator is reported as the cause, because all other causes make the drive `Faulty`.
     pub(crate) fn taken_out(seat: &Seat, state: DriveState, reason: &str) -> Self {
         let cause =
             if state == DriveState::Offline { DriveCause::Operator } else { DriveCause::Other };

@@ -17,7 +17,8 @@ pub struct SeatProgress {
     pub path: String,
     /// The mark at which its previous opening ended.
     pub previous: DriveProgress,
-    /// A mark that every later opening recovers, unless the drive is damaged or rolled back.
+    /// Its current mark. Every later opening recovers the log at least up to this mark, unless the
+    /// drive is damaged or rolled back.
     pub current: DriveProgress,
 }
 

@@ -26,7 +26,8 @@ impl Handler<AddSeat> for NodeSupervisor {
     }
 }
 
-/// Closes the drive of a seat, and then removes the seat. A seat that is being opened stays.
+/// Closes the drive of a seat, and then removes the seat. This does nothing if the seat's drive is
+/// being opened.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct RemoveSeat(pub usize);

@@ -155,7 +155,7 @@ impl NodeHandle {
     }
 
     /// Closes the drive of a seat and removes the seat. The seat is reported as busy until it has
-    /// been removed.
+    /// been removed. This does nothing if the seat's drive is being opened.
     pub async fn remove_seat(&self, seat: usize) {
         // This fails only while the node stops.
         let _ = self.supervisor.send(RemoveSeat(seat)).await;
@@ -174,7 +174,8 @@ impl NodeHandle {
         let _ = self.supervisor.send(reseat).await;
     }
 
-    /// Replaces the reason that a seat which does not serve reports to operators.
+    /// Replaces the message that tells operators why a seat does not serve. This does nothing if
+    /// the seat's drive serves or is being opened.
     pub fn explain(&self, seat: usize, reason: &str, cause: DriveCause) {
         self.shared.explain(seat, reason, cause);
     }
