@@ -1,8 +1,8 @@
 //! [`Prefetched`]: data that was read for one request without the drive's lock. It comes from the
 //! *base*, the sorted runs and the index below the memtables. Either the caller reads the data in
 //! advance, or an I/O thread reads it after an attempt to evaluate the request found it
-//! [`Missing`]. The data is not kept for later requests, because their hits in the block cache cost
-//! less than keeping decoded values.
+//! [`Missing`]. The data is not kept for later requests. They find it in the block cache, which
+//! costs less than keeping the decoded values would.
 //!
 //! All of the data comes from one *generation* of the base. A generation ends when a flushed
 //! memtable becomes part of the base, or the corrupt ranges change. Within a generation, the base's
@@ -109,7 +109,8 @@ impl Prefetched {
         self.spans.push((span, page));
     }
 
-    /// Adds results that were loaded later. If their generation differs, they replace these.
+    /// Adds results that were loaded later. If `later` is from another generation, the earlier
+    /// results are dropped.
     pub(crate) fn extend(&mut self, later: Self) {
         if later.generation != self.generation {
             *self = later;

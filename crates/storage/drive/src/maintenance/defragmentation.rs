@@ -40,8 +40,8 @@ use super::{
 /// Bytes that one job copies at most, so that it does not occupy an I/O thread for long.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// How long the victim may wait for readers, `state::pins` and the log after its last move. If it
-/// is not empty by then, it is reopened for new shards.
+/// How long the victim's blocks may take to become free after its last move. They wait for readers,
+/// pins and the log's flush. A victim that is not empty by then is reopened for new shards.
 const TIMEOUT_MICROS: u64 = 120_000_000;
 
 /// The pause between two checks of a victim that is only waiting for its blocks to be freed.
@@ -339,8 +339,9 @@ impl Defragmentation {
     }
 }
 
-/// A shard is always moved completely, even if little of it is in the victim. A long shard is
-/// therefore moved only if nothing else can free the space, and if the copy fits.
+/// Whether to move a shard of `len` bytes. A shard is always moved completely, even if little of it
+/// is in the victim. A long shard is therefore moved only if nothing else can free the space, and
+/// if the copy fits.
 fn is_worth_moving(core: &Core, len: u64) -> bool {
     len <= STEP_BYTES || (core.must_empty_volumes() && len < core.volumes.open_blocks() * BLOCK_U64)
 }

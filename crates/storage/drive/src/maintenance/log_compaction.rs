@@ -10,8 +10,9 @@
 //!    moved again.
 //!
 //! The steps never overlap, so nothing more is read while moves wait for the log. The segment
-//! cannot be reused until all copies were read back (INV-VOL-4). A crash forgets which copies are
-//! still unchecked, but replay reads those that are newer than the last manifest.
+//! cannot be reused until all copies were read back (INV-VOL-4). After a crash, the drive no longer
+//! knows which copies were unchecked. However, log replay reads the copies that are newer than the
+//! last manifest.
 //!
 //! The rate is limited in favour of clients. A full drive has no limit, because its clients are
 //! waiting for the space.
@@ -150,8 +151,8 @@ impl LogCompaction {
         self.pace.is_ahead(core.micros()) && !core.is_full()
     }
 
-    /// Handles the outcome of a job. Returns its token, which marks the work as still in progress,
-    /// if [`Self::move_part`] must be called next.
+    /// Handles the outcome of a job. If [`Self::move_part`] must be called next, this returns the
+    /// job's token, which marks the work as still in progress.
     pub fn done(&mut self, core: &mut Core, step: CompactionStep) -> Option<TurnToken> {
         let token = match step {
             CompactionStep::Rest(token) => token,

@@ -13,10 +13,10 @@
 //! 3. The *tally* recomputes the drive's counters and used space (`Record::Tally`), and frees the
 //!    blocks that no shard location refers to. See `state::table::tally`.
 //!
-//! The recount must be separate, because healing depends on it, whereas the census and the tally
-//! must wait for healing. Those two start only when all registers are refilled, and every shard
-//! whose location was lost is healed or deleted (`unlocated`). They are separate from each other
-//! for three reasons:
+//! The recount must be a separate walk, because healing depends on it. The census and the tally
+//! must instead wait for healing. They start only when all registers are refilled, and every shard
+//! whose location was lost is healed or deleted (`unlocated`). The census and the tally are
+//! separate from each other for three reasons:
 //!
 //! - The tally must count a location only after the census has corrected it. The census removes a
 //!   location without freeing its blocks or notifying a tally. The tally must run afterwards to

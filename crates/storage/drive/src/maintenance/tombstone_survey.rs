@@ -26,8 +26,8 @@ const STEP_RECORDS: usize = 1024;
 const STEPS_AT_ONCE: usize = 16;
 
 /// For each new tombstone, a survey may read this many records in pages that have live keys.
-/// Scattered deletes form no ranges of deleted keys, and this limits the work spent on finding that
-/// out.
+/// Scattered deletes form no ranges of deleted keys, so a survey of them gains nothing. This limit
+/// ends such a survey early.
 const RECORDS_PER_TOMBSTONE: usize = 4;
 
 /// Runs one survey at a time.

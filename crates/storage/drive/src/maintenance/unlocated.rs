@@ -31,7 +31,7 @@ pub(crate) struct UnlocatedShards {
     /// Where the pass continues; `None` after its end.
     next: Option<Bytes>,
     /// The last register that was found to lack a shard. The next pass waits until this register
-    /// changes.
+    /// lacks nothing, or its shard can be marked as missing, or the corrupt ranges change.
     lacking: Option<Bytes>,
     /// The number of the last durable batch at the time when that register was last checked.
     checked_at: u64,

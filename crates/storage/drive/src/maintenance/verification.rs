@@ -115,7 +115,8 @@ impl Verification {
         basis.add(location_basis);
         let missing = ComplaintStatus::Answer(DriveReply::Accepted(ShardStatus::Missing));
         if !record.is_intact() && held.claims_shard(operation) {
-            // The loss was recorded while the entry was unsettled, or for another register.
+            // The shard is known to be lost, but this register still claims it. The loss was
+            // recorded while the entry was unsettled, or for another register, so record it again.
             core.forget_unsettled_accept(&register, operation)?;
             let lost = Record::Lost { register, operation, location: record.location };
             basis.add(core.record(&lost, true)?.batch);

@@ -80,7 +80,7 @@ fn numbered(disk: &dyn Disk, directory: &str, suffix: &str) -> Vec<u32> {
     numbers
 }
 
-/// One block of a segment, or `None` if the file is missing or too short.
+/// One block of a segment, or `None` if the file is missing, too short or unreadable.
 pub(super) fn segment_block(disk: &dyn Disk, segment: u32, offset: u64) -> Option<Vec<u8>> {
     disk.open(&segment_path(segment), Access::Cached).ok()?.read_new(offset, BLOCK).ok()
 }
@@ -107,7 +107,8 @@ pub(super) fn visit_blocks(disk: &dyn Disk, path: &str, mut visit: impl FnMut(u6
     }
 }
 
-/// The batches of `drive` in a segment, including those from before it was recycled.
+/// The batches of `drive` in a segment, including any that remain from before the segment was
+/// recycled.
 pub(super) fn batches(disk: &dyn Disk, drive: DriveId, segment: u32) -> Vec<BatchLocation> {
     let mut found = Vec::new();
     let mut next = 0;

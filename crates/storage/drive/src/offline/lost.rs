@@ -8,7 +8,8 @@ use crate::lsm::corruption::CorruptRanges;
 /// hidden too.
 const LOST_RANGES_MAX: usize = 1_024;
 
-/// Adds a corrupt range, unless it is known or the drive has refilled it.
+/// Adds a corrupt range, unless `lost` covers it already, or the `recorded` ranges make all of its
+/// items void.
 pub(super) fn add_lost(
     lost: &mut Vec<CorruptRange>,
     recorded: &CorruptRanges,

@@ -157,8 +157,9 @@ impl OfflineDrive {
         &self.tail.buckets
     }
 
-    /// Whether every change that was made to the keys from `start` to `end`, at log position
-    /// `position` or later, could be read.
+    /// Whether the drive could read every change to the keys from `start` to `end`. Only changes at
+    /// log position `position` or later are considered. Always `false` unless the drive is a
+    /// counting drive.
     #[must_use]
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
         let hides =

@@ -17,10 +17,12 @@ const BITS_PER_KEY: u64 = 12;
 const PRECISE_FACTOR: u64 = 5;
 
 /// The number of keys that a filter of 1 MiB is sized for. A precise filter is not enlarged beyond
-/// 1 MiB, because each block of a larger run spans fewer keys of other runs.
+/// 1 MiB. A run with that many keys has blocks with narrow key ranges, so a corrupt block exposes
+/// fewer keys of other runs to false positives.
 const PRECISE_KEYS_MAX: u64 = (8 << 20) / BITS_PER_KEY;
 
-/// Bytes of a line. All bits of a key are in one line.
+/// The size of a *line*, a piece of the filter that fills one CPU cache line. All bits of a key are
+/// in one line.
 const LINE_BYTES: u64 = 64;
 
 /// The bits that each key sets. Each is chosen by 9 bits of a 64-bit hash.

@@ -208,10 +208,10 @@ impl BlockItems {
     /// Moves from the start of the block to the first item whose key is at least `start`, if any.
     ///
     /// A lookup skips most of a block, so this copies nothing, clones no `Bytes` and builds no key
-    /// on the way. The previous key is below `start` and has `common` bytes in common with it, and
-    /// each item stores the longest prefix that it shares with that key. An item that shares more
-    /// than `common` is therefore below `start` too, and one that shares less is above. Only a tie
-    /// needs a comparison.
+    /// on the way. At each item, the previous key is below `start`, and the two have a common
+    /// prefix of `common` bytes. The item stores `shared`, the length of its own common prefix with
+    /// the previous key. If `shared` is greater than `common`, the item is below `start` too. If it
+    /// is less, the item is above `start`. Only a tie needs a comparison of bytes.
     fn seek(&mut self, start: &[u8]) -> Result<Option<ParsedItem>, CodecError> {
         let mut input = Reader::new(&self.block);
         let (mut common, mut before) = (0, 0);

@@ -63,11 +63,12 @@ impl RunSet {
         }
     }
 
-    /// The log position up to which no item of a hidden range is provably current.
+    /// The log position up to which no item of a hidden range is provably current. Items can be in
+    /// doubt because a merge of an earlier release may have dropped the corrupt block.
     ///
     /// The only drive of a set has no other source for these items. For such a drive, this function
-    /// therefore checks whether the merges of an earlier release have left the corrupt block in
-    /// place, and returns 0 if so.
+    /// therefore checks whether the corrupt block is still in place. If it is, the function returns
+    /// 0, which puts no item in doubt.
     pub(crate) fn unproven_upto(
         &self,
         range: &CorruptRange,

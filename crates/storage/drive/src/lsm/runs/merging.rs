@@ -60,7 +60,7 @@ impl Merging {
         &self.inputs
     }
 
-    /// The new run, once the merge is complete and if any item was left.
+    /// The new run. `None` if the merge is not complete, or if it left no item.
     #[must_use]
     pub fn merged(&self) -> Option<&Arc<Run>> {
         match &self.stage {

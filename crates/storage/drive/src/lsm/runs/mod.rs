@@ -136,8 +136,8 @@ impl RunId {
 pub enum RunContent {
     /// The key has a value.
     Value {
-        /// The highest ballot in the value. If a block is corrupt, its range reports the highest
-        /// such ballot of the whole run.
+        /// The highest ballot in the value. The maximum of these over the whole run becomes
+        /// [`CorruptBlockRange::highest`] if a block is corrupt.
         highest: Ballot,
         /// The value.
         bytes: Bytes,

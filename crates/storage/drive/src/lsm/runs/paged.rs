@@ -25,7 +25,7 @@ const PAGES_MAX: usize = 8_192;
 /// The fewest separators in a full page. They take about one sector.
 const PAGE_SEPARATORS_MIN: usize = 64;
 
-/// The first separator of each page, and the offsets of the others in the file.
+/// The first separator and the file offset of each page. The other separators stay in the file.
 pub(super) struct PagedSeparators {
     file: Arc<dyn DiskFile>,
     pages: Vec<SeparatorPage>,
@@ -122,7 +122,8 @@ impl PagedSeparators {
         let found = separators_in(&bytes).nth(block % self.page_separators);
         Some(match found {
             Some((at, key)) => (at, Bytes::copy_from_slice(key)),
-            // A block without room for a checksum never passes verification.
+            // The page is corrupt. Return a block of one byte, which is too short for a checksum,
+            // so that the caller finds the block corrupt too.
             None => (BlockAt { offset: self.end, len: 1 }, page.first.clone()),
         })
     }

@@ -15,8 +15,8 @@ const TIER_RATIO: u64 = 2;
 pub const RUNS_MAX: usize = 24;
 
 /// Chooses a window of at least `fan_in` runs, and at least two. `sizes` are in bytes, newest
-/// first. Returns `None` if no window is worth merging, or if `may_begin`, which gets a window's
-/// total size, refuses all that are.
+/// first. `may_begin` is called with a window's total size, and can refuse the window. Returns
+/// `None` unless some window is both worth merging and allowed by `may_begin`.
 ///
 /// The runs must adjoin, because the merged run takes their position in the order of age.
 #[must_use]

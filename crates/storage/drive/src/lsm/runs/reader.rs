@@ -44,7 +44,8 @@ pub struct Run {
     pub(super) scanned: ScannedRemovals,
 }
 
-/// How often scans have read past the removals of one run since it was opened.
+/// The number of this run's removals that scans have read past since it was opened. A removal
+/// counts again for each scan.
 #[derive(Default, Debug)]
 pub(crate) struct ScannedRemovals {
     /// Removals that hid an item of an older run.
@@ -179,7 +180,7 @@ impl Run {
         })
     }
 
-    /// The run's item for `key`, if it has one. `probe` must be that of the key's filtered part.
+    /// The run's item for `key`, if it has one. `probe` must be `Probe::of(filtered_part(key))`.
     ///
     /// # Errors
     /// [`RunError`].

@@ -22,7 +22,7 @@ use super::{
 ///
 /// With a `store`, the separators go there instead of into memory, and no filter is built.
 ///
-/// Returns `None` if not even the first block is intact.
+/// Returns `None` if not even the first block is intact, or if the blocks are out of key order.
 pub(super) fn rebuild_frame(
     file: &dyn DiskFile,
     salt: RunSalt,
@@ -54,7 +54,8 @@ pub(super) fn rebuild_frame(
         }
     }
     let Some(previous) = previous else { return Ok(None) };
-    // A block without room for a checksum never passes verification.
+    // One last block stands for all remaining keys. Its length of one byte is too short for a
+    // checksum, so every read finds it corrupt.
     separators.push(1, &[&previous[..], &[0]].concat());
     Ok(Some((separators.finish(), None)))
 }

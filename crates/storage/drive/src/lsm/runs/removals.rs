@@ -42,9 +42,9 @@ pub(crate) struct RemovalLoad {
     pub needless: u64,
 }
 
-/// Chooses a *window* (a range of adjoining runs) whose removals pay for its merge, at
-/// [`BYTES_PER_REMOVAL`] each. It prefers the window that starts at the newest run, and then the
-/// longest.
+/// Chooses a *window* (a range of adjoining runs) whose removals pay for its merge. Each removal
+/// *pays* for rewriting [`BYTES_PER_REMOVAL`] bytes. Among such windows, it prefers the one with
+/// the newest start, and then the longest.
 ///
 /// In a window's oldest run, only the removals that scans have found to hide nothing are counted,
 /// because the merge would keep the others. A removal therefore pays at most once for each run that

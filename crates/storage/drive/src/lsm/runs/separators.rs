@@ -355,7 +355,8 @@ impl SeparatorsReader {
         Ok(())
     }
 
-    /// Parses the complete separators, and returns the rest, which is at most as long as one.
+    /// Parses the complete separators, and returns the remaining bytes. At most
+    /// [`SEPARATOR_BYTES_MAX`] bytes remain.
     fn take_whole<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
         let (mut input, mut last) = (Reader::new(bytes), &self.last[..]);
         while (self.separators.blocks as u64) < self.count {

@@ -125,7 +125,7 @@ impl RunSet {
         Some(&self.runs[at + 1..])
     }
 
-    /// How often scans have read past removals in these runs.
+    /// The number of times that scans have read past a removal in these runs.
     pub(crate) fn removals_scanned(&self) -> u64 {
         self.runs.iter().map(|run| run.removal_load()).map(|it| it.hiding + it.needless).sum()
     }

@@ -34,8 +34,9 @@ impl SpareCopy {
         Some((filter_end.checked_next_multiple_of(BLOCK_U64)?, footer.separators.1))
     }
 
-    /// The positions of a run's copies. A block without cluster records is copied too if its key
-    /// range spans them, because its loss would hide the cluster records of older runs.
+    /// The positions of a run's copies. Every block whose key range overlaps the keyspaces of
+    /// cluster records is copied, even if it holds no such record. The loss of such a block would
+    /// hide the cluster records of older runs.
     pub(super) fn plan(footer: &Footer, separators: &dyn SeparatorIndex) -> Option<Self> {
         let first = separators.upto(&[Keyspace::Bucket as u8]).saturating_sub(1);
         let end = separators.upto(&[Keyspace::Document as u8 + 1]);

@@ -48,7 +48,7 @@ impl RunWriter {
     /// Begins run `id`, which will have at most about `items_max` items.
     ///
     /// # Errors
-    /// [`RunError::Disk`], also when the file is there already.
+    /// [`RunError::Disk`] if the device fails or the file already exists.
     pub fn create(env: Arc<RunEnv>, id: RunId, items_max: u64) -> Result<Self, RunError> {
         env.disk.create_dir(RUNS_DIRECTORY)?;
         let file = env.disk.create(&id.path(), Access::Cached)?;

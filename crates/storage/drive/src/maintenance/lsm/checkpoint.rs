@@ -79,8 +79,8 @@ impl Checkpoints {
         Self { memtable_since: now, ..Self::default() }
     }
 
-    /// Starts a checkpoint (step 1), unless one is in progress or nothing was logged since the
-    /// last.
+    /// Starts a checkpoint (step 1), unless a checkpoint is in progress or nothing was logged since
+    /// the previous checkpoint.
     pub fn begin(&mut self, core: &mut Core) {
         let is_nothing = core.log.next_batch() == core.saved.last.log.batch;
         if core.table.layers.is_flushing() || is_nothing {

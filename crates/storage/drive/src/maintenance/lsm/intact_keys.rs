@@ -5,13 +5,14 @@
 //! A corrupt range is first *hidden*, and serves nothing. Once it is *open*, it accepts writes
 //! again.
 //!
-//! 1. A manifest records the hidden range. Its keys cannot change now, and the runs that tell which
-//!    of them are current are not merged.
+//! 1. A manifest records the hidden range. Its keys cannot change now. The runs that are needed to
+//!    determine the current items are excluded from merges.
 //! 2. The current items are copied to a new run. A crash leaves a file that no manifest names.
 //! 3. Both of the drive's manifests are replaced by ones that name the run. After a crash, step 2
 //!    is repeated and finds nothing to copy.
-//! 4. A log record opens the range, and voids only what is not newer than the corrupt block. For
-//!    registers, this waits until a refill begins or an operator accepts the loss.
+//! 4. A log record opens the range. Items that are newer than the corrupt block stay valid,
+//!    including the copies, and the other items become void. For a range of registers, this step
+//!    waits until a refill begins or an operator accepts the loss.
 //!
 //! `lsm::corruption` describes all states of a corrupt range.
 

@@ -10,8 +10,8 @@
 //!
 //! Two rules limit the space that merges need (INV-SPACE-1). No run is an input of two merges, so
 //! together they write no more than the size of all runs. A large merge is also followed by an
-//! extra manifest, which displaces the older of the drive's two manifests, so that its inputs are
-//! deleted without waiting for the next checkpoint.
+//! extra manifest. That displaces the older of the drive's two manifests, which still lists the
+//! merge's inputs, so the inputs are deleted without waiting for the next checkpoint.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -52,8 +52,8 @@ pub(crate) struct Merges {
     /// The backoff after a manifest could not be stored.
     unnamed: RetryBackoff,
     /// The state in which planning last found nothing to merge: the change count of the runs, the
-    /// manifest's number, the number of runs to rewrite, and how often scans have read past the
-    /// records of deleted keys, in units of `REMOVALS_MIN`.
+    /// manifest's number, the number of runs to rewrite, and the number of records of deleted keys
+    /// that scans have read past, in units of `REMOVALS_MIN`.
     last_empty_plan: Option<(u64, u64, usize, u64)>,
     /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,
@@ -227,7 +227,7 @@ impl Merges {
         self.whole.push(merging);
     }
 
-    /// Schedules a retry after the last manifest could not be stored again.
+    /// Schedules a retry of the job that stores another copy of the last manifest.
     pub(crate) fn retry_manifest_later(&mut self, core: &mut Core) {
         self.unnamed.note_failure(core.micros(), &STORE_AGAIN_MICROS, String::new());
         core.saved.renew();

@@ -106,8 +106,8 @@ impl Retiring {
         // items that it hides in older runs (INV-FILL-3).
         if let Some(at) = set.runs().iter().rposition(|run| self.concerns(run)) {
             let run: &Arc<Run> = &set.runs()[at];
-            // Wait if the run has corruption that the manifest lacks, if its last rewrite failed,
-            // or if a range that is not filled yet still needs it.
+            // Wait if the run has corruption that the manifest lacks, if the pause after a failed
+            // rewrite has not ended, or if a range that is not filled yet still needs the run.
             if run.can_merge(&last.corruption)
                 && !merges.bars(run.meta().id, core.micros())
                 && !is_evidence(core, run, CorruptRange::is_unfilled)

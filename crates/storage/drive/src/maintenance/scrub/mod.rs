@@ -4,7 +4,7 @@
 //! | It reads | If that is corrupt |
 //! |---|---|
 //! | The shards, by operation ID | `owners` finds the registers, and `verification` checks again |
-//! | The runs that exist after that stage | The key range is recorded as corrupt |
+//! | The runs that exist once the shards are read | The key range is recorded as corrupt |
 //! | The manifests and their pages | Both manifests are rewritten |
 //!
 //! The *book* (`value::scrub_state`) stores the pass's progress. Its *ledger* counts the shards
@@ -361,7 +361,7 @@ impl Scrub {
             Err(error) => {
                 tracing::warn!(drive = %core.id(), %error, "the scrub cannot read the manifests \
                      or their pages");
-                // The size of the unread rest is unknown.
+                // The number of unread bytes is unknown. Count one, to mark the pass as incomplete.
                 core.table.usage.scrub.pass.run_missed += 1;
                 ManifestScrubStep::default()
             }

@@ -17,8 +17,8 @@ use super::{SHARD_BYTES_MIN, ScrubStep};
 /// The size of one read.
 const READ_BYTES: u64 = 1 << 20;
 
-/// How often a read that fails without showing corruption is retried, once a second. After that,
-/// the data counts as missed.
+/// The number of retries, one a second, of a read that fails without showing corruption. After the
+/// last retry, the data counts as missed.
 pub(super) const TRIES_MAX: u32 = 60;
 
 /// The shards of one step.
@@ -28,7 +28,7 @@ pub(crate) struct ScrubQueue {
     pub items: VecDeque<Item>,
     /// The next block to read of the first shard.
     pub block: u64,
-    /// How often in a row a read of the first shard has failed without showing corruption.
+    /// The number of consecutive reads of the first shard that failed without showing corruption.
     pub tries: u32,
     pub taken: ShardCount,
     pub read: ShardCount,
