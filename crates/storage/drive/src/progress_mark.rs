@@ -3,7 +3,7 @@
 /// A progress mark: a point in a drive's life. Marks are ordered by open count, then by batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct DriveProgress {
-    /// How often the drive had been opened.
+    /// The number of times that the drive had been opened.
     pub open_count: u64,
     /// The number of a durable log batch.
     pub batch: u64,

@@ -227,7 +227,7 @@ impl Verification {
             }
             let key = RegisterKey::decode_register(&suspect.register).ok().map(|(key, _)| key);
             let Some(reader) = core.reader(operation, &suspect.record, suspect.geometry) else {
-                // Moved or dropped since it was queued.
+                // The entry's geometry describes no valid blocks, so there is nothing to read.
                 self.conclude(core, operation, BasisBatch::default(), &Ok(DriveReply::Done));
                 continue;
             };

@@ -6,8 +6,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// The last bytes of a temporary file stay in memory up to this length, so a shorter file is never
-/// created on disk.
+/// The size of a temporary file's write buffer. A file that never exceeds this size stays in
+/// memory, and is not created on disk.
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// An open file that has no name.

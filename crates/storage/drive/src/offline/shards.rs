@@ -32,7 +32,8 @@ pub struct OfflineShard {
 }
 
 impl OfflineShard {
-    /// Reads a range of the shard. `None` if a file is missing or too short.
+    /// Reads a range of the shard. `None` if a file is missing, too short or unreadable, or if the
+    /// range goes past the shard's extents.
     #[must_use]
     pub fn read(&self, mut offset: u64, length: usize) -> Option<Vec<u8>> {
         let open = |path: String| self.disk.open(&path, Access::Cached).ok();

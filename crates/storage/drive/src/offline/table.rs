@@ -13,7 +13,8 @@ use super::scratch::{ScratchBytes, ScratchSpace};
 const SORT_BYTES: usize = 256 << 10;
 /// This many tables of one size are merged into one.
 const FAN_IN: usize = 16;
-/// The most keys of a finished table that stay in memory, to save a search its first reads.
+/// The most keys that a finished table keeps in memory. A search uses them for its first steps,
+/// which then need no reads.
 const SAMPLES_MAX: usize = 1_024;
 const INDEX_ROW_BYTES: usize = 16;
 

@@ -57,8 +57,8 @@ impl OfflineTail {
         // with each number.
         for batch in batches.dedup_by(|one, other| one.header.number == other.header.number) {
             let BatchHeader { number, generation, .. } = batch.header;
-            // Skip a batch of an earlier incarnation, because a later one has continued the log
-            // without it.
+            // Skip a batch of an earlier incarnation of the drive. A later incarnation has
+            // continued the log without that batch.
             if generation < tail.facts.open_count {
                 continue;
             }

@@ -52,8 +52,8 @@ impl DecideKey for Accept {
         let incoming =
             IncomingShard::of(core, entry, self.shard, &self.source, derived.verified_for)?;
         let incoming = incoming.with_parts(core, register, entry)?;
-        // Check the ballot before the shard, because a sender retries only if it learns of a higher
-        // ballot.
+        // Check the ballot before the shard. If both checks would fail, the sender must get the
+        // refusal that names the higher ballot, because it retries only after that refusal.
         let view = core.view(&self.scope);
         let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if self.source == ShardSource::Held && incoming.status == ShardStatus::Missing {
@@ -265,7 +265,8 @@ impl DecideKey for Purge {
 impl Decide for Scope {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         match core.admit(self, false, basis) {
-            // A deleted bucket refuses all requests, but here the deletion is the requested result.
+            // `admit` refuses every request for a deleted bucket. This request installs the stamp
+            // of that very deletion, so it has succeeded.
             Err(Rejection::Refused(Refusal::BucketNotLive { current }))
                 if current == self.bucket && current.phase == BucketPhase::Deleted =>
             {

@@ -24,7 +24,7 @@ use super::{Decide, incoming::IncomingShard};
 /// The shards of at most this many parts are checked for each entry.
 const PARTS_LOOKED_AT: usize = 32;
 
-/// A page ends after this many parts were checked.
+/// A page ends once more than this many parts were checked.
 const PARTS_LOOKED_MAX: usize = 128;
 
 impl Decide for ListIndex {
@@ -120,8 +120,9 @@ impl Decide for RepairPart {
         let (known, _) = core.table.location(self.operation)?;
         let old = known.location;
         if known.references == 0 || (old.is_none() && known.shard != self.shard) {
-            // Until the drive has found the entry that refers to the part, it would drop the new
-            // shard or read it under the wrong index.
+            // The part's location record was lost, and the drive has not yet restored its reference
+            // count and shard index from the entry. Until then, the drive would drop the new shard
+            // or read it under the wrong index.
             let message = "repair part: the drive is still checking lost shard locations; retry";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }

@@ -357,7 +357,7 @@ impl<D: Decider> Parked<D> {
         let (core, bytes) = (decider.core(), waiting.task.bytes());
         let is_full = self.waiting.len() >= core.options.waiting_max
             || self.bytes + bytes > core.options.pending_bytes_max;
-        // Background work is exempt, because each component limits its own.
+        // Background work is exempt, because each maintenance component limits its own tasks.
         if is_full && !matches!(waiting.task, Task::Work(..)) {
             waiting.task.give_up(decider, ErrorClass::Overloaded, "the device's I/O queue is full");
             return None;
@@ -369,7 +369,8 @@ impl<D: Decider> Parked<D> {
         Some(number)
     }
 
-    /// Handles the outcome of a lookup. Decides its task again, and then the tasks behind that one.
+    /// Handles the outcome of a lookup. Decides its task again, and then the later tasks in the
+    /// same key's line.
     pub fn on_loaded(&mut self, decider: &mut D, outcome: LoadOutcome) {
         let LoadOutcome { number, result } = outcome;
         let Some(mut waiting) = self.waiting.remove(&number) else { return };

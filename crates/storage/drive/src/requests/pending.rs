@@ -45,7 +45,7 @@ impl Decide for ListPending {
         let mut has_met_none = self.after.is_none();
         let mut pending = Vec::new();
         loop {
-            // Items in corrupt ranges are left out. The other drives list the same work.
+            // Items in corrupt ranges are left out. The other drives of the set list the same work.
             let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
             // Advance the key at which listings start (`FirstPending`) after each page, so that a
             // retry after a wait does not read the page again.
@@ -112,9 +112,9 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
     Ok(DriveReply::Pending(pending))
 }
 
-/// Advances the start for future listings of `space`, one kind of pending item, to the first item
-/// of `page`, or past an empty page. Call it only if no item precedes the page. Returns `true` if
-/// the page is known to be empty.
+/// Advances the key at which future listings of `space` (one kind of pending item) start. The new
+/// start is the first item of `page`, or the page's end if it is empty. Call this only if no item
+/// precedes the page. Returns `true` if the page is known to be empty.
 fn advance_first_pending(table: &mut Table, space: u8, page: &Page) -> bool {
     if page.gap.is_some() {
         return false;

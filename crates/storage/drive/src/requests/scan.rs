@@ -64,7 +64,8 @@ struct FoundKeys {
     scan: Scan,
     limit: usize,
     keys: Vec<FoundKey>,
-    /// The registers of all keys. They are copied only if the page carries its keys.
+    /// The registers of all keys. They are copied into the reply only if the scan asks for the keys
+    /// instead of a digest.
     versions: Vec<(VersionId, Arc<Value>)>,
     /// The number of keys or, in a scan of all versions, of versions. One key beyond the limit
     /// proves that more follow, and that the previous key is complete.
@@ -190,8 +191,9 @@ impl FoundKeys {
         }
     }
 
-    /// Reads the keys that are not deleted. Stops early after one request's share of work, but only
-    /// at a position after the start, so that the scan makes progress.
+    /// Reads the keys that are not deleted. Stops early when it reaches a limit on deleted keys,
+    /// loaded pages or skipped ranges. It stops only at a position after the start, so that the
+    /// scan makes progress.
     fn read_live(
         &mut self,
         layers: &mut Layers,
@@ -412,8 +414,9 @@ impl FoundKeys {
         }))
     }
 
-    /// The metadata of all entries of `keys` in one buffer, if the scan asks for it. Copying lets
-    /// the cache misses overlap, so it is faster than sharing each entry's buffer.
+    /// The metadata of all entries of `keys` in one buffer, if the scan asks for it. While copying,
+    /// the CPU can wait for several cache misses at once. Copying is therefore faster than sharing
+    /// each entry's buffer.
     fn copy_metadata(&self, keys: &[FoundKey]) -> Bytes {
         if !self.scan.metadata {
             return Bytes::new();

@@ -150,7 +150,7 @@ impl DecideKey<ViewReply> for Read {
     }
 }
 
-/// The reply about the registers that `extent` selects, from those that were read.
+/// Builds the view for a reply. It has those registers of `found` that `extent` selects.
 fn view_of(core: &Core, key: &[u8], found: KeyFound, extent: KeyExtent) -> KeyView {
     let mut view = found.state.into_view(core.promises.floor, core.counts_for(key), false);
     match extent {
@@ -195,8 +195,8 @@ impl InlineShards {
         let shapes = registers
             .filter(|held| asked && held.entry.geometry.has_data())
             .map(|held| (held.entry.operation, held.entry.geometry));
-        // Load all missing locations together. A key can have more versions than `ROUNDS_MAX`,
-        // which limits how often one request may wait for a lookup.
+        // Load all missing locations in one lookup. A request may wait for at most `ROUNDS_MAX`
+        // lookups, and a key can have more versions than that.
         let mut missing = Vec::new();
         let mut shards = Self::default();
         for (operation, geometry) in shapes {

@@ -178,8 +178,8 @@ impl Core {
         }
     }
 
-    /// Like [`Self::record`], for background work without a caller to report to. Ignores a failure,
-    /// and returns an error only if the call has to be retried later.
+    /// Like [`Self::record`] with `urgent` set, for background work without a caller to report to.
+    /// Ignores a failure, and returns an error only if the call has to be retried later.
     pub(crate) fn record_best_effort(&mut self, record: &Record) -> Result<(), Rejection> {
         match self.record(record, true) {
             Err(stop) if stop.must_retry() => Err(stop),

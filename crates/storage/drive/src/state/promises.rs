@@ -22,9 +22,10 @@ const PROMISES_MAX: usize = 100_000;
 
 /// The default limit on remembered accepts: about 70 MB, regardless of the length of the keys.
 ///
-/// A fast drive reaches the limit before the oldest accepts expire, and evicts them. It then
-/// replies "unknown" about equally old operations on keys of the same group (see [`GROUPS`]). That
-/// is rare, because writers query within seconds.
+/// A fast drive reaches the limit before the oldest accepts expire, and evicts them. For keys in
+/// the same group as an evicted accept (see [`GROUPS`]), it then replies "unknown" about operations
+/// that are at least as old as that accept. Such replies are rare, because writers ask about their
+/// operations within seconds.
 pub(crate) const REMEMBERED_MAX: usize = 400_000;
 
 /// The number of groups that keys are hashed into. Each group notes the latest accept that was

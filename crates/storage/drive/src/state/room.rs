@@ -1,8 +1,8 @@
 //! Free space on the device, and which writes may use it.
 //!
-//! A write is refused once the file system's free bytes fall below its *floor*, which here is not a
-//! ballot. Each floor is a share of the *reserve* (a configured number of bytes), plus what a merge
-//! of all runs would write:
+//! A write is refused once the file system's free bytes fall below the write's *floor*. In this
+//! module, a floor is a number of bytes, not a ballot. Each floor is a share of the *reserve* (a
+//! configured number of bytes), plus what a merge of all runs would write:
 //!
 //! | floor | share of the reserve | what is refused below the floor |
 //! |---|---|---|
@@ -57,7 +57,8 @@ impl SpaceClass {
             // Events may use the reserve, because a delete is acknowledged only after its event is
             // stored.
             Keyspace::Feed => Self::of_record(entry),
-            // Deleting a bucket, changing its settings and ending an upload rewrite a record.
+            // Deleting a bucket, changing its settings and ending an upload all rewrite an existing
+            // record, and must work on a full drive.
             Keyspace::Bucket | Keyspace::Upload if is_update => Self::of_record(entry),
             Keyspace::Bucket => Self::Repair,
             // A new replica counts as client data: an import must not use up the space for healing.
@@ -112,7 +113,8 @@ impl Core {
         let lacking = self.options.segments_spare.max(1).saturating_sub(self.log.ready(0)) as u64;
         let segments = &self.table.usage.segments;
         let beyond = segments.free_bytes().saturating_sub(lacking * self.options.segment_bytes);
-        // The device had no space for a spare segment, so the remaining ones are kept for deletes.
+        // If the device had no space for another spare segment, keep the remaining ones for
+        // deletes.
         let is_refused = self.room.is_refused() && lacking > segments.free() as u64;
         self.room.device.free_bytes + beyond < self.floor(class) || is_refused
     }
@@ -145,8 +147,8 @@ impl Core {
     }
 
     /// The free blocks that a drive on a shared disk returns to the file system, in bytes. The
-    /// drive may keep more free blocks than it adds when it grows once, so that it does not punch
-    /// out the blocks that it has just added.
+    /// drive may keep more free blocks than one step of growth adds. Otherwise, it would punch out
+    /// the blocks that it has just added.
     fn bytes_to_share(&self) -> u64 {
         if !self.shares_disk() {
             return 0;
@@ -255,7 +257,8 @@ impl Core {
         self.growth_bytes() + self.volumes.free_blocks() * BLOCK_U64
     }
 
-    /// As [`Self::puttable_bytes`], without a remainder that is too small for a volume.
+    /// As [`Self::puttable_bytes`], but the file system's free space counts only if it is large
+    /// enough for a new volume.
     pub(crate) fn volume_free_bytes(&self) -> u64 {
         let growth = self.growth_bytes().saturating_sub(self.unmeasured_bytes());
         let usable = if growth < self.volumes.least_bytes() { 0 } else { growth };

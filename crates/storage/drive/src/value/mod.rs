@@ -267,7 +267,7 @@ impl PendingPrefix {
         Self { space: UNSETTLED_SPACE, at: Some(at) }
     }
 
-    /// A key that is not above any key with this prefix.
+    /// A lower bound on all keys with this prefix.
     pub(crate) fn lower_bound(self) -> [u8; 9] {
         let mut bound = [self.space; 9];
         bound[1..].copy_from_slice(&self.at.unwrap_or(0).to_be_bytes());

@@ -118,9 +118,9 @@ impl Table {
         Ok(!known && self.location(operation)?.0.references > 0)
     }
 
-    /// Stores a shard's location, and adds `names` references to it. Returns the copy that is not
-    /// needed: the new one if the drive already has an intact shard, or else the corrupt one that
-    /// the new copy replaces (INV-ROT-1).
+    /// Stores a shard's location, and adds `names` references to it. If the drive then has two
+    /// copies, this returns the one to drop. That is the new copy if the old one is intact, and the
+    /// old copy if it is corrupt (INV-ROT-1).
     fn put_location(
         &mut self,
         batch: u64,
@@ -178,7 +178,8 @@ impl Table {
 
     /// Changes a register with `apply`, and updates the counters, the pending items and the
     /// references of removed entries. `basis` is the batch that replies about the register must
-    /// wait for from now on. It is `None` for a Settle or a Purge, which replies do not wait for.
+    /// wait for from now on. It is `None` for a Settle, a Purge or an Erase, which replies do not
+    /// wait for.
     pub(super) fn change(
         &mut self,
         register: &Bytes,

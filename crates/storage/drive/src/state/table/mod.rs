@@ -103,7 +103,7 @@ impl Deref for HeldRegister {
 pub struct Table {
     /// The registers, shard locations and pending items, in the memtable and the runs.
     pub layers: Layers,
-    /// The drive's counters, floors, set epoch and stage in joining its set.
+    /// The drive's counters, its floors, its set epoch, and how far it has got in joining its set.
     pub facts: DurableFacts,
     /// The membership document last adopted.
     pub membership: Bytes,
@@ -188,7 +188,7 @@ impl Table {
         // Include the highest ballots of corrupt blocks, because a merge may have dropped those
         // blocks from the runs.
         let corrupt = checkpoint.corruption.all().iter().map(|range| range.highest).max();
-        // The ballots of void records need no such care, because the drive's floor is above them.
+        // The ballots of void records can be left out, because the drive's floor covers them.
         table.highest = table.highest.max(corrupt.unwrap_or_default());
         table.layers.restore_corruption(checkpoint.corruption.clone());
         table
@@ -288,8 +288,9 @@ impl Table {
         }
     }
 
-    /// As [`Self::ready_for`], for an Accept that has no parts and replaces no entry. This decision
-    /// must have looked up the register, and the shard's location if the entry has data.
+    /// As [`Self::ready_for`], for an Accept that has no parts and replaces no entry. During the
+    /// current decision, the caller must already have looked up the register. If the entry has
+    /// data, it must have looked up the shard's location too.
     ///
     /// # Errors
     /// As [`Self::ready_for`].
@@ -297,7 +298,8 @@ impl Table {
         self.bucket_usage.prepare(&self.layers, register)
     }
 
-    /// As [`Self::ready_for`], for a Settle of a register that this decision has looked up.
+    /// As [`Self::ready_for`], for a Settle. The caller must have looked up `record` during the
+    /// current decision.
     ///
     /// # Errors
     /// As [`Self::ready_for`].
