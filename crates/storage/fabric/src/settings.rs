@@ -44,8 +44,9 @@ pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
 /// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
 pub(crate) const READ_CONNECTIONS: usize = 4;
 
-/// Reads use the same connection until their windows add up to this size, so that they share its
-/// frames and wake-ups. The window of a read is how far the peer may send ahead of the reader.
+/// Reads use the same connection until their windows add up to this size, so that they share frames
+/// and the connection's task is woken less often. The window of a read is how far the peer may send
+/// ahead of the reader.
 pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 
 /// When the windows of a connection's reads add up to more than this, each window shrinks. At least
@@ -93,8 +94,8 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// add up to less than `STREAM_IDLE`, so a dead connection is found before its streams time out.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time allowed to connect and open a session. A caller waits at most twice as long for a
-/// session.
+/// The time allowed to connect and open a session. Each wait of a caller for a session lasts at
+/// most twice as long.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first pause before an unreachable peer is tried again. It doubles up to [`BACK_OFF_MAX`].
@@ -126,7 +127,7 @@ pub(crate) const FIRST_MESSAGE_BYTES_MAX: usize = 2 * (limits::CONTROL_MESSAGE_B
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 
 /// The longest first message of an upload. That message lists at most sixteen target drives and
-/// their keys, which need much less.
+/// their keys, so a valid one is much shorter.
 pub(crate) const STREAM_OPENING_BYTES_MAX: usize = 64 << 10;
 
 /// The default limit on the concurrent calls of all peers. More are refused as overloaded.
@@ -144,7 +145,8 @@ pub(crate) const STREAMS_MAX: usize = 1024;
 /// otherwise use up [`STREAMS_MAX`].
 pub(crate) const EXCHANGES_MAX: usize = 4096 * (CONTROL_CONNECTIONS + READ_CONNECTIONS);
 
-/// The longest message of an upload or a read: one of the largest blocks, or several smaller ones.
+/// The longest message of an upload or a read. It fits one block of the maximum size, or several
+/// smaller blocks.
 pub const MESSAGE_BYTES_MAX: usize = limits::BLOCK_BYTES_MAX as usize + 1024;
 
 /// The length of the queue between an upload and its connection. While the connection sends one

@@ -12,9 +12,9 @@ use crate::wire::auth::CallKey;
 /// The name under which a handshake compares the [`SeparationCount`].
 pub(crate) const SEPARATIONS: &str = "separations";
 
-/// How often this process's cluster was *separated*: restored from a backup, or moved to new
-/// addresses. The count is unknown at first. A process opens no session with a peer that has
-/// another count (INV-BACKUP-3). Clones share the count.
+/// The number of times that this process's cluster was *separated*: restored from a backup, or
+/// moved to new addresses. The count is unknown at first. If a process and its peer both know their
+/// counts and these differ, the process opens no session (INV-BACKUP-3). Clones share the count.
 #[derive(Clone, Default, Debug)]
 pub struct SeparationCount(Arc<Mutex<Option<u32>>>);
 

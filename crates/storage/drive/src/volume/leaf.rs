@@ -331,9 +331,10 @@ fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
     for (word, first) in words.iter().copied().chain([0]).zip((0_u32..).step_by(64)) {
         let mut changes = word ^ (word << 1 | before);
         before = word >> 63;
-        // Most words have at most two edges. Two are always written, and counted only if they
-        // exist, because a branch for each would be mispredicted. Setting the top bit avoids the
-        // branch that `trailing_zeros` needs for an input of 0 on old processors.
+        // Most words have at most two edges. The loop always writes two array elements, but
+        // advances `count` only for edges that exist. A branch for each edge would be mispredicted.
+        // Setting the top bit avoids the branch that `trailing_zeros` needs for an input of 0 on
+        // old processors.
         loop {
             for _ in 0..2 {
                 edges[count] = first + (changes | 1 << 63).trailing_zeros();

@@ -144,7 +144,7 @@ impl VolumeMaps {
     }
 
     /// Allocates `wanted` blocks from the first free run that is long enough. If there is none, it
-    /// takes the longest run, provided that this has at least `least` blocks.
+    /// takes the longest run. Returns `None` if that would give fewer than `least` blocks.
     pub fn allocate(&mut self, wanted: u32, least: u32) -> Option<Extent> {
         let blocks = wanted.min(self.rooms.longest());
         if blocks < least.max(1) {

@@ -130,7 +130,7 @@ pub(crate) struct VolumeLimits {
 /// space of a nearly full file system would be split into more and more small files.
 const SMALLEST_SHARE: u64 = 64;
 
-/// The volumes of a drive; shared by its owner and by the threads that move bytes.
+/// The volumes of a drive. The drive shares them with the I/O threads that read and write shards.
 pub(crate) struct VolumeSet {
     disk: Arc<dyn Disk>,
     sizes: VolumeSizes,
@@ -212,8 +212,9 @@ impl VolumeSet {
         self.inner.lock().maps.allocate(wanted, least)
     }
 
-    /// Whether a volume once existed and has been removed. The volume with the highest number is
-    /// never removed (INV-VOL-3).
+    /// Whether a volume has no file although a higher number has been used. The volume was then
+    /// removed, or its file was lost. The volume with the highest number is never removed
+    /// (INV-VOL-3).
     #[must_use]
     pub(crate) fn was_removed(&self, volume: u32) -> bool {
         !self.files.has(volume) && volume < self.inner.lock().highest

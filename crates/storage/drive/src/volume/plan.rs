@@ -45,10 +45,11 @@ impl Fill {
 /// then much smaller than the space that the file system gets back.
 const SPARSE_PERCENT: u8 = 60;
 
-/// The same limit when the file system has no space for another volume.
+/// As [`SPARSE_PERCENT`], when the file system has no space for another volume.
 const SPARSE_PERCENT_TIGHT: u8 = 90;
 
-/// The same limit on a full drive, which cannot use its free blocks until the log has space again.
+/// As [`SPARSE_PERCENT`], on a full drive. Such a drive cannot use its free blocks until the log
+/// has space again, and removing a volume provides that space.
 const SPARSE_PERCENT_FULL: u8 = 97;
 
 /// The most blocks (4 GiB) that are moved to empty one volume while the file system has space, so a

@@ -249,7 +249,8 @@ impl ShardReader {
         Self { drive: self.drive, salt: self.salt, geometry: self.geometry, source }
     }
 
-    /// Reads the shard's bytes without verifying them, for a copy that verifies them itself.
+    /// Reads the shard's bytes without verifying them. `ShardCopy` uses this, because it verifies
+    /// the bytes when it writes them.
     pub(crate) fn read_raw(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         self.source.read(Medium::Cache, offset, buf)
     }

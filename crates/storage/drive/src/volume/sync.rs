@@ -26,8 +26,8 @@ impl SyncGroup {
     /// Makes durable what was written before the call.
     ///
     /// # Errors
-    /// If this or any earlier sync failed. Also if the file could not be opened, in which case
-    /// nothing was synced and a later call may succeed.
+    /// If this or any earlier sync failed. A failure to open the file is an error too, but is not
+    /// permanent: nothing was synced, and a later call may succeed.
     pub fn sync(&self, file: &dyn DiskFile, syncs: &AtomicU64) -> Result<(), DiskError> {
         let mut state = self.state.lock();
         let mine = state.started + 1;

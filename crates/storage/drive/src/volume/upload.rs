@@ -257,7 +257,8 @@ impl VolumeUpload {
     /// is whole.
     ///
     /// # Errors
-    /// A block that does not verify (`Damaged`), no space (`Full`), a failed device.
+    /// `Damaged` if a block fails its checksum. Otherwise `Full` if there is no space, and
+    /// `Unavailable` if the device fails.
     pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), DriveError> {
         let mut blocks = Vec::new();
         while let Some(block) = self.assembler.copy_block(&mut bytes)? {
@@ -269,7 +270,7 @@ impl VolumeUpload {
     /// Writes the next blocks of the shard, with one write for each extent that they touch.
     ///
     /// # Errors
-    /// No space (`Full`), a failed device.
+    /// `Full` if there is no space, and `Unavailable` if the device fails.
     pub(crate) fn write_blocks(&mut self, blocks: &[VerifiedBlock]) -> Result<(), DriveError> {
         assert!(
             blocks.is_empty() || self.len.is_multiple_of(BLOCK_U64),

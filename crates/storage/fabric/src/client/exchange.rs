@@ -223,7 +223,7 @@ async fn read(
 ) {
     let mut watched = broken.subscribe();
     let over = async {
-        // This task keeps a sender alive, so only a change of the value ends the wait.
+        // The wait cannot fail, because this task keeps the sender `broken` alive.
         let _ = watched.wait_for(|over| *over).await;
     };
     tokio::pin!(over);

@@ -1,6 +1,6 @@
-//! A *link* keeps a *session* with one peer open: the connections, and the key from their
-//! handshake. The link connects at once, and reconnects when the session is lost, with growing
-//! pauses while the peer is unreachable.
+//! A *link* keeps a session with one peer open. A *session* consists of the connections to the peer
+//! and the key from their handshake. The link connects at once, and reconnects when the session is
+//! lost, with growing pauses while the peer is unreachable.
 //!
 //! ```text
 //!            connected                 lost

@@ -61,8 +61,8 @@ pub struct LocalNodeInfo {
     pub level: SharedLevel,
     /// Settings that must be the same on all nodes. Peers get fingerprints of their values.
     pub settings: SharedSettings,
-    /// How often its cluster was restored or moved. The count distinguishes a restored cluster from
-    /// the original.
+    /// The number of times that its cluster was restored or moved. The count distinguishes a
+    /// restored cluster from the original.
     pub separations: SeparationCount,
 }
 
@@ -77,7 +77,7 @@ impl LocalNodeInfo {
 
 /// The address of a node, and everything that is needed to connect to it.
 pub struct RemoteConfig {
-    /// `http://host:port`.
+    /// `http://host:port`, or `https://host:port` with TLS.
     pub url: String,
     /// The cluster secret's key.
     pub key: CallKey,
@@ -130,7 +130,8 @@ impl RemoteNode {
         self.link.is_up()
     }
 
-    /// Why the node is unreachable; `None` while it is connected or being connected.
+    /// Why the last attempt to connect to the node failed. `None` while the node is connected, and
+    /// during the first attempt after a start or a lost session.
     #[must_use]
     pub fn why_down(&self) -> Option<String> {
         self.link.why_down()
@@ -337,7 +338,8 @@ impl RemoteNode {
         }
     }
 
-    /// The additional session of the caller's runtime, if it has one that is open.
+    /// The additional session of the caller's tokio runtime (see `runtime_link`). `None` if that
+    /// runtime has no open session of its own.
     fn session_of_runtime(&self) -> Option<Arc<ClientSession>> {
         if self.runtime_links.is_empty() {
             return None;
@@ -423,7 +425,7 @@ fn is_large(batch: &[(DriveId, DriveRequest)]) -> bool {
     })
 }
 
-/// An upper bound on the encoded size of a request. An entry that several requests share is counted
+/// A generous estimate of a request's encoded size. An entry that several requests share is counted
 /// for each of them.
 fn weight(request: &DriveRequest) -> usize {
     /// Identifiers, ballots, scopes and tags.

@@ -61,8 +61,8 @@ pub(super) struct ReadStreams {
 struct ReadConnection {
     channel: Channel,
     stream: tokio::sync::Mutex<Option<Arc<ReadStream>>>,
-    /// The connection's *load*: the sum of the windows of its reads. Each window counts at its full
-    /// size, even while a high load makes it smaller.
+    /// The connection's *load*: the sum of the windows of its reads. A high load shrinks the
+    /// windows, but each read still counts here with its original window.
     load_bytes: Arc<AtomicU64>,
 }
 
@@ -95,7 +95,8 @@ impl ReadStreams {
         let load = Load::add(&connection.load_bytes, bytes);
         let stream = connection.stream(signer).await?;
         let number = stream.next_number.fetch_add(1, Relaxed);
-        // Besides blocks, the peer may send an empty reply when the shard is open, and an error.
+        // The channel has two extra slots. Besides blocks, the peer may send one empty reply to
+        // report that the shard is open, and one error.
         let (sender, replies) = mpsc::channel(window as usize + 2);
         if let Ok(readers) = &mut *stream.readers.lock() {
             readers.insert(number, sender);

@@ -67,7 +67,8 @@ impl CallSigner {
     }
 }
 
-/// A channel for tonic's generated clients, which signs requests that consist of one message.
+/// A channel that signs the requests of tonic's generated clients. Each request must consist of one
+/// message.
 #[derive(Clone)]
 pub struct SignedChannel {
     channel: Channel,

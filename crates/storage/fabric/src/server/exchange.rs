@@ -150,8 +150,8 @@ impl ServedExchange {
         let bytes = message.len();
         let (time, parts) = sealed::open(&mut self.mac, message)?;
         let clock = check_clock(self.host.clock().wall_micros(), time).map_err(Status::from);
-        // The frame's memory permit is held until its last call is complete, because its calls
-        // share one buffer.
+        // The frame's calls share one buffer, so the frame's memory permit is held until the last
+        // of them is complete.
         let room = clock.and_then(|()| self.host.admit_bytes(bytes)).map(Arc::new);
         let begin = |part: v1::ExchangePart| {
             let number = part.number;

@@ -340,9 +340,9 @@ impl Host {
         check_cluster(here.cluster, asked)?;
         let peer = SessionPeer { name: asked.name.clone(), protocol };
         self.check_level(&peer)?;
-        // Raise this node's level to the peer's, because the peer may send what only that level
-        // allows. This node's level can be too low if all its drives were offline when the level
-        // was raised, and the node has restarted since (INV-LEVEL-1).
+        // Raise this node's level to the peer's, because the peer may send messages that need the
+        // higher level. This node's level can be too low if all its drives were offline when the
+        // level was raised, and the node has restarted since (INV-LEVEL-1).
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
         if is_member {
             let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);

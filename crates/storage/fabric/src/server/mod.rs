@@ -54,8 +54,9 @@ const STARTUP_PREFIX: &str = "/holdfast.fabric.v1.Startup/";
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Marks the response to a caller that has proved that it knows the cluster secret. A handshake is
-/// not such proof, because one that was captured on its way to another node can be replayed here. A
-/// replay does not yield the session's key, so any valid request within the session is proof.
+/// not such proof, because an attacker can capture a handshake that was meant for another node and
+/// replay it here. The attacker does not learn the session's key that way, so any valid request
+/// within the session is proof.
 #[derive(Debug, Clone, Copy)]
 pub struct AuthenticatedPeer;
 

@@ -72,7 +72,8 @@ pub enum AuthError {
         /// The difference.
         skew_micros: u64,
     },
-    /// The call was seen before, or is older than the calls that are remembered.
+    /// The call was seen before, or is older than the calls that are remembered. A handshake also
+    /// gets this error while the table of recent handshakes is full.
     #[error("authentication failed: the call is a replay")]
     Replayed,
     /// This process does not know the session, for example because it has restarted.

@@ -37,9 +37,9 @@ pub(crate) struct Tables<'a> {
     keys: Vec<Bytes>,
     key_index: HashMap<&'a RegisterKey, u32>,
     entries: Vec<Bytes>,
-    /// The collected entries and their indexes, by ballot and operation. Entries that match in both
-    /// are still compared in full, so that two contents under one ballot, which only a bug
-    /// elsewhere could cause, are not merged here.
+    /// The collected entries and their indexes, by ballot and operation. Entries with the same
+    /// ballot and operation are still compared in full. Only a bug elsewhere could make them
+    /// differ, but they must not be merged in that case.
     entry_index: HashMap<(Ballot, OperationId), Vec<(&'a Entry, u32)>>,
 }
 

@@ -27,7 +27,8 @@ const VIEW: u8 = 253;
 const REPEATED_VIEW: u8 = 254;
 const DONE: u8 = 255;
 
-/// Results as a packed message; `None` if one has no packed form, or they are very long.
+/// Encodes results as a packed message. `None` if a result has no packed form, or if together they
+/// exceed `CALL_BATCH_BYTES`.
 pub fn reply<'a>(results: impl Iterator<Item = &'a DriveResult>) -> Option<v1::CallReply> {
     let mut out = Writer::with_capacity(768);
     let mut shards = Vec::new();
