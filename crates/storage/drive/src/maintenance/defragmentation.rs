@@ -312,7 +312,7 @@ impl Defragmentation {
     /// stays until it is healed (INV-ROT-1).
     fn condemn(
         &mut self,
-        core: &Core,
+        core: &mut Core,
         verification: &mut Verification,
         shard: &Shard,
     ) -> Result<(), Rejection> {

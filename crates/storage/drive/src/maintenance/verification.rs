@@ -27,7 +27,7 @@ use crate::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
     },
-    value::{LocationRecord, ShardLocation},
+    value::ShardLocation,
     volume::read::ShardReader,
 };
 
@@ -53,9 +53,10 @@ pub(crate) struct Suspect {
     operation: OperationId,
     /// A register that refers to the shard.
     register: Bytes,
-    /// The geometry from the drive's own entry, not from the report.
-    geometry: Geometry,
-    record: LocationRecord,
+    location: ShardLocation,
+    /// Keeps the shard's blocks from being reused while it is queued, because the check may write
+    /// to them. `None` once the check has begun, or if there is nothing to read.
+    reader: Option<ShardReader>,
     /// The shard can be read once this batch is durable.
     batch: u64,
 }
@@ -130,7 +131,9 @@ impl Verification {
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         let batch = basis.batch();
-        Ok(ComplaintStatus::Suspect(Suspect { operation, register, geometry, record, batch }))
+        let reader = core.reader(operation, &record, geometry);
+        let location = record.location;
+        Ok(ComplaintStatus::Suspect(Suspect { operation, register, location, reader, batch }))
     }
 
     /// Describes a shard that a move found corrupt. `None` if no entry in the fronts of `keys`
@@ -140,7 +143,7 @@ impl Verification {
     /// If a lookup fails or has to wait.
     pub fn suspect(
         &self,
-        core: &Core,
+        core: &mut Core,
         keys: &[RegisterKey],
         operation: OperationId,
     ) -> Result<Option<Suspect>, Rejection> {
@@ -159,15 +162,18 @@ impl Verification {
 
     fn suspect_in(
         &self,
-        core: &Core,
+        core: &mut Core,
         (register, entries, batch): (Bytes, &[Held], u64),
         operation: OperationId,
     ) -> Result<Option<Suspect>, Rejection> {
         let Some(geometry) = geometry_of_operation(entries, operation) else { return Ok(None) };
         let (record, location_basis) = core.table.location(operation)?;
         let batch = batch.max(location_basis);
-        let takes = record.is_intact() && !self.is_full();
-        Ok(takes.then_some(Suspect { operation, register, geometry, record, batch }))
+        if !record.is_intact() || self.is_full() {
+            return Ok(None);
+        }
+        let reader = core.reader(operation, &record, geometry);
+        Ok(Some(Suspect { operation, register, location: record.location, reader, batch }))
     }
 
     /// Handles a shard that the scrub found corrupt, as if a reader of `register` had reported it.
@@ -220,13 +226,13 @@ impl Verification {
                 break;
             }
             let Some(operation) = self.queue.pop_front() else { break };
-            let (suspect, _) = &self.known[&operation];
+            let (suspect, _) = self.known.get_mut(&operation).expect("a queued suspect is known");
             if suspect.batch > core.commits.durable() {
                 self.queue.push_back(operation);
                 continue;
             }
             let key = RegisterKey::decode_register(&suspect.register).ok().map(|(key, _)| key);
-            let Some(reader) = core.reader(operation, &suspect.record, suspect.geometry) else {
+            let Some(reader) = suspect.reader.take() else {
                 // The entry's geometry describes no valid blocks, so there is nothing to read.
                 self.conclude(core, operation, BasisBatch::default(), &Ok(DriveReply::Done));
                 continue;
@@ -264,8 +270,7 @@ impl Verification {
                 let (suspect, _) = self.known.get(&operation)?;
                 tracing::warn!(drive = %core.id(), %operation, rot = error.to_string(), "a shard \
                      is corrupt and is now treated as missing");
-                let (register, location) =
-                    (suspect.register.clone(), suspect.record.location.clone());
+                let (register, location) = (suspect.register.clone(), suspect.location.clone());
                 return Some(LostShard { register, operation, location });
             }
             Ok(()) => Ok(DriveReply::Accepted(ShardStatus::Present)),
@@ -277,8 +282,7 @@ impl Verification {
     }
 
     /// Logs that a shard is corrupt, and replies to the waiting requests. The log record has no
-    /// effect if the shard was moved or dropped meanwhile, because the check may then have read
-    /// reused blocks.
+    /// effect if the shard was moved or dropped meanwhile.
     ///
     /// # Errors
     /// If it has to wait. It is then called again.

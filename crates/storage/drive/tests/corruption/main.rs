@@ -481,6 +481,33 @@ fn a_false_alarm_changes_nothing() {
     assert_eq!(rig.verify(&unknown), Ok(DriveReply::Done), "an operation that nobody names");
 }
 
+/// A check may rewrite a shard's headers, so no other shard may get the blocks while it is queued.
+/// Two checks that do not end keep the third in the queue.
+#[test]
+fn a_queued_check_holds_the_blocks_of_its_shard() {
+    let mut rig = Rig::new();
+    let objects = [1, 2, 3].map(|n| object(n, 700_000));
+    objects.iter().for_each(|object| rig.put(object));
+    for Object { key, entry, .. } in objects.clone() {
+        let operation = entry.operation;
+        let verify =
+            Verify { scope: scope(), key, version: VersionId::NULL, operation, shard: SHARD };
+        assert_eq!(rig.only(DriveRequest::Verify(verify)), None);
+    }
+    let (running, others): (Vec<_>, Vec<_>) =
+        rig.drive.tick().into_iter().partition(|job| job.name == "verify shard");
+    assert_eq!(running.len(), 2);
+    for job in others {
+        rig.drive.job_done(job.run());
+    }
+    rig.put(&locations::tombstone(&objects[2], 4));
+    for n in 1..16 {
+        rig.clock.advance_micros(60_000_000);
+        rig.put(&object(n * 60_000_000, 700_000));
+    }
+    assert!(rig.location_of(&objects[2], 0).is_some(), "its blocks were reused");
+}
+
 /// Corruption in a log segment that replay no longer reads only makes one inline shard missing.
 #[test]
 fn corruption_in_an_old_segment_is_a_missing_inline_shard() {
