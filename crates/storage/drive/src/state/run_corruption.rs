@@ -60,29 +60,11 @@ pub(crate) fn disown(
     let contested = std::mem::take(&mut table.usage.contested);
     contested.volumes_gone().for_each(|volume| table.usage.recorded.forget(volume));
     let mut void: Vec<(OperationId, LocationRecord)> = Vec::new();
-    let mut start = bytes::Bytes::from(vec![LOCATION_SPACE]);
-    let end = [LOCATION_SPACE + 1];
-    let mut check = |key: &[u8], value: &Value| {
-        let Value::Location(record) = value else { return };
-        let Some(id) = key.get(1..).and_then(|id| id.try_into().ok()) else { return };
-        let operation = OperationId::from_bytes(id);
+    visit_locations(table, runs, |operation, record| {
         if contested.voids(operation, &record.location) {
             void.push((operation, record.clone()));
         }
-    };
-    loop {
-        let page = table.layers.scan_blocking(&start, Some(&end))?;
-        for (key, value) in &page.items {
-            check(key, value);
-        }
-        if let Some(gap) = &page.gap {
-            visit_intact(table, runs, gap, &mut check)?;
-        }
-        match page.next {
-            Some(next) => start = next,
-            None => break,
-        }
-    }
+    })?;
     for (operation, record) in void {
         tracing::warn!(%operation, "a shard location left over from corruption has since been \
                                     reused");
@@ -91,7 +73,35 @@ pub(crate) fn disown(
     Ok(())
 }
 
-/// Visits the current values in the range of a corrupt block, right after replay.
+/// Visits all shard locations of a drive that is opening. This includes the current ones in corrupt
+/// ranges, because the drive will use them again (INV-FILL-3).
+pub(super) fn visit_locations(
+    table: &Table,
+    runs: &RunSet,
+    mut visit: impl FnMut(OperationId, &LocationRecord),
+) -> Result<(), BaseError> {
+    let mut visit_item = |key: &[u8], value: &Value| {
+        let Value::Location(record) = value else { return };
+        let Some(id) = key.get(1..).and_then(|id| id.try_into().ok()) else { return };
+        visit(OperationId::from_bytes(id), record);
+    };
+    let mut start = bytes::Bytes::from_static(&[LOCATION_SPACE]);
+    loop {
+        let page = table.layers.scan_blocking(&start, Some(&[LOCATION_SPACE + 1]))?;
+        for (key, value) in &page.items {
+            visit_item(key, value);
+        }
+        if let Some(gap) = &page.gap {
+            visit_intact(table, runs, gap, &mut visit_item)?;
+        }
+        match page.next {
+            Some(next) => start = next,
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Visits the current values in the range of a corrupt block.
 fn visit_intact(
     table: &Table,
     runs: &RunSet,

@@ -7,21 +7,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
-
 use crate::{
     device::Disk,
     error::DriveFault,
     log::{inventory::SegmentUse, segment::list_segments},
-    lsm::{
-        base::RunsBase,
-        checkpoint::Checkpoint,
-        layers::{BaseError, Layers},
-        manifest::ManifestStore,
-        runs::RunStore,
-    },
-    state::table::Table,
-    value::{LOCATION_SPACE, ShardLocation, Value},
+    lsm::{base::RunsBase, checkpoint::Checkpoint, manifest::ManifestStore, runs::RunStore},
+    state::{run_corruption::visit_locations, table::Table},
+    value::ShardLocation,
     volume::blocks::RecordedBlocks,
 };
 
@@ -50,15 +42,17 @@ pub(crate) fn complete(
     // The table is used only to scan the runs. That does not depend on the parity, so any value
     // will do.
     let base = Arc::new(RunsBase::new(runs.clone()));
-    let mut layers = Table::restore(checkpoint, base, holdfast_types::Parity::DEFAULT).layers;
+    let mut table = Table::restore(checkpoint, base, holdfast_types::Parity::DEFAULT);
     let uncounted = |cause: String| {
         let path = disk.name().to_owned();
         DriveFault::Unread { path, cause, is_log: false }
     };
-    let account = SpaceAccount::of(&layers).map_err(|error| uncounted(error.to_string()))?;
-    // Only newly found corruption is an error. Corrupt ranges that are already recorded do no harm,
-    // because their old shard locations are never used again.
-    if let Some(met) = layers.take_found_corruption().pop() {
+    let mut account = SpaceAccount::default();
+    visit_locations(&table, &runs.set(), |_, record| account.add(&record.location))
+        .map_err(|error| uncounted(error.to_string()))?;
+    // Only newly found corruption is an error. The locations that a recorded range has lost are
+    // never used again.
+    if let Some(met) = table.layers.take_found_corruption().pop() {
         let cause = "neither its manifests nor its runs record which blocks are in use";
         return Err(uncounted(format!(
             "{cause}: run {} and pages that both manifests refer to are corrupt",
@@ -83,23 +77,6 @@ pub(crate) fn complete(
 }
 
 impl SpaceAccount {
-    fn of(layers: &Layers) -> Result<Self, BaseError> {
-        let mut account = Self::default();
-        let mut start = Bytes::from_static(&[LOCATION_SPACE]);
-        loop {
-            let page = layers.scan_blocking(&start, Some(&[LOCATION_SPACE + 1]))?;
-            for (_, value) in &page.items {
-                if let Value::Location(record) = &**value {
-                    account.add(&record.location);
-                }
-            }
-            match page.next {
-                Some(next) => start = next,
-                None => return Ok(account),
-            }
-        }
-    }
-
     fn add(&mut self, location: &ShardLocation) {
         match location {
             ShardLocation::None => {}

@@ -4,7 +4,7 @@ use holdfast_drive::{
     lsm::{corruption::CorruptRanges, manifest::ManifestStore, runs::RunStore},
     value::{LOCATION_SPACE, scrub_state::RATE_MAX},
 };
-use holdfast_drive_api::{Issue, Purge};
+use holdfast_drive_api::{CorruptRange, Issue, Purge, RepairStage};
 use holdfast_types::{
     ScrubOrder,
     codec::{Reader, Writer},
@@ -156,6 +156,39 @@ fn acceptance_keeps_current_keys_despite_a_crash_at_any_step() {
             return;
         }
     }
+}
+
+/// A drive that recomputes its used blocks counts the current locations of a hidden range.
+#[test]
+fn corrupt_manifest_pages_free_no_shard_of_a_hidden_range() {
+    let (mut rig, second) = three_layers();
+    rig.options.runs.fan_in = 20;
+    rig.reopen();
+    checkpoint(&mut rig);
+    corrupt_blocks(&rig, &second, |space| space == LOCATION_SPACE);
+    let disk: Arc<dyn Disk> = Arc::new(rig.sim.clone());
+    let (mut manifests, mut last) = ManifestStore::open(disk.clone(), DRIVE).unwrap();
+    let run = last.runs.iter().find(|run| run.id.path() == second).unwrap();
+    last.corruption = CorruptRanges::new(vec![CorruptRange {
+        start: vec![LOCATION_SPACE].into(),
+        end: vec![LOCATION_SPACE + 1].into(),
+        upto: run.lsn_max,
+        highest: run.highest,
+        epoch: SetEpoch(0),
+        standing: RepairStage::Hidden,
+    }]);
+    for _ in 0..2 {
+        last.sequence = manifests.next_sequence();
+        manifests.store(&last).unwrap();
+    }
+    let pages = "manifest/pages";
+    for offset in (0..rig.sim.len_of(pages).unwrap()).step_by(4096) {
+        rig.sim.flip_bits(pages, offset + 10, 0x10);
+    }
+    assert!(ManifestStore::open(disk, DRIVE).unwrap().0.lacks_blocks());
+    rig.reopen();
+    find_damage(&mut rig);
+    assert_recovered(&mut rig);
 }
 
 /// No old value returns if merges run before the loss is accepted, or if a newer run that spans all
