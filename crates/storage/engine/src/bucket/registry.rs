@@ -9,9 +9,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveRequest};
 use holdfast_engine_api::{
-    ObjectMeta, StoreError,
-    api::GetObject,
-    error,
+    ObjectMeta, StoreError, error,
     events::{EventNote, ObjectChange, StoredNote},
     replication::{ReplicatedWrite, ReplicationPolicy, WriteCause},
     settings::{AuthorizationHook, BucketSettings, NOTIFICATION, Versioning},
@@ -100,11 +98,12 @@ impl Buckets {
     /// Fails if the request may not copy the object `found`.
     pub(crate) async fn check_source(
         &self,
-        source: &GetObject,
+        bucket: &str,
+        key: &[u8],
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
         let Some(hook) = &self.hook else { return Ok(()) };
-        hook.check_source(&source.bucket, &source.key, found).await
+        hook.check_source(bucket, key, found).await
     }
 
     /// The hook that decides whether a write to `bucket` may continue after the bucket has changed.

@@ -154,7 +154,7 @@ impl Copies {
         let read = |bucket| self.objects.get_under(bucket, source);
         let buckets = &self.objects.buckets;
         let read = buckets.with_live(&source.bucket, read).await.map_err(as_copy_source)?;
-        buckets.check_source(source, &read.info.meta).await?;
+        buckets.check_source(&source.bucket, &source.key, &read.info.meta).await?;
         Ok(read)
     }
 }

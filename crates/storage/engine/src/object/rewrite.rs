@@ -198,6 +198,9 @@ impl MetadataRewrite<'_> {
                 // A revision does not inherit the old entry's note, so that entry's event must be
                 // stored first.
                 ensure_event(set, stamp, &key, &found.candidate).await?;
+            } else {
+                // The key may have been overwritten since the gateway authorized the copy's read.
+                self.objects.buckets.check_source(bucket, &key.name, &old).await?;
             }
             let (draft, meta) = self.draft(set, &query, found, (&old, revision)).await?;
             let bypass_governance = self.bypass_governance;

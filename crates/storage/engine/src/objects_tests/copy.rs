@@ -47,6 +47,17 @@ async fn user_name(engine: &Engine, key: &str) -> Option<String> {
     read.info.meta.user.get("name").cloned()
 }
 
+#[tokio::test(start_paused = true)]
+async fn every_copy_is_authorized_for_the_object_that_it_reads() {
+    let (engine, _nodes) = with_bucket().await;
+    put_object(&engine, "from", pattern(1, 100), renamed("private")).await.unwrap();
+    let store = engine.store.clone().under(std::sync::Arc::new(super::settings::OpenOnly));
+    for to in ["to", "from"] {
+        let copied = store.copy_object(renaming("public", copy("from", to))).await;
+        assert!(matches!(copied, Err(StoreError::AccessDenied { .. })), "{to}");
+    }
+}
+
 /// A copy of any size has the source's bytes and metadata, or the metadata of the request, and
 /// outlives its source.
 #[tokio::test(start_paused = true)]

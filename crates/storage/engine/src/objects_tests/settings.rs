@@ -17,7 +17,8 @@ use holdfast_types::{SetIndex, limits};
 use super::{body, pattern, put, quiet, with_bucket};
 use crate::{Engine, testing::Cluster};
 
-/// The hook of a user who may do everything in a bucket without the setting `closed`.
+/// The hook of a user who may do everything in a bucket without the setting `closed`, except to
+/// copy an object with user metadata.
 pub(super) struct OpenOnly;
 
 #[dyn_async]
@@ -29,8 +30,9 @@ impl AuthorizationHook for OpenOnly {
         }
     }
 
-    async fn check_source(&self, _: &str, _: &[u8], _: &ObjectMeta) -> Result<(), StoreError> {
-        Ok(())
+    async fn check_source(&self, _: &str, _: &[u8], found: &ObjectMeta) -> Result<(), StoreError> {
+        let message = "private".to_owned();
+        found.user.is_empty().then_some(()).ok_or(StoreError::AccessDenied { message })
     }
 }
 
