@@ -76,7 +76,9 @@ impl TrustedProxies {
 /// The comma-separated entries of a header, the last one first.
 fn entries<'h>(headers: &'h HeaderMap, name: &'static str) -> impl Iterator<Item = &'h str> {
     let lines = headers.get_all(name).iter().rev();
-    lines.flat_map(|line| line.to_str().unwrap_or_default().rsplit(','))
+    // Decode each entry by itself, so that a client's bytes cannot hide what a proxy has appended.
+    let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    entries.map(|entry| str::from_utf8(entry).unwrap_or_default())
 }
 
 impl fmt::Display for TrustedProxies {
@@ -138,6 +140,7 @@ mod tests {
             ("10.0.0.1", &["203.0.113.9, 10.0.0.2"], "203.0.113.9"),
             ("10.0.0.1", &["192.0.2.1", "203.0.113.9:4711,10.0.0.2"], "203.0.113.9"),
             ("10.0.0.1", &["made up, 203.0.113.9"], "203.0.113.9"),
+            ("10.0.0.1", &["é, 203.0.113.9"], "203.0.113.9"),
             ("::ffff:10.0.0.1", &["2001:db8::9"], "2001:db8::9"),
             ("2001:db8::7", &["[2001:db8::9]:80"], "2001:db8::9"),
             ("10.0.0.1", &["10.0.0.3, 10.0.0.2"], "10.0.0.3"),
