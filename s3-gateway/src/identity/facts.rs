@@ -20,6 +20,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     context::InternalCaller,
+    headers::minio_extensions::is_replica_write,
     headers::original_headers,
     identity::{
         Caller,
@@ -213,10 +214,14 @@ impl RequestFacts {
     fn tags(&self) -> &[(String, String)] {
         self.tags.get_or_init(|| {
             // The header must not satisfy a policy's condition in a write that ignores the header.
-            let operation = self.routed_operation();
             let mut writes = ["Abort", "CreateBucket", "Delete", "Put"].into_iter();
-            let is_ignored = writes.any(|kind| operation.starts_with(kind))
-                && !matches!(operation, "PutObject" | "PutObjectTagging");
+            let is_ignored = match self.routed_operation() {
+                "PutObject" | "PutObjectTagging" => false,
+                "CopyObject" if !is_replica_write(&self.headers) => {
+                    self.header("x-amz-tagging-directive").as_deref() != Some("REPLACE")
+                }
+                operation => writes.any(|kind| operation.starts_with(kind)),
+            };
             let text = self.header("x-amz-tagging").filter(|_| !is_ignored).unwrap_or_default();
             let pairs = query::pairs(&text).into_iter().take(TAGS_MAX);
             pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect()

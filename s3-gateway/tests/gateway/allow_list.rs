@@ -208,6 +208,10 @@ async fn ignored_tags_grant_nothing() {
     harness.user("anna", statement).await;
     let tagged = |method| Call::new(method, "/bkt/k").header("x-amz-tagging", "team=a");
     tagged("PUT").by("anna").send(&harness).await.ok();
+    let copy = Call::new("PUT", "/bkt/copy").header("x-amz-copy-source", "/bkt/k");
+    let copy = copy.header("x-amz-tagging", "team=a").by("anna");
+    copy.clone().send(&harness).await.refused(403, "AccessDenied");
+    copy.header("x-amz-tagging-directive", "REPLACE").send(&harness).await.ok();
     tagged("DELETE").by("anna").send(&harness).await.refused(403, "AccessDenied");
     tagged("DELETE").send(&harness).await.ok();
 }
