@@ -82,8 +82,11 @@ impl DirectoryEdit<'_> {
         }
         let removes_permissions = secret.is_some() || is_enabled == Some(false);
         if secret.is_some() {
-            // Anyone who knew the old secret may have created sessions with it.
-            self.end_sessions(Parent::user(&name), self.now)?;
+            // Anyone who knew the old secret may have created sessions with it. A session carries the
+            // time of the last revocation if that is in the future.
+            let parent = Parent::user(&name);
+            let before_micros = self.now.max(self.directory.sessions_since(&parent) + 1);
+            self.end_sessions(parent, before_micros)?;
         }
         self.edit_user(&name, |user| {
             user.secret = secret.map_or_else(|| user.secret.clone(), StoredSecret::new);

@@ -149,6 +149,17 @@ fn ends() {
     assert!(directory.session(&root, NOW).is_none());
 }
 
+#[test]
+fn a_new_secret_ends_the_sessions_that_followed_a_revocation() {
+    let mut directory = cluster();
+    let end = Change::EndSessions { parent: Parent::user("alice"), before_micros: NOW + HOUR };
+    directory.change(end, NOW).expect("ended");
+    let session = opened(&begin(&directory, &request(Parent::user("alice"))).expect("issued"));
+    assert!(directory.session(&session, NOW + 1).is_some());
+    directory.change(put_user("alice", Some("another secret"), None), NOW + 2).expect("changed");
+    assert!(directory.session(&session, NOW + 3).is_none());
+}
+
 /// Invalid session requests are refused, with values on both sides of each limit. A token with the
 /// longest policy still fits into a header.
 #[test]
