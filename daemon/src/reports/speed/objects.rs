@@ -71,11 +71,11 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: SpeedTestLimits) -> Report
             let _running: RunningTest = running?;
             let room = room(&admin.cluster().await, bounds.bytes)?;
             let test = Test { store, bucket, bounds, room };
-            tokio::select! {
-                outcome = test.run(&mut view) => outcome?,
-                () = sender.closed() => {}
-            }
-            test.clean().await
+            let outcome = tokio::select! {
+                outcome = test.run(&mut view) => outcome,
+                () = sender.closed() => Ok(()),
+            };
+            outcome.and(test.clean().await)
         };
         view.error = tested.await.err().unwrap_or_default();
         let _ = sender.send(view);
