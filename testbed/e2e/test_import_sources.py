@@ -4,8 +4,11 @@ import json
 import os
 
 import pytest
+from botocore.exceptions import ClientError
+from destination_proxy import proxy_to
 from harness import BIN, client, run, shared
 from minio_server import ACCESS_KEY, MC, SECRET_KEY, find_program, running_minio
+from replication import root_keys
 from seaweedfs_server import WEED, running_seaweedfs
 from test_import import import_step, set_versioning
 
@@ -50,3 +53,24 @@ def test_seaweedfs_gives_the_versions_that_its_pages_skip(folder):
             assert (counts["versions"], counts["delete_markers"]) == (len(keys) + 1, 1)
         early = cluster.s3().get_object(Bucket="runs", Key="early", VersionId="null")
         assert early["Body"].read() == b"before versioning"
+
+
+def test_a_policy_is_not_imported_without_the_block_of_public_access(pair):
+    source, destination = pair
+    source.s3().create_bucket(Bucket="private")
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::private/*"}
+    source.s3().put_bucket_policy(Bucket="private", Policy=json.dumps({"Statement": [allow]}))
+
+    def deny(request):
+        if "publicAccessBlock" in request.query:
+            request.refusal = (403, "AccessDenied")
+
+    names = ("SOURCE_ACCESS_KEY", "SOURCE_SECRET_KEY", "HOLDFAST_ROOT_USER", "HOLDFAST_ROOT_PASSWORD")
+    env = dict(zip(names, (*root_keys(source), *root_keys(destination)), strict=True))
+    with proxy_to(source.endpoints[0]) as proxy:
+        proxy.intercept = deny
+        command = ["--endpoint", destination.endpoints[0], "import", "run", proxy.url]
+        done = run(BIN / "adminctl", *command, env=env, check=False)
+    with pytest.raises(ClientError, match="NoSuchBucketPolicy"):
+        destination.s3().get_bucket_policy(Bucket="private")
+    assert "could make the bucket public" in done.stdout + done.stderr

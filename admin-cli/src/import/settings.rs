@@ -70,13 +70,16 @@ impl SettingsPass<'_> {
     pub(super) async fn run(&self) -> Result<(), CallError> {
         let is_wanted = |name: &str| !self.skipped.iter().any(|skipped| skipped == name);
         self.versioning().await?;
+        let mut lacks_block = false;
         for (name, root) in DOCUMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
-            self.record(name, self.document(name, root).await)?;
+            let outcome = self.document(name, root).await;
+            lacks_block |= name == PUBLIC_ACCESS_BLOCK && outcome.is_err();
+            self.record(name, outcome)?;
         }
         // A policy may make the bucket public, so it is set after the settings that restrict
         // access.
         if is_wanted(POLICY) {
-            self.record(POLICY, self.policy().await)?;
+            self.record(POLICY, self.policy(lacks_block).await)?;
         }
         if is_wanted(QUOTA) && (self.source.server.is_minio || self.source.local.is_some()) {
             self.record(QUOTA, self.quota().await)?;
@@ -278,7 +281,7 @@ impl SettingsPass<'_> {
         !is_missing
     }
 
-    async fn policy(&self) -> Result<(), CallError> {
+    async fn policy(&self, lacks_block: bool) -> Result<(), CallError> {
         let Some(wanted) = self.of_source(POLICY).await? else { return self.unsupported(POLICY) };
         if !wanted.is_empty() {
             parse_json::<Value>(&wanted)?;
@@ -291,6 +294,9 @@ impl SettingsPass<'_> {
         let change = async {
             match meaning(&wanted) {
                 None => self.delete(POLICY, &wanted).await,
+                Some(_) if lacks_block => Err(CallError::Invalid(format!(
+                    "it could make the bucket public without the {PUBLIC_ACCESS_BLOCK} setting"
+                ))),
                 Some(_) if self.source.has_minio_policy() => self.policy_of_minio(&wanted).await,
                 Some(_) => self.put(POLICY, wanted.clone()).await,
             }
