@@ -196,3 +196,15 @@ def test_a_bucket_whose_name_is_lost_is_imported_under_a_new_one(target, folder)
     bucket = salvaged.lines[0]["bucket"].replace("unnamed+", "recovered-")
     versions = target.s3.list_object_versions(Bucket=bucket)["Versions"]
     assert [it["VersionId"] for it in versions] == [line["version_id"] for line in salvaged.lines]
+
+
+def test_a_later_salvage_of_fewer_drives_removes_no_copy(target, folder):
+    store = Store(folder / "store", 2, pools="ab")
+    with store.running() as s3:
+        put_all(s3, {f"key{n}": b"x" for n in range(40)})
+    out = folder / "out"
+    Salvage(store.drives, out)
+    step(target, "run", out)
+    Salvage(store.drives[:2], out)
+    assert "`unknown`" in problems(step(target, "run", out, "--allow-mass-delete", code=1))[""]
+    assert target.s3.list_objects_v2(Bucket="data")["KeyCount"] == 40

@@ -16,6 +16,7 @@ use super::{
     destination::DestinationBucket,
     key_file::KeyLine,
     listing::{KeyOnBothSides, MergedListing},
+    local::BucketInFiles,
     lookup::{find_versions, is_conclusive},
     objects::{CompareDepth, ObjectPass, PassOptions},
     order::newest_first,
@@ -130,12 +131,12 @@ impl<'a> KeysPass<'a> {
         Ok(())
     }
 
-    /// Handles a key from a local source. It needs no lookup, because the listing of a local source
-    /// omits no key and names everything that it cannot read.
+    /// Handles a key from a local source. It needs no lookup, because the source has nothing beyond
+    /// its listing. Copies are removed only if the source is sure that their versions are gone.
     async fn local_key(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
         let KeyOnBothSides { key, mut source, stored, .. } = listed;
         self.stored_count.set(self.stored_count.get() + stored.len());
-        let mut is_complete = true;
+        let mut is_complete = !self.source.local.iter().any(BucketInFiles::may_lack_keys);
         source.retain(|row| {
             let Some(omission) = &row.unread else { return true };
             let subject = FindingSubject { version: &row.source_id, ..self.subject(&key) };

@@ -1,5 +1,5 @@
 //! The sources that are read from this machine's files: MinIO's drives, and the output of
-//! `holdfastd salvage`. Their listings omit no key, have all metadata, tags and locks, and name
+//! `holdfastd salvage`. Their listings have all metadata, tags and locks, and they report
 //! everything that cannot be read.
 
 use std::{ops::Range, sync::Arc};
@@ -19,6 +19,11 @@ pub(super) enum BucketInFiles {
 }
 
 impl BucketInFiles {
+    /// Whether a key that the listing lacks may still have existed.
+    pub(super) fn may_lack_keys(&self) -> bool {
+        matches!(self, Self::Salvage(bucket) if bucket.may_lack_keys())
+    }
+
     /// A setting's document: empty if it is not set, `None` if the source does not support it.
     pub(super) fn document(&self, name: &str) -> Result<Option<Bytes>, CallError> {
         match self {

@@ -86,6 +86,11 @@ impl SalvageLine {
         Some(SourceOmission { what, kind })
     }
 
+    /// Whether the line stands for a range of keys that could not be read.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.status == "unknown"
+    }
+
     /// Adds the bucket settings without which this version cannot be stored.
     pub(super) fn add_needed_settings(&self, settings: &mut BTreeMap<String, String>) {
         let is_locked = self.retention.is_some() || self.legal_hold.is_some();

@@ -151,6 +151,13 @@ pub(super) struct SalvagedBucket {
 }
 
 impl SalvagedBucket {
+    /// Whether the listing may omit keys. [`SalvageOutput::report_gaps`] reports that as a problem.
+    pub(super) fn may_lack_keys(&self) -> bool {
+        let mut runs = self.output.runs.iter().filter(|run| run.may_select(&self.name));
+        let deciding = runs.find(|it| it.may_lack_keys(&self.name) || it.selects(&self.name, ""));
+        deciding.is_some_and(|run| run.may_lack_keys(&self.name))
+    }
+
     /// A setting as its S3 operation returns it; empty if it is not set.
     pub(super) fn document(&self, name: &str) -> Result<Bytes, CallError> {
         let missing = || CallError::Invalid("the salvage has no such bucket".to_owned());

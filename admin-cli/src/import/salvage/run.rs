@@ -2,7 +2,7 @@
 //! by key and newest first, so a small index is enough to start reading at any key.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{BufRead as _, BufReader, Seek as _, SeekFrom},
     path::{Path, PathBuf},
@@ -37,6 +37,7 @@ struct RunSelection {
     prefix: String,
 }
 
+#[derive(Default)]
 pub(super) struct SalvageRun {
     path: PathBuf,
     /// The bucket and prefix that the run selected; `None` if an earlier release wrote the run.
@@ -45,6 +46,8 @@ pub(super) struct SalvageRun {
     index: BTreeMap<String, Vec<(String, u64)>>,
     /// The buckets whose records are lost, with the settings that their versions need.
     unnamed: BTreeMap<String, SalvagedSettings>,
+    /// The buckets in which the run could not read a range of keys. An empty name stands for all.
+    incomplete: BTreeSet<String>,
 }
 
 /// Whether a run was interrupted or is in progress. Earlier releases leave no sign of that.
@@ -55,7 +58,7 @@ pub(super) fn is_unfinished(run: &Path) -> bool {
 
 impl SalvageRun {
     pub(super) fn open(path: PathBuf) -> Result<Self, CallError> {
-        let mut run = Self { path, selection: None, index: [].into(), unnamed: [].into() };
+        let mut run = Self { path, ..Self::default() };
         if run.path.join("finished.jsonl").exists() {
             let selection = run.lines::<RunSelection>("finished.jsonl", 0)?.next().transpose()?;
             run.selection = selection.map(|(_, it)| RunSelection {
@@ -88,7 +91,14 @@ impl SalvageRun {
                 last = (bucket, line.key);
             }
         }
-        Ok(run)
+        let mut incomplete = BTreeSet::new();
+        run.visit_gaps(&mut |line| incomplete.extend(line.is_unknown().then_some(line.bucket)))?;
+        Ok(Self { incomplete, ..run })
+    }
+
+    /// Whether the bucket may have had keys that the run could not find.
+    pub(super) fn may_lack_keys(&self, bucket: &str) -> bool {
+        self.incomplete.contains(bucket) || self.incomplete.contains("")
     }
 
     pub(super) fn buckets(&self) -> Result<BTreeMap<String, SalvagedSettings>, CallError> {
