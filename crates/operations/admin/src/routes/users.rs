@@ -80,9 +80,11 @@ pub(crate) async fn access_keys(
         None => None,
     };
     let sees_all = change_authorization::sees_all(permissions, action).await;
-    let own =
-        || change_authorization::caller_key_owner(permissions, &directory).map(|(own, _)| own);
-    let keys = match named.or_else(|| if sees_all { None } else { own() }) {
+    let owner = match named {
+        None if !sees_all => Some(UserAdmin::parent_named(request, &directory, "")?),
+        named => named,
+    };
+    let keys = match owner {
         None => directory.keys(),
         Some(parent) => {
             change_authorization::check_keys_of(

@@ -130,7 +130,7 @@ pub(super) async fn check_order(
             {
                 let own = Parent::user(user);
                 check_keys_of(permissions, directory, &own, action, KeyAccessKind::Change).await?;
-                order.expected.push(TransactionPrecondition::User(user.clone()));
+                order.expected.push(TransactionPrecondition::EnabledUser(user.clone()));
             }
             _ => permissions.check(action).await?,
         }

@@ -26,6 +26,8 @@ pub(crate) enum TransactionPrecondition {
     NoAccount(String),
     /// There is a user with this name.
     User(String),
+    /// The user exists and is enabled.
+    EnabledUser(String),
     /// The access key belongs to this owner.
     KeyOf(String, Parent),
     /// The OpenID user has no access keys from a client other than this one.
@@ -87,6 +89,10 @@ impl TransactionPrecondition {
             Self::User(user) => {
                 let missing = || ChangeError::NoSuchUser { user: user.clone() };
                 directory.user(user).map(drop).ok_or_else(missing)
+            }
+            Self::EnabledUser(user) => {
+                let missing = || ChangeError::NoSuchUser { user: user.clone() };
+                directory.user(user).filter(|it| it.is_enabled).map(drop).ok_or_else(missing)
             }
             Self::KeyOf(access_key, parent) => {
                 let key = directory.key(access_key).filter(|key| key.parent == *parent);
@@ -172,6 +178,30 @@ fn of(parent: &Parent) -> String {
         Parent::Root => "root".to_owned(),
         Parent::User(name) | Parent::Federated(name) => {
             UserOrGroup::User(name.to_string()).to_string()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_iam::directory::Secret;
+
+    use super::*;
+
+    /// MinIO's request to change one's own password also enables the user.
+    #[test]
+    fn a_change_of_password_does_not_undo_a_concurrent_disable() {
+        let put = |is_enabled| Change::PutUser {
+            user: "anna".to_owned(),
+            secret: Some(Secret::new("anna's secret")),
+            is_enabled: Some(is_enabled),
+        };
+        let expected = vec![TransactionPrecondition::EnabledUser("anna".to_owned())];
+        let own_change = DirectoryTransaction::new(vec![put(true)], expected);
+        for is_enabled in [true, false] {
+            let mut directory = Directory::new(&["root"]);
+            directory.change(put(is_enabled), 1).expect("a valid user");
+            assert_eq!(own_change.apply(&mut directory, 2).is_ok(), is_enabled);
         }
     }
 }
