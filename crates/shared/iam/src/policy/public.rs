@@ -9,7 +9,7 @@ use crate::condition::{Condition, ConditionValues, IpNetwork, SetQualifier};
 
 /// Keys whose values identify a particular owner. A condition on another key, except
 /// `aws:SourceIp`, does not make a policy private.
-const OWNED: [&str; 19] = [
+const OWNED: [&str; 18] = [
     "aws:principalaccount",
     "aws:principalarn",
     "aws:principalorgid",
@@ -28,7 +28,6 @@ const OWNED: [&str; 19] = [
     "aws:vpceorgpaths",
     "s3:dataaccesspointaccount",
     "s3:dataaccesspointarn",
-    "s3:x-amz-server-side-encryption-aws-kms-key-id",
 ];
 
 /// Whether a statement is an unrestricted Allow for everybody.

@@ -240,6 +240,7 @@ const PUBLIC: &str = r#"
     *         | {"IpAddress": {"aws:SourceIp": "2001::/16"}}                     | yes
     *         | {"NotIpAddress": {"aws:SourceIp": "203.0.113.0/24"}}             | yes
     *         | {"IpAddressIfExists": {"aws:SourceIp": "203.0.113.0/24"}}        | yes
+    *         | {"StringEquals": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "k"}} | yes
     *         | {"StringLike": {"aws:SourceVpc": "vpc-*"}}                       | yes
     *         | {"StringEquals": {"aws:SourceVpc": "vpc-91237329"}}              | no
     *         | {"ForAllValues:StringEquals": {"aws:SourceVpc": "vpc-91237329"}} | yes
