@@ -49,7 +49,7 @@ struct ClusterViewCache {
     /// When the last wait for a view ended.
     asked_at: Option<u64>,
     /// The task that is computing the next view.
-    coming: Option<JoinHandle<ClusterView>>,
+    coming: Option<JoinHandle<(u64, Arc<ClusterView>)>>,
 }
 
 impl ClusterHealth {
@@ -91,11 +91,21 @@ impl ClusterHealth {
         let now = self.clock.monotonic_micros();
         if seen.asked_at.is_none_or(|at| now.saturating_sub(at) >= VIEW_MICROS_MAX) {
             let view = self.view.clone()?;
-            let ask = || tokio::spawn(async move { view.cluster().await });
+            // A view that arrived after an earlier check had stopped waiting may be very old now.
+            if let Some(late) = seen.coming.take_if(|task| task.is_finished()) {
+                seen.last = late.await.ok();
+            }
+            let clock = self.clock.clone();
+            let ask = || {
+                tokio::spawn(async move {
+                    let cluster = Arc::new(view.cluster().await);
+                    (clock.monotonic_micros(), cluster)
+                })
+            };
             let coming = seen.coming.get_or_insert_with(ask);
             if let Ok(came) = tokio::time::timeout(VIEW_WAIT, coming).await {
                 seen.coming = None;
-                seen.last = Some((self.clock.monotonic_micros(), Arc::new(came.ok()?)));
+                seen.last = Some(came.ok()?);
             }
             seen.asked_at = Some(self.clock.monotonic_micros());
         }
@@ -198,13 +208,15 @@ mod tests {
         assert_eq!(asked(true).headers()["x-minio-read-quorum"], "2");
     }
 
+    /// Counts the views, each of which takes the given time.
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct Counting(AtomicUsize, Duration);
 
     #[holdfast_macros::dyn_async]
     impl AdminView for Counting {
         async fn cluster(&self) -> ClusterView {
             self.0.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(self.1).await;
             cluster(Some(1), Some(1))
         }
 
@@ -222,7 +234,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_the_maintenance_check_waits_for_repairs_that_progress() {
         for (node, stops, status) in [("n", true, 412), ("n", false, 200), ("stalled", true, 200)] {
             let clock = Arc::new(ManualClock::default());
@@ -234,9 +246,21 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_late_view_ages_from_its_arrival() {
+        let clock = Arc::new(ManualClock::default());
+        let slow = Arc::new(Counting(AtomicUsize::new(0), 2 * VIEW_WAIT));
+        let health = ClusterHealth::new(Some(slow), "", clock.clone());
+        for (age_seconds, is_used) in [(0, false), (3600, false), (10, true), (10, true)] {
+            clock.advance_micros(age_seconds * 1_000_000);
+            assert_eq!(health.view().await.is_some(), is_used, "{age_seconds}");
+            tokio::time::sleep(2 * VIEW_WAIT).await;
+        }
+    }
+
     /// Goal: frequent anonymous checks cause no work for the drives. Method: many checks within a
     /// second, and one after it.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_view_serves_many() {
         let (counting, clock) = (Arc::new(Counting::default()), Arc::new(ManualClock::default()));
         let health = ClusterHealth::new(Some(counting.clone()), "", clock.clone());
