@@ -46,7 +46,7 @@ impl LiveProbes for LocalProbes {
             })?;
         let output = child.stdout.take().map(collect);
         let complaints = child.stderr.take().map(collect);
-        let status = end_of(&mut child)
+        let status = end_of(child)
             .ok_or_else(|| format!("{program} did not finish within {PROGRAM_TIME_MAX:?}"))?;
         let text = |reader: Option<JoinHandle<String>>| {
             reader.and_then(|reader| reader.join().ok()).unwrap_or_default()
@@ -95,7 +95,7 @@ fn collect(pipe: impl std::io::Read + Send + 'static) -> JoinHandle<String> {
 }
 
 /// Waits for a program's exit status. `None` if it had to be killed.
-fn end_of(child: &mut Child) -> Option<ExitStatus> {
+fn end_of(mut child: Child) -> Option<ExitStatus> {
     let mut waited = Duration::ZERO;
     loop {
         match child.try_wait() {
@@ -105,7 +105,9 @@ fn end_of(child: &mut Child) -> Option<ExitStatus> {
                 waited += LOOK_EVERY;
             }
             _ => {
-                let _ = child.kill().and_then(|()| child.wait());
+                // A program that waits for a hung disk does not end even when it is killed.
+                let _ = child.kill();
+                thread::spawn(move || child.wait());
                 return None;
             }
         }
