@@ -32,8 +32,8 @@ pub(crate) fn worker_error(error: StoreError) -> WorkerError {
     if is_failure(&error) { error.into() } else { WorkerError::Waiting(error.to_string()) }
 }
 
-/// Keeps the latest error of a round's items, except that an error that only makes the worker wait
-/// does not replace a failure (see [`is_failure`]).
+/// Stores the error of one of a round's items in `worst`. The latest error is kept, but a failure
+/// (see [`is_failure`]) is replaced only by another failure.
 pub(crate) fn keep_worst(worst: &mut Option<StoreError>, error: StoreError) {
     if is_failure(&error) || !worst.as_ref().is_some_and(is_failure) {
         *worst = Some(error);

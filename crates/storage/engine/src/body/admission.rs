@@ -36,7 +36,8 @@ use crate::knobs::Knobs;
 /// decoders and hashes.
 const BYTES_PER_SLOT: usize = 6 << 20;
 
-/// A small node has one slot per this many bytes, up to [`SMALL_NODE_SLOTS`].
+/// [`BYTES_PER_SLOT`] would give a node with little memory too few slots. Such a *small* node has
+/// one slot per this many bytes instead, up to [`SMALL_NODE_SLOTS`].
 const SMALL_NODE_BYTES_PER_SLOT: usize = 768 << 10;
 
 /// The most slots that a small node gets: enough for one user to have 200 uploads in progress.
@@ -254,7 +255,7 @@ impl Admission {
         admitted(self.upload_slots.take(user, 1, RequestPriority::New).await, "concurrent uploads")
     }
 
-    /// Memory to keep a body after its upload, if that needs no waiting.
+    /// Memory to keep a body after its upload. `None` if the memory is not free at once.
     pub(crate) fn kept(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.kept.try_enter(units(bytes))
     }

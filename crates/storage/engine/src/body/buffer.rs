@@ -142,8 +142,8 @@ impl Buffer {
     }
 
     /// Requests that the body be *pinned*, so that the drives keep it even if it is overwritten.
-    /// Called when a stripe is taken from a cache. The streams from the drives are closed in that
-    /// case, so only pins keep the drives from freeing the rest of the body.
+    /// Drives also keep a body while a stream reads it. But the streams are closed when a stripe is
+    /// taken from a cache, so the rest of the body then needs pins.
     pub(super) fn ask_for_pins(&self) {
         self.0.unheld.notify_one();
     }

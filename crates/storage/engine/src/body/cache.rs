@@ -11,9 +11,10 @@
 //! ```
 //!
 //! A first read is cached only in free space, or in place of *idle* stripes, which were not read
-//! for [`IDLE_AFTER`]. Otherwise the stripe is only *remembered*: its key is kept until as many
-//! bytes as the cache holds have missed in the same way, and a second read in that time caches it.
-//! A scan of more data than the cache holds therefore evicts nothing that is in use.
+//! for [`IDLE_AFTER`]. Otherwise the stripe is only *remembered*: its key is kept, and a second
+//! read caches it. The oldest keys are forgotten once the remembered stripes together are larger
+//! than the cache. A scan of more data than the cache holds therefore evicts nothing that is in
+//! use.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -125,9 +126,9 @@ impl ReadCache {
         ReadCacheStats { capacity_bytes: self.capacity_bytes, ..self.state.lock().stats }
     }
 
-    /// Whether a small range should be read without the cache, which is the case on its first read.
-    /// The range's key is then remembered, so that the next read fetches and caches the whole
-    /// blocks.
+    /// Whether a small range should be read without the cache, which is the case on its first read,
+    /// or if its blocks are larger than the cache. On a first read the range's key is remembered,
+    /// so that the next read fetches and caches the whole blocks.
     pub(super) fn bypass_first_read(&self, key: &StripeKey) -> bool {
         if key.memory_bytes() > self.capacity_bytes {
             return true;
@@ -274,7 +275,8 @@ pub(super) struct FetchTicket<'a> {
 }
 
 impl FetchTicket<'_> {
-    /// Shares the verified blocks, and caches them if the cache admits them.
+    /// Caches the verified blocks and passes them to the waiting readers, if the cache admits them.
+    /// The cache always admits blocks that a reader waits for.
     pub(super) async fn fulfil(mut self, blocks: &[Bytes]) {
         let key = self.key.clone().expect("a ticket is fulfilled once");
         assert_eq!(blocks.len(), key.blocks.len(), "the block count matches the cache key");

@@ -55,7 +55,8 @@ pub(crate) struct UploadedShards {
     pub(crate) body: Option<Arc<KeptBody>>,
     pub(crate) lease: Arc<UploadLease>,
     /// The upload that replaces this one, and the set that stores the replacement. An upload is
-    /// replaced if it is spent or its key has moved. All clones share the field.
+    /// replaced if it is spent (see [`Data::mark_spent`]) or its key has moved to another set. All
+    /// clones share the field.
     pub(super) moved: Arc<Mutex<Option<(SetIndex, Self)>>>,
 }
 

@@ -11,7 +11,8 @@ use holdfast_types::{OperationId, limits};
 
 use crate::{drives::SetDrives, task};
 
-/// Unless its writer ends it, a pin lasts as long as drives keep an upload that no entry refers to.
+/// How long a pin lasts unless its writer ends it. Drives keep an upload that no entry refers to
+/// for the same time.
 const PIN_MICROS: u64 = 10 * limits::REQUEST_MICROS_MAX;
 
 /// The uploaded shards of one operation.

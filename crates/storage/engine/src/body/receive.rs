@@ -76,10 +76,11 @@ impl Bodies {
     /// Prepares a body for an entry in this set. `first` is the set that received the body. An
     /// uploaded body is uploaded again if its key has moved here, or if its operation ID must not
     /// be used again (see `Data::mark_spent`). The permit is for the new copy, and must be held
-    /// until that is written.
+    /// until the entry is written.
     ///
     /// Later attempts reuse the new upload. During a move, the bucket's epoch changes faster than a
-    /// large body can be sent, so a write that sent it for each attempt would never end.
+    /// large body can be sent, so a write that sent the body again for each attempt would never
+    /// end.
     pub(crate) async fn transfer_body_from(
         &self,
         first: &Self,

@@ -53,9 +53,9 @@ pub(super) struct UploadPlan {
     pub(super) operation: OperationId,
     /// The size of the body, if it is known.
     pub(super) length: Option<u64>,
-    /// The most data shards to use. Readers infer from the geometry whether a body is inline, so
-    /// drives that return during the upload must not make a streamed body so wide that it looks
-    /// like an inline one.
+    /// The most data shards to use. Drives that return during the upload allow more data shards,
+    /// which makes each shard smaller. Readers infer from the shard size whether a body is inline,
+    /// so without this limit they could mistake a streamed body for an inline one.
     pub(super) width_max: u8,
 }
 
@@ -95,7 +95,8 @@ impl Uploader<'_> {
                 return Err(error);
             }
             if is_weak {
-                // A drive that was too full for this shard may soon report some free space again.
+                // Limit the next attempt to the present width. A drive that was too full for its
+                // shard may soon report some free space, which would raise the width again.
                 width_max = bodies.drives.width(length.unwrap_or(u64::MAX)).min(width);
             }
             upload.avoid_silent_drives();

@@ -219,7 +219,7 @@ fn ended_early(drive: DriveId) -> DriveError {
 }
 
 /// Whether a failure may affect only one block, so that the shard's other blocks are worth trying.
-/// That is not so if the drive is offline or does not reply.
+/// They are not worth trying if the drive is offline or does not reply.
 pub(super) fn affects_only_one_block(error: &DriveError) -> bool {
     error.class() == ErrorClass::Damaged
 }

@@ -141,7 +141,8 @@ pub(super) struct StripeReader {
     last: u64,
     /// The next stripe, if it was read ahead.
     ahead: Option<Result<Vec<Bytes>, StoreError>>,
-    /// While a stripe is delivered block by block: the data blocks that are in the buffer already.
+    /// While a stripe is delivered block by block: the number of its data blocks that are already
+    /// in the buffer.
     delivered_blocks: Option<u8>,
     /// The k sources of the next stripe.
     ready: Vec<ShardStream>,
@@ -151,7 +152,7 @@ pub(super) struct StripeReader {
     resting: Vec<u8>,
     /// Sources that were late for an earlier stripe.
     late: Vec<LateSource>,
-    /// How often each shard was late.
+    /// The number of times that each shard was late.
     lateness: [u8; 16],
     /// The last stripe that kept the client waiting, and a bit for each shard that was late for it.
     last_delay: (u64, u16),
@@ -204,7 +205,7 @@ impl StripeReader {
         self.body.geometry.stripe_bytes()
     }
 
-    /// Stripes that are not in the buffer yet.
+    /// The number of stripes that are not in the buffer yet.
     pub(super) const fn stripes_left(&self) -> u64 {
         self.last + 1 - self.stripe
     }
@@ -445,8 +446,8 @@ impl StripeReader {
     }
 
     /// Moves the fetches that are late for `stripe` to tasks of their own. Other requests may wait
-    /// for resources that these fetches hold, so their progress must not depend on this body's
-    /// client.
+    /// for resources that these fetches hold, so the fetches must continue even if this body's
+    /// client pauses.
     ///
     /// Each time a shard is late, it is left out for twice as many stripes. Otherwise, a drive that
     /// is always late would delay every second stripe.
@@ -560,9 +561,10 @@ impl StripeReader {
         }
     }
 
-    /// Whether slightly late blocks justify reading a spare and the `idle` sources. The client must
-    /// be waiting. Unless the same few shards were also late the last time, the set's budget for
-    /// hedges (see `hedge_budget`) must cover the blocks that the new streams read ahead.
+    /// Whether slightly late blocks justify reading a spare and the `idle` sources. The client's
+    /// buffer must be empty. Unless the same few shards were also late the last time, the set's
+    /// budget for hedges (see `hedge_budget`) must cover the blocks that the new streams read
+    /// ahead.
     fn may_hedge(
         &mut self,
         stripe: u64,

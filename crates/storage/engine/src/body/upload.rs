@@ -257,7 +257,8 @@ impl BodyUpload {
         }
     }
 
-    /// Whether drives became unreachable, so that an upload to the others may succeed.
+    /// Whether drives became unreachable and no drive was full, so that an upload to the others may
+    /// succeed.
     pub(super) const fn has_lost_drives(&self) -> bool {
         self.reasons.absent && !self.reasons.full
     }

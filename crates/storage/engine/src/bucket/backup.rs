@@ -10,7 +10,7 @@ use super::{Buckets, move_document::read_progress};
 /// The status message of work that is paused for a backup.
 pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup finish` ends it";
 
-/// A node commits a re-encoding only if it has seen within this time that there is no backup.
+/// A node commits a re-encoding only if a check that is at most this old has found no backup.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Whether a backup is in progress. Fails if the registry's set has no read quorum.

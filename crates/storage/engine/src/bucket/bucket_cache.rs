@@ -30,8 +30,8 @@ pub(crate) struct LiveBucket {
     /// `None` if the first map places all keys.
     pub(super) routing: Option<Arc<Routing>>,
     /// The layout's generation (its version number) when the bucket's record was read. The record
-    /// is read again when the generation changes. The bucket's sets may have been retired then, so
-    /// no drive would be left to refuse the outdated stamp.
+    /// is read again when the generation changes. The new layout may have retired the bucket's
+    /// sets, and no drive would then be left to refuse the outdated stamp.
     pub(super) generation: u32,
 }
 

@@ -208,8 +208,8 @@ impl Buckets {
         let is_gone = replacement.to.stamp.phase == BucketPhase::Deleted;
         let kind = if is_gone { EntryKind::Tombstone } else { EntryKind::Put };
         // INV-MOVE-6: a new bucket gets the newest map, the goal. The bucket's record exists by
-        // now. Any goal newer than the one read here is stored later, so the nodes that move data
-        // towards that goal will find the bucket.
+        // now. If a still newer goal is stored after this read, the nodes that move data towards it
+        // will therefore find the bucket.
         let born_as = match from.filter(|from| from.stamp.phase == BucketPhase::Creating) {
             Some(_) => Some(Ownership::uniform(self.sets.read_layout().await?.goal().0)),
             None => None,
@@ -362,9 +362,10 @@ impl Buckets {
     }
 }
 
-/// Whether a key is gone: the replies of all drives show a settled tombstone or nothing. It is used
-/// for keys that a scan of R drives could not prove to exist. An open register is not resolved,
-/// because nothing may be written to a bucket that is being deleted.
+/// Queries all drives, and returns whether a key is gone: their replies amount to a settled
+/// tombstone or to nothing. This check is used for keys that a scan of R drives could not prove to
+/// exist. An open register is not resolved, because nothing may be written to a bucket that is
+/// being deleted.
 ///
 /// # Errors
 /// When the register is still open with the replies of all drives, or too few drives reply.

@@ -2,9 +2,9 @@
 //! settings, the counters, and the leases on the buckets that are being moved.
 //!
 //! A bucket has a lease here from before its first copy until its last window is closed, even if
-//! the lease has expired. That is how the worker that purges tombstones finds the open windows
-//! (INV-MOVE-4). The `moves` module explains moves: a *mover* is the node that holds a bucket's
-//! lease, and a *window* is the range of keys that it is moving.
+//! the lease has expired. The worker that purges tombstones relies on the leases to find the open
+//! windows (INV-MOVE-4). The `moves` module explains moves: a *mover* is the node that holds a
+//! bucket's lease, and a *window* is the range of keys that it is moving.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,7 +22,8 @@ pub(crate) const DOCUMENT: &str = "move";
 /// The most attempts at an edit. Conflicts are common, because all movers write the document.
 const EDIT_ATTEMPTS_MAX: u64 = 4;
 
-/// The longest pause after the first conflict. It is long, so that the other writers can finish.
+/// The limit on the random pause after the first conflict. It grows with each attempt. It is long,
+/// so that the other writers can finish.
 const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
 
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
@@ -55,7 +56,7 @@ pub(crate) struct MoveDocument {
     /// The number of buckets when the move ended.
     #[prost(uint64, tag = "11")]
     pub(crate) buckets: u64,
-    /// The leases of the nodes that copy for another node's mover. From cluster level 4 on.
+    /// The leases of *workers*: nodes that copy for another node's mover. From cluster level 4 on.
     #[prost(message, repeated, tag = "12")]
     pub(crate) workers: Vec<MoverLease>,
     /// The IDs of the offline drives whose shards count as lost. From cluster level 4 on.

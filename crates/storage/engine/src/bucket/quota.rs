@@ -1,6 +1,6 @@
 //! Bucket quotas. A node compares each write with a recent sum of the bucket's usage, plus its own
-//! writes since then. It keeps both in the bucket's *meter*. Other nodes' writes of the last second
-//! can therefore exceed the quota.
+//! writes since then. It keeps both in the bucket's *meter*. The meter lacks the other nodes'
+//! writes of the last second, so the bucket can exceed its quota by those writes.
 
 use std::{
     collections::HashMap,
@@ -42,7 +42,7 @@ struct QuotaMeter {
 struct Sum {
     /// `None` until a query has succeeded.
     bytes: Option<u64>,
-    /// When it has to be renewed, on the monotonic clock.
+    /// When the sum has to be renewed, on the monotonic clock.
     expires: u64,
 }
 
@@ -99,8 +99,8 @@ async fn admit(
             Ok(reservation) => return Ok(Some(reservation)),
             Err(refusal) => refusal,
         };
-        // Check the registry, because a refused write reaches no drive that could report a raised
-        // quota.
+        // The quota may have been raised since the bucket was cached. A refused write reaches no
+        // drive that could report the newer settings, so check the registry.
         let newest = buckets.newest(name).await?;
         if newest.stamp == live.stamp {
             return Err(refusal);

@@ -67,8 +67,8 @@ const WITH_SETTINGS: u32 = 16;
 /// versioning would overwrite the version `null`.
 const WITH_VERSIONS: u32 = 32;
 
-/// Also added for a bucket with an `ownership`, because a release without pools would look for its
-/// keys in the wrong sets.
+/// Added to the stored phase of a bucket with an `ownership`, on top of the offsets above, because
+/// a release without pools would look for its keys in the wrong sets.
 const WITH_MAPS: u32 = 64;
 
 /// The map that a cluster is formatted with.

@@ -62,14 +62,15 @@ impl Buckets {
         }
     }
 
-    /// Starts to watch for suspensions of this process. Must be called within a tokio runtime.
+    /// Starts to watch for *suspensions*: long periods in which this process did not run. Must be
+    /// called within a tokio runtime.
     pub(crate) fn start_heartbeat(&self) {
         let heartbeat = Arc::downgrade(&self.heartbeat);
         let clock = self.sets.seams.clock.clone();
         let cache = self.remembered.clone();
         self.sets.start_in_every_set(move |set| {
-            // A suspension matters only if an operator can declare a set lost meanwhile. That is
-            // impossible for a cluster's only set, so the check starts with the second set.
+            // A suspension matters only if an operator can declare a set lost meanwhile. A
+            // cluster's only set cannot be declared lost, so the check starts with the second set.
             if set.index() == SetIndex(1) {
                 set.drives.runner.start(SuspensionCheck {
                     heartbeat: heartbeat.clone(),
@@ -396,7 +397,8 @@ impl WriteClient for BucketClient {
         if has_moved {
             return Err(StoreError::BucketChanged { current: stamp });
         }
-        // INV-BUCKET-5, INV-VERSION-5. A denial is reported when the request starts again.
+        // INV-BUCKET-5, INV-VERSION-5. If the new settings deny the request, the client gets the
+        // denial when the request is retried and authorized again.
         if self.decided.as_ref().is_some_and(|decided| !decided.settings.writes_like(&settings))
             || self.buckets.check(name, &settings).await.is_err()
         {

@@ -46,8 +46,9 @@ impl Buckets {
         &self.sets.every()[index.get()]
     }
 
-    /// The set that owns an object key under the bucket's stamp. This ignores frozen windows, so
-    /// only a body may be sent there. Other requests need [`Self::set_of`].
+    /// The set that owns an object key under the bucket's stamp. This does not wait for a frozen
+    /// window, so the only thing that may be sent to the returned set is the upload of a body.
+    /// Other requests need [`Self::set_of`].
     pub(crate) fn owner(&self, live: &LiveBucket, key: &[u8]) -> &Set {
         self.set_in(map_of(live, key), live.stamp.id, key)
     }
@@ -63,7 +64,8 @@ impl Buckets {
     /// The set to which a request for an object key, its uploads or their parts is sent.
     ///
     /// # Errors
-    /// [`StoreError::BucketChanged`] after it has waited for the key's hand-over (INV-MOVE-1).
+    /// If the key is frozen, this waits for the end of the freeze and then returns
+    /// [`StoreError::BucketChanged`], so that the request is routed again (INV-MOVE-1).
     pub(crate) async fn set_of(&self, live: &LiveBucket, key: &[u8]) -> Result<&Set, StoreError> {
         match &live.routing {
             Some(routing) if self.is_frozen(live, key) => {

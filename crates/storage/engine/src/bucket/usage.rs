@@ -89,7 +89,9 @@ pub(super) async fn bytes_of(
         while let Some(start) = next {
             let end = window.range.end.clone();
             let page = set.scan_registers(live.stamp, Keyspace::Object, start, end).await;
-            // The caller reads the bucket's record again before it refuses a write.
+            // The scan fails if the stamp is outdated, for example. A sum that is too high does no
+            // harm then, because the caller reads the bucket's record again before it refuses a
+            // write.
             let Ok(page) = page else { return Ok(before) };
             for (key, found) in &page.registers {
                 if buckets.owner(live, &key.name).index() != set.index() {

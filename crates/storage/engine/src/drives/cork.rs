@@ -28,8 +28,8 @@ use tokio::sync::Notify;
 
 use crate::task;
 
-/// Identifies the calls that may share a message: the node's index, and the drive if that is slow
-/// and so gets a message of its own.
+/// Identifies the calls that may share a message: those with the same node index. A slow drive gets
+/// a message of its own, so the calls to it also have its ID here.
 pub(super) type CorkLane = (u16, Option<DriveId>);
 
 /// A call that waits for others.

@@ -133,10 +133,11 @@ impl SetHealth {
         }
     }
 
-    /// The time after which a reply is late: the higher of the thresholds of the local and the
-    /// remote drives that are up. Either group may be slower, as remote drives are further away and
-    /// local ones get more requests at once. [`SPREAD`] caps the result, so that a few slow drives
-    /// cannot raise it much even if they are a whole group.
+    /// The time after which a reply is late. The drives that are up form a local and a remote
+    /// group, and this is the higher of the two groups' median thresholds (see `latency`). Either
+    /// group may be slower, as remote drives are further away and local ones get more requests at
+    /// once. [`SPREAD`] caps the result, so that a few slow drives cannot raise it much even if
+    /// they are a whole group.
     fn spare_after(&self, kind: ReplyKind, local: impl FnOnce() -> HolderMask) -> Duration {
         let is_quick = |of_drive: &[SharedLatencies; 3]| {
             of_drive[kind as usize].late().is_some_and(|late| late <= self.knobs.hedge_min)
@@ -162,9 +163,9 @@ impl SetHealth {
         late.min(SPREAD * usual).max(self.knobs.hedge_min)
     }
 
-    /// The time by which probes will have shown whether the drives that are away are back. It is
-    /// set only if some of them went away well before others, as in a rolling restart. The earlier
-    /// ones may then be serving again.
+    /// The time by which the drives that are away will have been probed again. It is set only if
+    /// some of them went away well before others, as in a rolling restart. The drives that went
+    /// away first may then be serving again.
     pub(crate) fn away_confirmed_at(&self) -> Option<Instant> {
         *self.away_confirmed_at.lock()
     }

@@ -8,8 +8,8 @@
 //!
 //! A drive that is down, away or stuck is left out of requests. A drive that is away is known not
 //! to serve. A drive that is down or stuck may only be busy, so writers that need it wait a while.
-//! A drive whose device hangs still replies from memory, which is why only a probe brings a stuck
-//! drive back, even if it is also away.
+//! A drive whose device hangs still replies from memory, so a reply does not bring a stuck drive
+//! back. Only a probe does, even if the drive is both stuck and away.
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveResult};
 use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};

@@ -15,8 +15,8 @@ use holdfast_types::{DriveId, NodeIndex, SetEpoch};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, watch};
 
-/// How often a request is retried because its set's drives changed. A few retries are enough,
-/// because replacing a drive takes seconds.
+/// The most times that a request is retried because its set's drives changed. A few retries are
+/// enough, because replacing a drive takes seconds.
 pub(crate) const SET_CHANGES_MAX: u32 = 4;
 
 /// Counts the changes of the layout and of all sets' memberships, so that copies can be updated.

@@ -51,7 +51,7 @@ struct Recipient {
     slot: usize,
 }
 
-/// The drive's newer set epoch, if it refused the request because of that.
+/// The drive's set epoch, if the drive refused the request for carrying an older epoch.
 pub(crate) fn outdated(result: &DriveResult) -> Option<SetEpoch> {
     match result {
         Err(DriveError::Refused { refusal: Refusal::SetOutdated { current }, .. }) => {
@@ -112,7 +112,7 @@ impl Calls {
         next_of(&mut self.pending).await
     }
 
-    /// As [`Self::next`], but `None` also when `wait` has passed.
+    /// As [`Self::next`], but also returns `None` if no reply arrives within `wait`.
     pub(crate) async fn next_within(&mut self, wait: Duration) -> Option<(u32, ShardResults)> {
         self.timer.timeout(wait, next_of(&mut self.pending)).await.flatten()
     }

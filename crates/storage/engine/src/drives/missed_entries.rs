@@ -7,8 +7,9 @@ use holdfast_register::{Answer, Candidate};
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 use parking_lot::Mutex;
 
-/// The most registers that wait for read repair. Further ones are dropped, because one confirmed
-/// loss starts a comparison, which finds all others.
+/// The most registers that wait for read repair. Further ones are dropped, because read repair
+/// starts a comparison once it has confirmed one lost entry. The comparison finds all other lost
+/// entries.
 const WAITING_MAX: usize = 64;
 
 #[derive(Default)]

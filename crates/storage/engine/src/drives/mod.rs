@@ -304,9 +304,9 @@ impl SetDrives {
     ///
     /// Drives that have only stopped replying get up to [`Wait::Call`] to return, so that a brief
     /// overload delays clients instead of failing their requests. If too many drives are known to
-    /// be away, this fails at once, unless one has just gone away and another did so earlier. Then
-    /// it waits for the next probes, because in a rolling restart the previous node may be back
-    /// before this process has noticed.
+    /// be away, this fails at once, with one exception. If some drives have just gone away and
+    /// others went earlier, this waits for the next probes. The reason is that in a rolling
+    /// restart, the previous node may be back before this process has noticed.
     pub(crate) async fn writable(&self) -> Result<(), StoreError> {
         // A write that is being retried has just reported the drives that failed it.
         self.flush_reports().await;

@@ -81,9 +81,9 @@ impl Route {
     }
 
     /// The route for the completion that has frozen the key's upload. Only that completion may
-    /// change parts, and it queries only the drives that know of the freeze. Any other drive could
-    /// still accept a part that some drives accepted earlier. That part would then become chosen
-    /// after the completion has evaluated it.
+    /// change parts, and it queries only the drives that know of the freeze. A drive that does not
+    /// know of the freeze could still accept a partly written part. The part could then become
+    /// chosen after the completion has evaluated it.
     pub(crate) fn of_completion(self, frozen: &FrozenUpload) -> Self {
         assert!(self.is_guarded(), "a completion freezes parts, whose changes are conditional");
         Self { guard: Some(frozen.guard.clone()), heard: Some(frozen.slots), ..self }

@@ -132,8 +132,8 @@ impl FrameSigner {
 /// Verifies a frame's MAC, and returns the sender's time and the decoded parts.
 ///
 /// # Errors
-/// [`AuthError::WrongSecret`] if the frame is not the next one of this stream, or another status if
-/// it is malformed.
+/// [`AuthError::WrongSecret`] if the MAC is wrong, which includes a frame that is not the next one
+/// of this stream. Another status if the frame is malformed.
 pub fn open(mac: &mut FrameMac, message: Bytes) -> Result<(u64, Vec<v1::ExchangePart>), Status> {
     let malformed = |_| refusal(holdfast_types::ErrorClass::Invalid, "decode frame of an exchange");
     let frame = v1::SealedFrame::decode(message).map_err(malformed)?;
