@@ -14,7 +14,8 @@ use crate::set::{
     draft::{Draft, DraftDecision},
 };
 
-/// No release moves documents below `set/` to another set, so this one needs no cluster level.
+/// The name of the document. It needs no cluster level, because older releases also leave the
+/// documents below `set/` in their set.
 const DOCUMENT: &str = "set/comparison";
 
 /// The most [`Shortfall`]s in a summary. Further ones are merged into the last one.
@@ -28,10 +29,10 @@ pub(super) struct ComparisonRecord {
     /// The shortfalls that reads, samples and scrubs have found. A finished pass clears them unless
     /// another pass is already needed.
     pub(super) reported: Shortfalls,
-    /// After a restore, the hybrid time of the set's highest purge floor at that moment. Later
-    /// purges raise the floors, but those purges do not explain why a drive that was restored from
-    /// an older copy lacks an entry. An entry above this time therefore counts as live. A complete
-    /// pass clears this field.
+    /// The hybrid time of the set's highest purge floor (see `copies`) at the moment when the set
+    /// was restored from a backup. Later purges raise the floors, but those purges do not explain
+    /// why a drive that was restored from an older copy lacks an entry. An entry above this time
+    /// therefore counts as live. A complete pass clears this field.
     pub(super) restored_floor: Option<u64>,
     /// By slot, the hybrid time of the newest entry that a rebuild has left out without proof of
     /// its deletion. The slot does not count as a former holder of entries up to that time
@@ -60,8 +61,9 @@ pub(super) struct PassRecord {
     /// The first register that has not been compared.
     pub(super) position: Vec<u8>,
     pub(super) totals: ComparisonView,
-    /// Whether another pass was already needed when this one finished. That pass then carries on
-    /// this one's counts of healed entries, which an operator would otherwise never see.
+    /// Whether another pass was already needed when this one finished. The next pass then starts
+    /// with this pass's counts of healed entries. An operator would otherwise never see those
+    /// counts.
     pub(super) is_continued: bool,
     /// Missing shards that the pass found and no drive had recorded. The registers after `position`
     /// probably lack shards in the same slots.
@@ -159,7 +161,8 @@ impl ComparisonRecord {
         all.map(move |it| Shortfall { slots: it.slots & trusted, need: it.need })
     }
 
-    /// The fewest spare shards of those entries in the `online` slots; `None` if there are none.
+    /// The fewest spare shards that any of [`Self::shortfalls`] has in the `online` slots. `None`
+    /// if there are no shortfalls.
     pub(super) fn spare_shards_in(&self, online: HolderMask) -> Option<i32> {
         self.shortfalls().map(|it| it.spare_in(online)).min()
     }

@@ -4,8 +4,9 @@
 //!
 //! A drive that was rolled back, for example to a snapshot, can show an entry whose tombstone the
 //! other drives have purged. A *witness* of such a delete is a drive that holds neither the entry
-//! nor an older one, and whose purge floor is at or above the entry. A settled entry had W holders,
-//! so a live one has fewer than R witnesses unless drives have lost it (INV-PURGE-3).
+//! nor an older one, and whose purge floor is at or above the entry. A settled entry had at least W
+//! holders, which leaves fewer than R other drives. An entry that was not deleted therefore has
+//! fewer than R witnesses, unless drives have lost it (INV-PURGE-3).
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveRequest, ListIndex, MemberReply, MemberRequest};

@@ -152,7 +152,7 @@ impl EntryRepair<'_> {
         assert!(!lacking.is_empty(), "healing needs at least one drive that lacks the entry");
         if !self.candidate.is_firm(self.set.quorum()) {
             // The entry may be chosen but unacknowledged. Another reader or writer could then
-            // declare it lost while an Install is in flight.
+            // declare it lost while an Install is in flight, so rewrite it instead of installing.
             return self.rewrite_register().await;
         }
         // Store the event now, because Install settles the entry, and the resolver then skips it.
@@ -174,7 +174,8 @@ impl EntryRepair<'_> {
         Ok(Some(holders))
     }
 
-    /// Installs the entry without restoring anything, below the purge floor too (INV-PURGE-2).
+    /// Installs the entry without restoring any shard. For drives that refuse the entry because of
+    /// their purge floor, the Install is repeated as a recheck (INV-PURGE-2).
     async fn install_entry(
         &self,
         evidence: Evidence,

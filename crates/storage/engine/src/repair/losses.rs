@@ -45,8 +45,9 @@ pub enum LossScope {
     Moving,
     /// Those that have enough shards only with this drive.
     Needing(DriveId),
-    /// Those whose newest write has too few shards even with these closed drives. The map gives
-    /// each drive's time up to which it has recorded changes, or 0 if that is unknown.
+    /// Those whose newest write has too few shards even with these closed drives. For each drive,
+    /// the map gives the time up to which the drive has recorded changes, or 0 if that time is
+    /// unknown.
     Accepted(BTreeMap<DriveId, u64>),
 }
 
@@ -179,7 +180,8 @@ impl LossSearch<'_> {
         match self.scope {
             LossScope::Stored | LossScope::Owned => true,
             LossScope::Short | LossScope::Moving => whole.len() < need,
-            // A replacement waits for the drives that are offline or being rebuilt.
+            // Drives that are offline or being rebuilt count as holders here, because the
+            // replacement of `drive` waits for them.
             LossScope::Needing(drive) => {
                 let counts = |slot: &usize| {
                     whole.contains(slot)

@@ -135,8 +135,9 @@ impl PartRepair<'_> {
         silent.or(homeless).or(refused).map_or(Ok(()), Err)
     }
 
-    /// Sends drives their shards of a part. Returns the shards that are still missing, and an error
-    /// if the request to any drive failed.
+    /// Sends drives their shards of a part, or with `ShardSource::Held` only asks whether they have
+    /// them. Returns the shards that drives report as missing, and an error if the request to any
+    /// drive failed.
     async fn ask(
         &self,
         part: &StoredBody,

@@ -18,8 +18,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{body::admission::Admission, set::sets::Sets};
 
-/// The number of registers that are repaired at once under any client load. It is enough to keep a
-/// dozen drives busy, and low enough that clients hardly notice.
+/// Client load does not lower the number of registers that are repaired at once below this, unless
+/// `at_once_max` is itself lower. It is enough to keep a dozen drives busy, and low enough that
+/// clients hardly notice.
 const AT_ONCE_MIN: usize = 16;
 
 /// This many client requests in flight halve the number of registers that are repaired at once.
@@ -187,7 +188,8 @@ impl Throttle {
         self.bounds.lock().is_suspended = is_suspended;
     }
 
-    /// Whether differences between drives must stay, because a command has yet to report them.
+    /// Whether `adminctl drive accept` is in progress. Differences between drives must then not be
+    /// repaired, because the command has yet to report them.
     pub(super) fn is_suspended(&self) -> bool {
         self.bounds.lock().is_suspended
     }

@@ -183,8 +183,8 @@ struct SetPass<'a> {
     /// The items already processed in this pass. The operation is part of the key, so that a
     /// returned drive's stale record does not hide the current one.
     seen: HashSet<(RegisterKey, VersionId, OperationId)>,
-    /// The largest number of repair records on any one drive that have to wait, for offline drives
-    /// or because healing is paused.
+    /// The number of repair records that have to wait because drives are offline or healing is
+    /// paused. It is the count of the drive that has the most.
     waiting: u64,
     sum: &'a mut WorkerPass,
 }
@@ -217,8 +217,8 @@ impl Workers {
         all
     }
 
-    /// Starts the workers for a node with drives, also in sets that are added later. They stop when
-    /// the engine is dropped.
+    /// Starts the workers of a node with drives in every set, including sets that are added later.
+    /// They stop when the engine is dropped.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let workers = Arc::downgrade(self);
         self.sets.start_in_every_set(move |set| {

@@ -83,8 +83,8 @@ fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta
 
 fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
     let written = meta.modified_micros;
-    // If the stored value has no change time, a release that stored no times may have changed it.
-    // In that case the sender's value wins.
+    // The sender's value always wins over a stored value without a change time. Such a value was
+    // either never changed, or changed by a release that stored no times.
     let wins = |theirs: u64, ours: u64, wins_tie: bool| {
         ours <= written || theirs > ours || (theirs == ours && wins_tie)
     };
@@ -102,8 +102,9 @@ fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: Replic
     }
 }
 
-/// Takes the retention and the legal hold of `sent` where they are newer. At equal times, the value
-/// from MinIO wins if MinIO is the sender, and otherwise the stronger protection wins.
+/// Takes the retention and the legal hold of `sent` where they are newer. A compliance retention
+/// has its own rule (see [`retention_rank`]). At equal times, the value from MinIO wins if MinIO is
+/// the sender, and otherwise the stronger protection wins.
 pub(crate) fn merge_lock(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
     let written = meta.modified_micros;
     let is_minio = sender.is_minio();

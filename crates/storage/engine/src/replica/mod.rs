@@ -147,8 +147,9 @@ pub(crate) fn stored_meta(replica: &Replica, mut received: ObjectMeta) -> Object
     }
 }
 
-/// Gives an object without a retention the bucket's default, as a change that directly follows its
-/// creation. Imports and standby sites get no default, because they keep exact copies.
+/// Applies the bucket's default retention to an object that has no retention. This is recorded as a
+/// change one microsecond after the object's creation. Imports and standby sites get no default,
+/// because they keep exact copies.
 pub(crate) fn add_default_retention(replica: &Replica, live: &LiveBucket, meta: &mut ObjectMeta) {
     let texts = &live.settings.texts;
     if replica.sender != ReplicaSender::Importer
@@ -186,8 +187,9 @@ pub(crate) async fn check_bucket(
     Err(if current == live.stamp { refusal } else { StoreError::BucketChanged { current } })
 }
 
-/// Writes `draft` unless the version exists, and returns its register. The bucket's quota does not
-/// apply.
+/// Writes `draft`, and returns its register. If the version already exists, this fails with
+/// [`VERSION_EXISTS`], unless `draft` can restore its lost body (see `lost_body`). The bucket's
+/// quota does not apply.
 pub(crate) async fn write_replica(
     replica: &Replica,
     set: &Set,

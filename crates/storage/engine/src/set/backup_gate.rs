@@ -38,7 +38,8 @@ const OPERATOR_DOCUMENTS: [&str; 4] =
 /// The longest hold. Drives free the shards of an upload that has waited for twice as long.
 pub(crate) const HOLD_MAX: Duration = Duration::from_secs(300);
 
-/// A backup raises a set's epoch at least to this, so writes under a lower one need no check.
+/// A backup raises a set's epoch to at least this value, so writes under a lower epoch need no
+/// check.
 pub(super) const FIRST_BACKUP_EPOCH: SetEpoch = SetEpoch(2);
 
 /// How often a process reads the record during a backup, to learn that it has ended.
@@ -146,8 +147,9 @@ pub(super) struct GatedWrite<'a> {
     pub(super) key: &'a RegisterKey,
     pub(super) version: VersionId,
     pub(super) draft: &'a Draft,
-    /// Whether the write deletes or replaces something, once that is known. It is kept over all
-    /// attempts, because a later one would find the write's own entry.
+    /// Whether the write deletes or replaces something, once that is known. The answer is kept over
+    /// all attempts, because a later attempt could mistake the write's own entry for an older
+    /// value.
     pub(super) replaces: &'a mut Option<bool>,
 }
 
@@ -228,8 +230,8 @@ impl BackupGate<'_> {
         Ok(())
     }
 
-    /// Waits while copies are being taken under a hold. Returns the backup that writers must still
-    /// observe then.
+    /// Waits while copies are being taken under a hold. Returns the backup's record, or `None` if
+    /// the backup no longer concerns writers.
     #[dyn_async]
     async fn wait_out_hold(&self, epoch: SetEpoch) -> Result<Option<BackupRecord>, StoreError> {
         loop {

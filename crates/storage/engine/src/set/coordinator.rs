@@ -172,7 +172,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             return false;
         };
         let own = staged.own(self.drives().seen(&self.route).up);
-        // An operation that another register names cannot be replaced (INV-UPLOAD-2).
+        // A guarded write cannot be retried as a new operation, because another register names its
+        // operation ID (INV-UPLOAD-2).
         staged.draft.guard.is_none()
             && self.drives().needs_more_parity(&self.route, staged.geometry, own)
     }
@@ -214,9 +215,10 @@ impl<M: Machine> QuorumCoordinator<M> {
         waits::waited(took, || self.late_drives());
     }
 
-    /// Whether a failed write found its bucket already deleted: its first round was refused for
-    /// that reason, and no more drives were unaware than can miss a deletion. A write that came
-    /// earlier may have taken effect, such as a delete that emptied the bucket.
+    /// Whether a failed write found its bucket already deleted. That is the case if a drive refused
+    /// the first round for that reason, and at most n - W drives replied without knowing of the
+    /// deletion. That many drives can miss a completed deletion. Otherwise the write may have taken
+    /// effect before the deletion, as does a delete that empties the bucket.
     pub(super) async fn came_after_deletion(&mut self) -> bool {
         if !matches!(self.bucket.refused(), Some(StoreError::NoSuchBucket { .. })) {
             return false;
@@ -300,8 +302,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         drawn.ballot
     }
 
-    /// Sends a round in step with its batch. A round that the batch does not admit counts as
-    /// refused by all drives, so the machine picks another ballot.
+    /// Sends a round of a mover's write once its batch (see `copy_batch`) admits the round. A round
+    /// that the batch does not admit counts as refused by all drives, so the machine picks another
+    /// ballot.
     async fn send_batched(&mut self, round: Round, mut commands: Vec<(u8, Command)>) {
         let batched = self.batched.take().expect("the caller checked that `batched` is set");
         let own = self.staged.as_ref().map(|staged| staged.draft.operation);

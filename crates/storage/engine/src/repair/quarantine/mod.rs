@@ -184,8 +184,8 @@ impl Quarantine {
         self.saved.send_replace(Some(changes));
     }
 
-    /// The number of quarantined versions, and how often a version was not added because the list
-    /// was full.
+    /// The number of quarantined versions and reverted writes, and the number of times that a
+    /// version was not added because the list was full.
     #[must_use]
     pub fn counts(&self) -> (usize, u64) {
         let records = self.records.lock();

@@ -102,7 +102,8 @@ impl Quarantine {
                 set.read(register.scope, &register.route.key, Some(version)).await
             };
             let value = with_register(set, &stamps, &key, version, read).await;
-            // A newer tombstone proves nothing, because giving up a key's first write leaves one.
+            // A newer tombstone does not prove that a client has deleted the key, because giving up
+            // the key's first write also leaves a tombstone.
             let is_over = value.ok().flatten().is_some_and(|value| {
                 value.entry.operation == entry.operation
                     || (value.entry.kind != EntryKind::Tombstone

@@ -106,9 +106,10 @@ impl Rebuild {
         Ok(PartFate::Over)
     }
 
-    /// Handles the failed repair of a register, if every drive has listed that part of its index.
-    /// Abandons an interrupted write that has too few shards, and returns [`RebuildOutcome::Lost`]
-    /// if the value cannot be restored. Otherwise it returns an error.
+    /// Handles the failed repair of a register. The caller has checked that the index listings of
+    /// all drives cover the register. Abandons an interrupted write that has too few shards, and
+    /// returns [`RebuildOutcome::Lost`] if the value cannot be restored. Otherwise it returns an
+    /// error.
     pub(super) async fn handle_failed_repair(
         &self,
         compared: &ComparedRegister,
@@ -178,7 +179,8 @@ impl Rebuild {
         let reach = ResolveMode::Abandon(OperationId::draw(self.set.drives.random.as_ref()));
         let target = Target::Version(open.version);
         let value = Box::pin(self.set.resolve(stamp, &route, target, reach)).await?;
-        // An interrupted re-encoding differs from the previous value only in its shards.
+        // Nothing is lost if the write has survived, or if it was a re-encoding, which differs from
+        // the previous value only in its shards.
         let is_kept = value.is_some_and(|value| {
             value.entry.operation == open.entry.operation
                 || (value.entry.order == open.entry.order

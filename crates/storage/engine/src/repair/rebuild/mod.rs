@@ -204,8 +204,8 @@ impl Rebuild {
         Arc::new(Self { is_shown: true, ..self })
     }
 
-    /// Creates the rebuild of a node's own drives. It continues from `state` if that belongs to the
-    /// same drives, and resets `state` otherwise.
+    /// Creates the rebuild of a node's own drives. The rebuild continues from `state` if `state`
+    /// was recorded for the same drives. Otherwise `state` is reset.
     fn of_drives(
         all: Arc<Rebuilds>,
         set: &Set,
@@ -265,7 +265,8 @@ impl Rebuild {
 
     /// Runs the passes before the proof, shared among all nodes if possible.
     async fn restore(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), StoreError> {
-        // A node that has just started may not know the level yet, and would then work alone.
+        // Fetch the cluster level. A node that has just started may not know it yet, and would then
+        // work alone.
         let sets = &self.all.membership.sets;
         let has_level = Box::pin(sets.require_level(ClusterLevel::INTEGRITY, "sharing a rebuild"));
         if let Err(error) = has_level.await {

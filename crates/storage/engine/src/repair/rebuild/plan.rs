@@ -34,7 +34,8 @@ const RESTORE_WORK: u64 = 32 << 10;
 /// The cost of comparing what the drives' indexes show of a register, in the same unit.
 pub(super) const COMPARE_WORK: u64 = 1 << 10;
 
-/// The smallest range, as a multiple of the smallest task of a pool move.
+/// The least work in a range, as a multiple of `Knobs::move_task_bytes`, the size of the smallest
+/// task of a pool move.
 const RANGE_TASKS_MIN: u64 = 4;
 
 /// A large set has between one and two times this many ranges for each node, so that fast nodes can
@@ -61,8 +62,8 @@ pub(super) struct RebuildPlan {
 /// The passes over a range, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, prost::Enumeration)]
 pub(super) enum RebuildPass {
-    /// Restores the versions that have fewer spare shards than a version that lacks only its shards
-    /// on the new drives.
+    /// Restores the versions that are most at risk. They have fewer spare shards than the set's
+    /// parity minus the number of new drives.
     Urgent = 0,
     /// Restores the others.
     All = 1,

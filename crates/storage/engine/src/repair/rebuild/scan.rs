@@ -209,8 +209,8 @@ impl RangeScan {
         let mut progress = self.rebuild.progress.lock();
         progress.tally.seen += 1;
         let is_restored = matches!(repaired, RebuildOutcome::Whole(1..));
-        // If the urgent pass has restored the register, its margin includes the shards on the new
-        // drives, so the threshold includes them too.
+        // Do not count the work of the urgent pass twice. The margin of a register that it has
+        // restored includes the shards on the new drives, so the threshold includes them too.
         let was_urgent = compared.margin() < self.usual_margin() + self.rebuild.slots.len() as i32;
         let is_credited = is_restored || (self.pass == RebuildPass::All && !was_urgent);
         progress.tally.work += if is_credited { restore_work(compared) } else { COMPARE_WORK };

@@ -38,7 +38,8 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// The longest wait before a retry.
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// A rebuild waits this many checks for the node's other drives, which may be about to join.
+/// The start of a rebuild is delayed by at most this many runs of [`RebuildCheck`], because other
+/// new drives of the node may be about to join the set.
 const JOIN_PASSES_MAX: u32 = 5;
 
 /// Starts the rebuild of this node's drives in one set, or helps with another node's rebuild. Each

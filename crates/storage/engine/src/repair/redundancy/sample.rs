@@ -117,7 +117,8 @@ async fn read_stripe(
     let states = join_all(reads).await;
     let mut holders = head.shards;
     if states.contains(&ShardState::Missing) {
-        // A concurrent overwrite, delete or re-encoding frees shards too.
+        // A missing shard need not be corrupt, because a concurrent overwrite, delete or
+        // re-encoding may have freed it. Check that the entry is unchanged.
         let now = EntryCopies::read(&register).await?;
         let Some(now) = now.filter(|now| now.head.entry == head.entry) else { return Ok(None) };
         holders = now.head.holders;

@@ -58,7 +58,7 @@ pub(super) struct ComparisonSchedule {
     set: usize,
     started_at: u64,
     /// When this node started, or last saw a drive return. A return causes a pass, because the
-    /// drive may have been rolled back by too little for its progress marks to show it.
+    /// drive may have been rolled back. Its progress marks do not show a short rollback.
     returned_at: u64,
     unusable: Vec<usize>,
     next_poll: Instant,

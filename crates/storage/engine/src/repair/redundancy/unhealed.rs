@@ -15,8 +15,8 @@ use crate::{
     set::{Set, sets::DriveResults},
 };
 
-/// The most records that are read from each drive. The limit is low because health checks cause
-/// these reads.
+/// The most repair records that are read from each drive. The limit is low because health checks
+/// cause these reads.
 const RECORDS_MAX: u32 = 64;
 
 /// How long a view of the cluster waits for the records. Health checks wait 1 s for the whole view.
@@ -75,7 +75,8 @@ impl Unhealed {
             if slots.intersection(online) == online {
                 continue;
             }
-            // An acknowledged version has a spare shard (INV-QUORUM-2).
+            // The most shards that the version can need. That is fewer than it has holders, because
+            // an acknowledged version has a spare shard (INV-QUORUM-2).
             let most = set.quorum().data().min(slots.count().saturating_sub(1));
             reads.push(async move {
                 let need = if is_estimate {

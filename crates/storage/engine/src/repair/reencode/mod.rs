@@ -366,8 +366,8 @@ impl RepairJob for ReencodeJob {
         };
         let took = task::after(Duration::ZERO) - began;
         let pause = self.backoff.map_or(every, |(last, _)| (last * 2).min(BACKOFF_MAX));
-        // The first round that achieved nothing may have been long only because of a timeout, so
-        // ignore its duration.
+        // The pause depends on the round's duration only if the previous round also achieved
+        // nothing. A single round may have been long only because of a timeout.
         let least = self.backoff.map_or(Duration::ZERO, |_| took * BACKOFF_ROUND_FACTOR);
         self.backoff = (done == 0).then(|| (pause, task::after(pause.max(least))));
         self.last_round = worst.map_or(Ok(()), Err);

@@ -143,7 +143,8 @@ impl NarrowVersion<'_> {
             uploads.settled(at).await?;
         }
         let entry = &found.candidate.entry;
-        // Staging needs this level, because older nodes would free staged parts without a seal.
+        // `replace_batch` needs this cluster level, because older nodes would free its staged parts
+        // without first sealing the version (INV-ENCODE-2).
         let is_replaced = if entry.parts.len() > 1 && uploads.sets.level() >= ClusterLevel::RECOVERY
         {
             self.replace_batch(query, &found.candidate).await?
