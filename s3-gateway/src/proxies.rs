@@ -31,8 +31,9 @@ impl TrustedProxies {
         all.map(|one| IpNetwork::read(one).ok_or(one)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Replaces the request's client address with the one behind the trusted proxies, and returns
-    /// whether that client used TLS. `is_tls` says whether the connection to this node uses TLS.
+    /// Replaces the request's client address with the address that the trusted proxies report, and
+    /// returns whether that client used TLS. `is_tls` says whether the connection to this node uses
+    /// TLS.
     pub fn resolve_client(&self, parts: &mut Parts, is_tls: bool) -> bool {
         let Some(ClientAddress(address)) = parts.extensions.get_mut() else { return is_tls };
         if !self.trusts(*address) {

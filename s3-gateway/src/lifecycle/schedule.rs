@@ -29,17 +29,18 @@ pub(super) struct VersionPosition<'a> {
     pub(super) current: VersionFacts<'a>,
     /// The number of newer versions, delete markers included; 0 for the current version.
     pub(super) newer: usize,
-    /// How many of those count for `NewerNoncurrentVersions`. A *stacked* marker, which is a delete
-    /// marker directly on top of another, does not count, because MinIO would not have created it.
-    /// For a stacked marker itself this equals `newer`, so that repeated deletes do not accumulate
-    /// markers.
+    /// How many of the newer versions count for `NewerNoncurrentVersions`. A *stacked* marker,
+    /// which is a delete marker directly on top of another, does not count, because MinIO would not
+    /// have created it. If this version is itself a stacked marker, all newer versions count, so
+    /// that repeated deletes do not accumulate markers.
     pub(super) counted: usize,
     /// When the next newer version was created.
     pub(super) successor_micros: u64,
     pub(super) is_oldest: bool,
 }
 
-/// What the listing showed of a version's neighbours, for a write that does not read them again.
+/// Facts about the next newer and next older version, taken from a listing. The deletion of a
+/// version uses them if it does not read those two versions again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Neighbours {
     pub(super) successor_micros: u64,
@@ -94,7 +95,7 @@ impl Schedule {
         self.rules.iter().filter_map(|rule| Some(rule.noncurrent?.kept)).max().unwrap_or(0)
     }
 
-    /// The first moment at which a current version expires, and the ID of that rule.
+    /// The first moment at which a current version expires, and the ID of the rule that expires it.
     pub(super) fn end_of(&self, current: &VersionFacts<'_>) -> Option<(u64, &str)> {
         let mut first: Option<(u64, usize)> = None;
         self.index.candidates(current, &mut |at| {
@@ -203,7 +204,8 @@ impl Schedule {
         })
     }
 
-    /// The first moment at which an incomplete upload is aborted, and the ID of that rule.
+    /// The first moment at which an incomplete upload is aborted, and the ID of the rule that
+    /// aborts it.
     pub(super) fn end_of_upload(&self, key: &[u8], created_micros: u64) -> Option<(u64, &str)> {
         let ends = self.rules.iter().filter(|rule| rule.selects_key(key)).filter_map(|rule| {
             Some((self.midnight_after(created_micros, rule.uploads?), rule.id.as_str()))

@@ -112,8 +112,8 @@ struct ExpiryScheduler {
     day: Duration,
     turns: BucketAssignment,
     kind: ExpiryKind,
-    /// The last round for which the *calendar* was checked. That is the cluster document with which
-    /// `calendar` detects a jump of the clock.
+    /// The last round for which the *calendar* was checked. The calendar is the cluster document
+    /// that the `calendar` module uses to detect a jump of the clock.
     checked: Option<u64>,
     /// The round that is waiting to start, and the time that the calendar confirmed for it.
     next: Option<(u64, u64)>,

@@ -41,7 +41,8 @@ pub(crate) async fn of_object(
     Ok(S3Response::new(GetObjectAclOutput { grants, owner: Some(owner), request_charged: None }))
 }
 
-/// The ACL that is in effect. `BucketOwnerEnforced` disables ACLs, which makes all of them private.
+/// The ACL that is in effect. `BucketOwnerEnforced` disables ACLs, so every ACL then counts as
+/// private.
 fn effective_acl(rules: &BucketRules, acl: Acl) -> Acl {
     if rules.is_owner_enforced { Acl::Private } else { acl }
 }

@@ -90,8 +90,9 @@ fn bucket_default(configuration: ServerSideEncryptionConfiguration) -> S3Result<
 pub(crate) struct Encrypting<'a>(pub(crate) &'a Gateway);
 
 impl<'a> Encrypting<'a> {
-    /// How the new object is encrypted. If that depends on the bucket's default, the write fails
-    /// when the default changes meanwhile (INV-BUCKET-5). `length` is that of the body, if known.
+    /// How the new object is encrypted. If the choice depends on the bucket's default encryption,
+    /// the write fails when the default changes meanwhile (INV-BUCKET-5). `length` is the body's
+    /// length, if known.
     pub(crate) async fn new_object(
         self,
         bucket: &str,

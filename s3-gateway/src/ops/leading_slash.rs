@@ -26,7 +26,8 @@ pub(crate) struct KeyResolver<'r> {
 }
 
 impl KeyResolver<'_> {
-    /// The object that a request is about, if that is not the one that it names.
+    /// The object `named` with the leading slash of its key dropped. Returns `None` if the request
+    /// keeps the resource that it names.
     pub(crate) async fn object(
         self,
         named: &Resource,

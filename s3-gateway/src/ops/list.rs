@@ -21,8 +21,9 @@ use crate::{
 };
 
 /// File systems such as Hadoop's S3A list up to this many keys to learn whether a directory exists.
-/// They treat an empty page as "no" even if it is truncated, so such a page must not *end early*,
-/// which is to stop before it is full after skipping many deleted keys.
+/// They treat an empty page as "no" even if it is truncated, so a page with such a small limit must
+/// not *end early*. A page ends early if the engine returns it before it is full, after skipping
+/// many deleted keys.
 const PROBE_KEYS_MAX: usize = 2;
 
 /// The parameters that the three operations have in common.

@@ -17,7 +17,7 @@ use crate::{
 /// The first character of an encrypted token. It does not occur in Base64.
 const ENCRYPTED: char = '.';
 
-/// The token for the page after `page`, if there is one.
+/// The token for the page after `page`; `None` if `page` is the last.
 pub(super) async fn encode(
     users: &Users,
     bucket: &str,

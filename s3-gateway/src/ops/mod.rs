@@ -234,7 +234,7 @@ impl Operations {
         }
     }
 
-    /// The same operations, with those that set a bucket setting redirected to `draft`.
+    /// A copy whose operations write bucket settings to `draft` instead of the store.
     pub(crate) fn with_draft(&self, draft: SettingsDraft) -> Self {
         Self { draft: Some(draft), ..self.clone() }
     }

@@ -89,8 +89,8 @@ pub(crate) async fn create(
 }
 
 /// Evaluates the conditions of a new upload, so that its client does not send the parts in vain.
-/// They are stored with the upload and evaluated again at its completion, because minio-go sends
-/// them only when it creates the upload.
+/// The conditions are stored with the upload and evaluated again at its completion, because
+/// minio-go sends them only when it creates the upload.
 async fn check_early(
     gateway: &Gateway,
     bucket: &str,

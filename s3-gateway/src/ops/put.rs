@@ -40,7 +40,7 @@ pub(crate) async fn put(
     };
     let mut announced = IntegrityHeaders::from_headers(&request.headers)?;
     // A replica from another Holdfast gets no default checksum, because the sender includes the
-    // checksum of its version, if there is one.
+    // original version's checksum if that version has one.
     if !replica.as_ref().is_some_and(|it| matches!(it.sender, api::ReplicaSender::Holdfast { .. }))
     {
         announced.checksum.get_or_insert((Algorithm::DEFAULT, ChecksumSource::Computed));

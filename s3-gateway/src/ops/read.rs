@@ -263,7 +263,8 @@ fn parts_count(wanted: Wanted, meta: &ObjectMeta) -> Option<i32> {
     asked.then(|| i32::try_from(meta.parts.len()).ok()).flatten()
 }
 
-/// The checksum of the returned bytes. Only whole objects and parts have one, and ranges do not.
+/// The checksum of the returned bytes. Whole objects and parts can have a checksum, but ranges
+/// cannot.
 fn shown_checksum(wanted: Wanted, meta: &ObjectMeta) -> (Option<&Checksum>, Option<ChecksumType>) {
     let whole = meta.checksum.as_ref();
     let kind = whole.map(|checksum| checksum_type(checksum.composite));

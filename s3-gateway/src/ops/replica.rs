@@ -1,7 +1,7 @@
 //! Replica writes, with which a replication source or an import stores a version under its original
-//! ID and time. This module parses their description of the version, and handles those that have no
-//! body: deletes, metadata updates and trial writes. A trial write only checks that replica writes
-//! are allowed.
+//! ID and time. This module parses the version that such a request describes, and handles the
+//! replica writes that have no body: deletes, metadata updates and trial writes. A trial write only
+//! checks that replica writes are allowed.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -83,8 +83,8 @@ pub(super) async fn of_completion(
     Ok(Box::new(sent))
 }
 
-/// Whether a listing of versions asks for the digests of their attributes, which only callers that
-/// may replicate into the bucket can do.
+/// Whether a ListObjectVersions request asks for a digest of each version's attributes. Fails if
+/// the request asks for digests and the caller may not replicate into the bucket.
 pub(super) async fn lists_digests(gateway: &Gateway, bucket: &str) -> S3Result<bool> {
     let query = query::pairs(gateway.authority.facts.uri.query().unwrap_or_default());
     if query::value(&query, "digests") != Some("true") {

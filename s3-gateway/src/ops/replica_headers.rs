@@ -19,8 +19,9 @@ use crate::{
     },
 };
 
-/// The header in the response to a trial write, which only checks that replica writes are allowed.
-/// It says how many times the cluster has declared an erasure set lost or accepted a set's loss.
+/// A header in the response to a trial write, a request that only checks that replica writes are
+/// allowed. The header says how many times the cluster has declared an erasure set lost or accepted
+/// a set's loss.
 pub const LOSSES: &str = "x-amz-holdfast-losses";
 
 /// Describes a version or delete marker, except for its content headers, user metadata, checksum
@@ -63,8 +64,8 @@ pub fn of_deletion(
     headers
 }
 
-/// The number that identifies a source bucket in its replicas. Bucket IDs are random, so it differs
-/// between clusters, and between a deleted bucket and a new one of the same name.
+/// The number that identifies a source bucket in its replicas. Bucket IDs are random, so the number
+/// differs between clusters, and between a deleted bucket and a new one of the same name.
 #[must_use]
 pub const fn source_number(bucket: BucketId) -> u64 {
     bucket.0 as u64

@@ -28,8 +28,9 @@ impl Gateway {
         set.ok_or_else(|| coded(missing, StatusCode::NOT_FOUND, ""))
     }
 
-    /// The latest settings of a bucket in parsed form, or those of the draft if there is one. A
-    /// draft is a copy on which changes are validated without being stored.
+    /// The latest settings of a bucket in parsed form, or the draft's settings if this gateway has
+    /// a draft. A draft is a copy of the settings on which changes are validated without being
+    /// stored.
     pub(crate) async fn rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
         if let Some(draft) = &self.draft {
             return Ok(Arc::new(BucketRules::of(&draft.lock())));

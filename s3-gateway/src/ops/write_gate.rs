@@ -21,9 +21,9 @@ use crate::{
 
 const IMPORTING: &str = "is being imported, and is read-only until `adminctl import finish`";
 
-/// Fails if the request writes objects, and the bucket does not accept that from its sender.
-/// `decided` are the actions that the handler has authorized itself, such as those of a bulk
-/// delete.
+/// Fails if the request writes objects, and the bucket does not accept such writes from the
+/// request's sender. `decided` are the actions that the handler has authorized itself, such as
+/// those of a bulk delete.
 pub(super) fn check(
     authority: &RequestAuthorizer,
     decided: &[RequiredAction],

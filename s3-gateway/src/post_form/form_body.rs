@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Existing parsers for `multipart/form-data` read ahead as much as a client sends, and do not
-//! limit the size of a head. This one buffers only one piece of the body.
+//! limit the size of a head. This parser buffers only one *piece* of the body: one chunk of bytes
+//! as the HTTP server delivers it.
 
 use std::{
     future::poll_fn,

@@ -1,7 +1,7 @@
 //! Verifies the signature of a form's policy (S3 API, "Browser-based uploads using POST").
 //!
 //! The signed text is the policy as it was sent, in Base64. Signature Version 2 is supported as
-//! well as Version 4, because boto3 uses it by default, and so do many applications.
+//! well as Version 4, because boto3 and many applications use Version 2 by default.
 
 use holdfast_sigv4::{ALGORITHM, Claim, ClaimError, SigningKey, date, version_2};
 use s3s::S3Result;

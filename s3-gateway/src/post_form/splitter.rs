@@ -59,9 +59,9 @@ impl Splitter {
         (self.begun.len() == count).then(|| self.begun.split().freeze())
     }
 
-    /// Continues a partial match by adding only the bytes that it lacks. If the result is not the
-    /// delimiter, no later match within it can be complete yet, because such a match lacks even
-    /// more bytes.
+    /// Continues a partial match by filling `begun` up to the delimiter's length. If `begun` is
+    /// then not the delimiter, it is too short to hold a whole delimiter at a later offset. So only
+    /// its end is checked for a new partial match.
     fn continue_partial_match(&mut self, text: &[u8]) -> FormEvent {
         self.fill(text.len());
         if self.begun == text {

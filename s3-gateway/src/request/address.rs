@@ -74,8 +74,8 @@ pub(crate) enum AddressingStyle {
     /// From the part of the host before an endpoint. The string is the longer part before the
     /// domain, and the request must be refused if a bucket has that name.
     BelowEndpoint(String),
-    /// From the path, but the host begins with these names, so the request must be refused if a
-    /// bucket has one of them.
+    /// From the path, but these prefixes of the host could also be bucket names. The request must
+    /// be refused if a bucket has one of these names.
     Ambiguous(Vec<String>),
 }
 

@@ -46,8 +46,8 @@ const PLAIN: [&str; 11] = [
 /// new release of boto3 can read a subresource that neither list has.
 const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
 
-/// The writes that take a `versionId`, besides *replica writes*, which store a version as another
-/// store has it.
+/// The writes that take a `versionId`, besides *replica writes*, which store a version under the ID
+/// and time that it has in another store.
 const OF_VERSIONS: [&str; 6] = [
     "DeleteObject",
     "DeleteObjectTagging",
@@ -181,7 +181,8 @@ const OF_REPLICAS: &HeaderTable = &[
             replica::ACL_TIME,
             replica::RETENTION_TIME,
             replica::LEGAL_HOLD_TIME,
-            // This differs from the body's size only with SSE-C, whose other headers are refused.
+            // This differs from the body's size only with SSE-C, and the other headers that MinIO
+            // sends with an SSE-C replica are refused.
             "x-minio-replication-actual-object-size",
         ],
         REPLICA_WRITES,
@@ -221,8 +222,9 @@ fn judge(
     headers.keys().try_for_each(|name| check_header(operation, is_replica, name.as_str()))
 }
 
-/// Checks that a query has no subresource but the one that selected its operation. That one must be
-/// in [`SUB_RESOURCES`], so that the holder of a Version 2 URL cannot change it.
+/// Checks that a query has no subresource but the one that selected its operation. The selecting
+/// subresource must be in [`SUB_RESOURCES`], the list that Signature Version 2 signs. Otherwise the
+/// holder of a Version 2 presigned URL could change the operation.
 fn check_subresources(operation: &str, reads: bool, query: &[Pair<'_>]) -> S3Result<()> {
     let is_plain = PLAIN.contains(&operation);
     let mut selecting = None;
@@ -257,18 +259,20 @@ fn check_subresources(operation: &str, reads: bool, query: &[Pair<'_>]) -> S3Res
     Ok(())
 }
 
-/// Whether a parameter is an argument of operations, and selects none.
+/// Whether a parameter only passes a value to an operation, instead of selecting the operation.
 fn is_argument(name: &str) -> bool {
     matches!(name, "partNumber" | "versionId" | "x-id") || name.starts_with("response-")
 }
 
-/// Whether a name looks like a subresource, of which S3 adds some every year.
+/// Whether a name looks like a subresource. A fixed list is not enough, because S3 adds
+/// subresources every year.
 fn is_word(name: &str) -> bool {
     name.len() >= "acl".len() && name.bytes().all(|it| it.is_ascii_alphabetic() || it == b'-')
 }
 
-/// Whether a parameter of a write may select an operation. If it were ignored, the write would
-/// replace or delete its object. Cache busters such as `v` and `1723456789` select none.
+/// Whether a parameter of a write may select an operation. If such a parameter were ignored, the
+/// write would replace or delete its object. Cache busters such as `v` and `1723456789` select no
+/// operation.
 pub(super) fn is_subresource_of_write(name: &str, value: &str) -> bool {
     let is_known = SUB_RESOURCES.contains(&name) || NEWER_OF_OBJECTS.contains(&name);
     let is_name = name.len() >= "acl".len() && name.contains(char::is_alphabetic);

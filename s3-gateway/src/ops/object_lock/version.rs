@@ -49,7 +49,7 @@ pub(crate) async fn put_retention(
     let body = body.ok_or_else(|| malformed("the request has no Retention element"))?;
     let mode = body.mode.filter(|mode| !mode.as_str().is_empty());
     let retention = match (mode, body.retain_until_date) {
-        // An empty element removes the retention. Some clients send an empty Mode in it.
+        // An empty Retention element removes the retention. Some clients put an empty Mode in it.
         (None, None) => None,
         (Some(mode), Some(until)) => {
             let mode = RetentionMode::named(mode.as_str())

@@ -2,7 +2,8 @@
 //!
 //! Such a signature covers the bucket and key, but not the host. This module does not know whether
 //! the host names a bucket, so it returns the signed resource in [`Covered::resource`].
-//! [`crate::request::validation`] compares that with the resource that the request addresses.
+//! [`crate::request::validation`] compares the signed resource with the resource that the request
+//! addresses.
 
 use std::collections::BTreeMap;
 
@@ -35,9 +36,9 @@ pub(crate) const PARAMETERS: [&str; 3] = [ACCESS_KEY, "Expires", "Signature"];
 /// The signed headers besides `x-amz-*`.
 const HEADERS: [&str; 2] = ["content-md5", "content-type"];
 
-/// Subresources that are newer than this version, and that boto3, mc or s3cmd do not sign. A GET
-/// that is signed in its `Authorization` header may leave them out of its signature. A write may
-/// not, because a captured PutObject could then be replayed as PutObjectRetention.
+/// Subresources that are newer than Signature Version 2, and that boto3, mc or s3cmd do not sign. A
+/// GET that is signed in its `Authorization` header may leave them out of its signature. A write
+/// may not, because a captured PutObject could then be replayed as PutObjectRetention.
 const OFTEN_UNSIGNED: [&str; 9] = [
     "attributes",
     "encryption",
