@@ -57,7 +57,8 @@ const PORT_WITHIN: Duration = Duration::from_secs(10);
 /// The interval between attempts to bind the port.
 const PORT_AGAIN: Duration = Duration::from_millis(100);
 
-/// The minimum interval between warnings about refused connections.
+/// The minimum interval between two warnings about refused connections, or about failures of
+/// `accept`.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
 /// The limit on the size of an HTTP/1 request head. HTTP/2 has a limit of 16 KiB.
@@ -340,8 +341,9 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
 /// limit request heads to less than the read buffer.
 fn http1_server(sizes: TransferSizes) -> http1::Builder {
     let mut server = http1::Builder::new();
-    // hyper's header timeout is off, because it also runs while a connection is idle, and idle
-    // connections may stay longer. [`ClientConnection`] has the timers instead.
+    // hyper's header timeout is off, because it also runs between requests. A connection may be
+    // idle for longer than a client may take to send a request head. [`ClientConnection`] has the
+    // timers instead.
     server
         .timer(TokioTimer::new())
         .header_read_timeout(None)

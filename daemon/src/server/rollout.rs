@@ -55,8 +55,10 @@ pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     view.sets.iter().filter(is_needing).map(|set| set.set).collect()
 }
 
-/// Whether a rollout has to wait for the drives of `node`. It does not wait if every node lacks a
-/// drive, because then every pod would be held back and clients would have no pod to use.
+/// Whether a rollout has to wait for the drives of `node`. That is the case if one of them is out
+/// of service or being rebuilt, while some other node may not stop. The rollout does not wait if
+/// every node has such a drive, because then every pod would be held back and clients would have no
+/// pod to use.
 fn is_awaited(view: &ClusterView, node: &str) -> bool {
     let is_intact = |node: &str| {
         let mut drives = view.drives.iter().filter(|drive| drive.node == node);

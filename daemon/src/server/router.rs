@@ -203,8 +203,9 @@ impl RequestRouter {
         }
     }
 
-    /// Handles a request of `client`. The request is recorded before the future is returned, so
-    /// before anything more is read from the connection.
+    /// Handles a request of `client`. The request is recorded in `client` during this call, not
+    /// when the future is first polled. It is therefore counted before anything more is read from
+    /// the connection.
     pub fn answer(
         self: Arc<Self>,
         mut request: Request<Incoming>,

@@ -20,7 +20,7 @@ use libmimalloc_sys::{
     mi_zalloc_aligned,
 };
 
-/// Blocks of at least this size are aligned to it (`MI_MAX_ALIGN_SIZE`).
+/// mimalloc gives this alignment to every block of at least this many bytes (`MI_MAX_ALIGN_SIZE`).
 const NATURAL_ALIGN: usize = 16;
 
 /// All blocks are aligned to a word.

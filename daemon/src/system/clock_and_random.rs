@@ -21,7 +21,7 @@ impl Default for SystemClock {
 impl Clock for SystemClock {
     fn wall_micros(&self) -> u64 {
         // A clock before 1970 reads as 0. That is harmless, because a node refuses to start with
-        // it.
+        // such a clock.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }

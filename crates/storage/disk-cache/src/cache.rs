@@ -36,7 +36,7 @@ const QUEUED_READS_MAX: usize = 4096;
 /// streams from the drives do not time out meanwhile.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A read is slow if it takes this long, plus its transfer at 10 MB/s.
+/// A read is slow if it takes longer than this time plus the time to transfer its bytes at 10 MB/s.
 const SLOW_READ_MICROS: u64 = 100_000;
 const SLOW_BYTES_PER_MICRO: u64 = 10;
 
@@ -119,9 +119,9 @@ impl DiskCache {
         payloads.ok()
     }
 
-    /// Offers verified payloads, which are written in the background if they are missing. `wanted`
-    /// is the range of the body that their request reads. Data that is read for the first time is
-    /// cached only if that needs no eviction.
+    /// Offers verified payloads (blocks without their checksums) to the cache, which writes them in
+    /// the background if it lacks them. `wanted` is the range of the body that the client
+    /// requested. Data that is read for the first time is cached only if that needs no eviction.
     pub fn fill(&self, blocks: &StripeBlocks, payloads: &[Bytes], wanted: &Range<u64>) {
         assert_eq!(payloads.len(), blocks.blocks.len(), "each block has a payload");
         self.state.lock().fill(blocks, payloads, wanted);

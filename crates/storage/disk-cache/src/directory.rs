@@ -133,7 +133,8 @@ impl CacheDirectory {
     }
 }
 
-/// Creates no parents, so that a missing disk is not replaced by the file system above it.
+/// Creates a directory, but not its parents. If the cache's disk is not mounted, creating the
+/// parents would put the cache on the file system that contains the mount point.
 fn create_directory(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),

@@ -108,8 +108,8 @@ impl CacheIndex {
         if bytes <= self.limit_bytes && count <= self.files_max { Ok(()) } else { Err(bytes) }
     }
 
-    /// Replaces the files of a pin. If the new files do not fit, the pin keeps only those that it
-    /// had already.
+    /// Replaces the files of a pin. If the new files do not fit, the pin keeps only those of
+    /// `files` that it had already.
     pub(crate) fn set_pin(&mut self, name: &str, mut files: PinnedFiles) -> Result<(), u64> {
         let old = self.pins.by_name.remove(name).unwrap_or_default();
         if old == files {

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! A file's name is a hash of the format's version, the operation, the geometry and the file's
-//! number. A checksum's seed is a hash of the same with the block's number, so a block in any other
-//! place fails verification.
+//! number. A checksum's seed is a hash of the same fields, with the block's number instead of the
+//! file's, so a block in any other place fails verification.
 
 use std::ops::Range;
 

@@ -2,10 +2,11 @@
 //!
 //! A *fill* writes blocks to the cache. A *pin* keeps a group of files from eviction and expiry.
 //!
-//! Blocks are stored under the operation that wrote their body, as they are on the drives, so the
-//! cache never sees keys or decrypted data, and nothing is ever invalidated (INV-CACHE-1). It never
-//! syncs, and has no log: a block that fails its checksum is a miss. No call for a client fails,
-//! and none waits for the disk for longer than a short timeout (INV-CACHE-3).
+//! Blocks are cached with the same content as on the drives, so the cache never sees keys or
+//! decrypted data. They are identified by the ID of the operation that wrote their body. An
+//! overwrite has a new ID, so nothing is ever invalidated (INV-CACHE-1). The cache never syncs, and
+//! has no log: a block that fails its checksum is a miss. No call for a client fails, and none
+//! waits for the disk for longer than a short timeout (INV-CACHE-3).
 //!
 //! | module | contents |
 //! |---|---|

@@ -44,7 +44,8 @@ const TOUCH_MICROS: u64 = 60 * SECOND_MICROS;
 /// Times of reads are not stored while this many changes are queued.
 const QUEUED_CHANGES_MAX: usize = 1 << 16;
 
-/// A cache that is this close to its limit is full, because one eviction can free that much.
+/// A cache counts as full if it is within this many bytes of its limit, because one eviction can
+/// free that much. The margin is an eighth of the limit if that is more.
 const FULL_WITHIN_BYTES: u64 = 64 << 20;
 
 /// The settings of a disk cache.

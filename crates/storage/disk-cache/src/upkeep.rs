@@ -124,7 +124,8 @@ impl CacheUpkeep {
         Ok(())
     }
 
-    /// The open directory. If that was removed or replaced, the cache starts again.
+    /// Returns the open directory. If the directory was removed or replaced, this opens it again
+    /// with an empty index, and keeps only the pins.
     fn open(&mut self, shared: &Mutex<DiskCacheState>) -> io::Result<Arc<CacheDirectory>> {
         let open = shared.lock().directory.clone();
         if let Some(directory) = open.filter(|directory| directory.is_in_place()) {

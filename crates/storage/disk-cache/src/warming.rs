@@ -77,7 +77,7 @@ impl DiskCache {
     }
 
     /// Waits until blocks can be stored. Returns a number that changes whenever the directory is
-    /// scanned again, after which [`Self::has_body`] may overestimate.
+    /// scanned again. After a scan, [`Self::has_body`] may return `true` for an incomplete body.
     ///
     /// # Errors
     /// If the directory cannot be used.

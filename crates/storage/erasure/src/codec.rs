@@ -104,9 +104,9 @@ impl Codec {
                 .find(|shard| unused & 1 << shard != 0 && rows[*shard][missing] != 0)
                 .expect("any k rows of a Reed-Solomon matrix are independent");
             unused &= !(1 << parity);
-            // In this field, a shard plus the sum that computes it is zero. The row `zero` stands
-            // for that expression, so adding a multiple of it to another row does not change that
-            // row's result.
+            // Addition in GF(2^8) is XOR, so a parity shard plus the weighted sum of shards that
+            // computes it is zero. The row `zero` has the factors of that expression, so adding a
+            // multiple of it to another row does not change that row's result.
             let mut zero = rows[parity];
             zero[parity] = 1;
             for row in rows[..self.n].iter_mut().filter(|row| row[missing] != 0) {

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 /// The most attempts at a change, which is retried if another node has written the document first.
 const ATTEMPTS_MAX: u32 = 32;
 
-/// A cluster document that has its type's default until it is written.
+/// A cluster document in JSON. Until it is first written, reads return `T::default()`.
 pub struct JsonDocument<T> {
     name: &'static str,
     store: Arc<dyn ObjectStore>,

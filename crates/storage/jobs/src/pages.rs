@@ -49,8 +49,8 @@ pub async fn retry_outages<T, F: Future<Output = Result<T, StoreError>>>(
     attempt().await
 }
 
-/// The versions that follow a job's position, page by page. A resumed job starts with the newest
-/// version of a key.
+/// The versions that follow a job's position, page by page. The *position* is the last key whose
+/// versions are all done, so a resumed job never starts in the middle of a key's versions.
 pub struct VersionPages<'a> {
     store: &'a dyn ObjectStore,
     /// The next request; `None` after the last page.

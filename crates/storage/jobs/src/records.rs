@@ -20,7 +20,8 @@ pub(crate) fn find<'a>(list: &'a JobsView, id: &str) -> Option<&'a JobView> {
     list.jobs.iter().find(|job| job.id == id)
 }
 
-/// Whether `node`, which does not run the job now, may take it.
+/// Whether `node` may take the job. This includes an unfinished job that `node` owns, as after a
+/// restart, so the caller must check that the node is not running the job already.
 pub(crate) fn is_free_for(job: &JobView, node: &str, now: u64) -> bool {
     let is_silent = now.abs_diff(job.updated_micros) > SILENCE_MICROS_MAX;
     job.state == JobState::Waiting || (!job.has_ended() && (job.owner == node || is_silent))

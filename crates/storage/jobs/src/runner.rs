@@ -26,7 +26,7 @@ use crate::{
 /// so it needs no cluster level.
 const DOCUMENT: &str = "jobs";
 
-/// The worker that resumes jobs, and under which their stalls are reported.
+/// The name of the worker that resumes jobs. Stalled jobs are also reported under this name.
 const WORKER: &str = "jobs";
 
 /// An owner stores its position this often, and learns of a cancellation or a new pace then.
@@ -42,7 +42,8 @@ const FAILED_ON: &str = "failed_on";
 /// twice [`RESUME_EVERY`].
 const AVOID_MICROS: u64 = 10_000_000;
 
-/// A node takes no further job of a kind while it runs this many.
+/// A node takes no further background job of a kind while it runs this many. [`Jobs::run`] ignores
+/// the limit.
 const SLOTS_PER_KIND: usize = 4;
 
 /// The most unfinished jobs in the cluster. The limit keeps the stored list small.
@@ -155,8 +156,8 @@ impl Jobs {
         Ok(job)
     }
 
-    /// Runs a draft to its end, even if nothing can be stored. A short job that counts nothing
-    /// leaves no record.
+    /// Runs a draft to its end, even if nothing can be stored. A job leaves no record if it
+    /// succeeds before its first checkpoint and has added to no counter.
     ///
     /// # Errors
     /// The reason why the job ended early.

@@ -128,7 +128,8 @@ fn is_label(label: &str) -> bool {
     !label.is_empty() && label.len() <= 63 && edges && label.bytes().all(letter)
 }
 
-/// Returns a directory's path without a trailing slash. Rejects empty, `.` and `..` components.
+/// Returns a directory's path without a trailing slash. Rejects empty, `.` and `..` components,
+/// except for the `./` at the start of a relative path.
 fn parse_path(argument: &str, path: &str) -> Result<String, PlacementError> {
     let refuse = |cause| Err(PlacementError::Path { argument: argument.to_owned(), cause });
     let is_url = argument.len() != path.len();

@@ -27,7 +27,7 @@ pub use maps::{MapId, MapReason, PoolMap};
 /// The value of the document's `format` field.
 const FORMAT: &str = "holdfast-layout";
 
-/// The format version that is written while the layout uses nothing that the first release lacks.
+/// The format version of the first release. It is written until the layout uses a newer feature.
 const VERSION_FIRST: u64 = 2;
 
 /// The version with maps, pool states and changed addresses.
@@ -42,7 +42,7 @@ const VERSION_GROWTH: u64 = 5;
 /// The size limit of a document, which allows 16,384 drives at under 4 KiB each, with their paths.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
-/// A cluster's layout under one generation.
+/// One *generation* (version) of a cluster's layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Layout {
@@ -112,7 +112,8 @@ pub struct Pool {
     /// The volume argument that it was added with; empty for the cluster's first pools.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub argument: String,
-    /// For a retired pool, the versions that were compared while it was emptied.
+    /// For a retired pool, the number of object versions that were compared with their copies while
+    /// the pool was emptied.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compared_versions: u64,
     /// The pool that it was created to replace, on the same disks.

@@ -18,7 +18,8 @@ use crate::{
 pub struct NamedVolumes {
     /// The pools that the layout does not have.
     pub new_pools: Vec<PoolSpec>,
-    /// The arguments that name the volumes of a pool and more, each with that pool.
+    /// The arguments that name volumes of an existing pool together with additional volumes, each
+    /// with the index of that pool.
     pub wider_pools: Vec<(usize, PoolSpec)>,
     /// The retired pools that are still named.
     pub retired_pools: BTreeSet<usize>,
@@ -29,9 +30,9 @@ pub struct NamedVolumes {
 impl NamedVolumes {
     /// Compares `volumes` to `layout`.
     ///
-    /// Drives are known by their identity, so their directories may have been renamed. Unknown
-    /// directories therefore count as a new pool only if they outnumber the layout's drives that
-    /// the volumes do not name.
+    /// A drive is recognized by the ID that is stored on it, so an unknown directory may be a known
+    /// drive at a new path. Unknown directories therefore count as a new pool only if they
+    /// outnumber the layout's drives that the volumes do not name.
     #[must_use]
     pub fn compare(volumes: &[PoolSpec], layout: &Layout) -> Self {
         let is_retired = |set: &SetLayout| layout.state_of(set.index) == Some(PoolState::Retired);

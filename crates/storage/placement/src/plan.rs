@@ -337,7 +337,8 @@ impl Pool {
             .saturating_mul((self.quorum().data() - tiny).into())
     }
 
-    /// The usable bytes that records take, because every drive of a set stores all of them.
+    /// The usable bytes that records take. Records are not erasure coded: every drive of a set
+    /// stores all of them, so each of their bytes takes the space of k object bytes.
     fn record_cost(&self, footprint: Footprint) -> u64 {
         footprint.overhead_bytes().saturating_mul(self.quorum().data().into())
     }
@@ -363,7 +364,8 @@ fn add(map: &mut PoolMap, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanE
     Ok(())
 }
 
-/// Gives a retiring pool the weight that it had, relative to the pools that still have one.
+/// Gives a retiring pool its earlier weight back. The weight is scaled to keep its earlier ratio to
+/// a pool that is still in use.
 fn keep(
     map: &mut PoolMap,
     pool: usize,
@@ -388,7 +390,7 @@ fn keep(
     Ok(())
 }
 
-/// The map before the goal, as the next goal.
+/// The map that cancels the last command: a copy of the map before the current goal.
 fn map_before(layout: &Layout) -> Result<PoolMap, PlanError> {
     let cancelled = layout.goal_map();
     let before = layout.map(MapId(layout.goal().0 - 1));

@@ -132,7 +132,8 @@ fn unquoted(text: &str) -> &str {
 }
 
 /// Splits a text at the characters for which `separates` holds, except inside quotes and braces.
-/// Whitespace inside braces is dropped, and so is separating whitespace before an opening brace.
+/// Whitespace inside braces is dropped. Whitespace before an opening brace is dropped without a
+/// split, if it would otherwise separate two words.
 fn words(text: &str, separates: impl Fn(char) -> bool) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let (mut word, mut depth, mut quote, mut spaced) = (String::new(), 0_u32, None, false);

@@ -16,7 +16,7 @@ use super::worker::WorkerScope;
 /// requests for its report, for this long.
 pub(super) const FAILOVER_MICROS: u64 = 5_000_000;
 
-/// All workers share a peer's report for this long.
+/// A peer's report on its workers is cached for this long. All local workers use the same copy.
 const REPORT_MICROS: u64 = 2_000_000;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);

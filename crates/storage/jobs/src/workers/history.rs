@@ -22,8 +22,8 @@ const SILENCE_MICROS_MAX: u64 = 60_000_000;
 /// failed, but it may be retrying without success.
 const ALONE_MICROS_MAX: u64 = 600_000_000;
 
-/// After a failure, a worker whose rounds may wait counts as working again once its next round has
-/// run for this long.
+/// After a failure, a worker counts as working again once its next round has run for this long.
+/// This applies only to rounds with [`RunningRound::may_wait`].
 const RECOVERED_MICROS: u64 = 10_000_000;
 
 /// A round that has not ended.

@@ -24,7 +24,7 @@ use super::{
     worker::{Worker, WorkerError, WorkerScope},
 };
 
-/// Between rounds, a node checks this often whether the work is its own.
+/// Between rounds, a node checks this often whether it is the node that should run the worker.
 const ELECTION_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause after a panic.
@@ -136,7 +136,7 @@ impl WorkerRunner {
         AssertUnwindSafe(item).catch_unwind().await.map_err(|it| self.count_panic(name, &*it))
     }
 
-    /// Stops all workers, also within a round.
+    /// Stops all workers, even in the middle of a round.
     pub fn stop(&self) {
         self.tasks.lock().abort_all();
     }

@@ -16,7 +16,7 @@ pub trait Worker: Send + 'static {
         WorkerScope::EveryNode
     }
 
-    /// The pause before the next round, also after a failure.
+    /// The pause before the next round. It applies after both successful and failed rounds.
     fn pause(&self) -> Duration;
 
     /// Does the work once. A round may take any time, but it counts as failing if nothing that it

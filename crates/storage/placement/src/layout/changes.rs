@@ -21,8 +21,8 @@ use crate::{
 };
 
 /// A separation (see [`Layout::separations`]) raises the epochs of all addresses to the next
-/// multiple of this. Older releases keep such an epoch, whereas they would reject a layout with a
-/// new field.
+/// multiple of this. The number of separations is stored in the epochs because older releases
+/// preserve any epoch, whereas they would reject a layout with a new field.
 const EPOCHS_PER_SEPARATION: u32 = 1 << 16;
 
 impl Layout {
@@ -56,8 +56,8 @@ impl Layout {
     }
 
     /// The next generation, with a joining pool on the volumes `spec` that *widens* `old`: the two
-    /// share the disks until one of them is retired. Without a `parity`, the new pool has that of
-    /// the old one, as far as its sets allow.
+    /// share the disks until one of them is retired. Without a `parity`, the new pool gets the old
+    /// pool's parity, limited to half the size of its own sets.
     ///
     /// # Errors
     /// [`PlacementError`] when the pool cannot be divided into sets, cannot have that parity, or
@@ -216,7 +216,8 @@ impl Layout {
             next.pools[pool].state = PoolState::Retired;
             goal.weights[pool] = 0;
         }
-        // A pool counts as being added until a map names it.
+        // Leave a pool that is being added out of the new map. Once a map lists that pool, `adding`
+        // would consider the addition finished.
         goal.weights.truncate(self.adding().unwrap_or(self.pools.len()));
         let is_active = |pool: &usize| next.pools[*pool].state == PoolState::Active;
         goal.retiring.retain(is_active);
@@ -262,9 +263,9 @@ impl Layout {
         next.checked()
     }
 
-    /// How often the cluster was restored, or moved to new addresses as a whole. Each such event is
-    /// a *separation*, because the original cluster may still be running. Nodes with different
-    /// counts refuse each other (INV-BACKUP-3).
+    /// The number of times that the cluster was restored, or moved to new addresses as a whole.
+    /// Each such event is a *separation*, because the original cluster may still be running. Nodes
+    /// with different counts refuse each other (INV-BACKUP-3).
     #[must_use]
     pub fn separations(&self) -> u32 {
         self.nodes.iter().map(|node| node.epoch / EPOCHS_PER_SEPARATION).max().unwrap_or(0)
@@ -278,7 +279,8 @@ impl Layout {
         Self { nodes: nodes.collect(), ..self.clone() }
     }
 
-    /// As [`Self::separated`], and each node has an unknown address until it enters its new one.
+    /// As [`Self::separated`], but also replaces each node's address with a placeholder. The
+    /// placeholder stays until the node records its new address.
     #[must_use]
     pub fn without_addresses(&self) -> Self {
         let mut next = self.separated();
