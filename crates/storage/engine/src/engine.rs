@@ -247,7 +247,8 @@ impl Engine {
         RestoreState(&self.moves)
     }
 
-    /// Why this process must not connect to replication destinations, if it must not.
+    /// The reason why this process must not connect to replication destinations. `None` if it may
+    /// connect.
     ///
     /// # Errors
     /// When the registry's set has no read quorum.

@@ -44,8 +44,8 @@ pub struct Knobs {
     pub hedge_min: Duration,
     /// The time after which a reply is late, while there are too few samples for a percentile.
     pub hedge_unknown: Duration,
-    /// A read's pins, which make drives keep a body even if it is overwritten, expire after this
-    /// time unless they are renewed, for example if its node dies.
+    /// A read's pins make drives keep a body even if it is overwritten. They expire after this time
+    /// unless they are renewed, so that the body is freed if the reading node dies.
     pub pin_lease: Duration,
     /// A client that does not take a stripe within this time counts as paused, and gets no more
     /// read-ahead. An upload that sends nothing for this long makes way for other uploads.
@@ -82,9 +82,9 @@ pub struct Knobs {
     pub window_registers: usize,
     /// The shortest time between two windows of a bucket.
     pub window_every: Duration,
-    /// A key with more than this many bytes left to copy is not copied while requests wait for its
-    /// window to change pools. It gets a window of its own later, so that only the requests for
-    /// this key wait for it.
+    /// A key with more than this many bytes left to copy is not copied while its window is frozen,
+    /// because all requests for the window wait then. The key is moved later, if necessary in a
+    /// window of its own, so that only its own requests wait.
     pub frozen_key_bytes: u64,
     /// The least work, in bytes, that the node which moves a bucket offers to other nodes as one
     /// task.

@@ -89,7 +89,8 @@ impl SetDrives {
         }
     }
 
-    /// Reports what a reply shows of its drive's health. Returns whether that changes the view.
+    /// Reports what a reply shows of its drive's health. Returns whether the reply changes the
+    /// view.
     pub(crate) fn learn(&self, slot: usize, result: &DriveResult) -> bool {
         self.health.note_space(slot, result);
         self.observe(slot, HealthEvent::of(result))
@@ -110,7 +111,8 @@ impl SetDrives {
         self.report(SetReport::Stuck { slots: slots.collect(), why });
     }
 
-    /// Records the node and path of drives. Requests go there when this returns.
+    /// Records the node and path of drives. Once this returns, requests are sent to the new
+    /// locations.
     pub(crate) async fn locate(&self, locations: &Arc<DriveLocations>) {
         self.report(SetReport::DriveLocations(locations.clone()));
         self.flush_reports().await;

@@ -3,8 +3,8 @@
 //! Just after a restart, ballots are ahead of the clocks, so a writer's first ballot can be below
 //! that of the key's previous write. If another drive stops at that moment, the replies look as if
 //! the new write had been chosen and then replaced. A restarted drive no longer has the in-memory
-//! state that would rule this out. Writers therefore read the key's ballots first. No guarantee
-//! depends on this.
+//! state that would rule this out. Writers therefore read the key's ballots first, and pick a
+//! higher one. No guarantee depends on this read.
 
 use std::{
     collections::BTreeMap,
@@ -38,8 +38,8 @@ impl Restarts {
         Self { clock, open_counts: Mutex::default(), recent_until_micros: AtomicU64::new(0) }
     }
 
-    /// Notes a restart if `count` has risen. A new process does not know when earlier restarts
-    /// happened, and treats them as recent.
+    /// Notes a restart if the drive's open count has risen. A new process does not know when
+    /// earlier restarts happened, and treats them as recent.
     pub(crate) fn note_open_count(&self, drive: DriveId, count: u64) {
         let mut counts = self.open_counts.lock();
         let known = counts.entry(drive).or_insert(1);

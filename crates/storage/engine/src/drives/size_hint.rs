@@ -1,9 +1,9 @@
 //! [`SizeHint`]: predicts from a set's last GETs whether the next one is for a medium object.
 //!
 //! A *medium* object has inline shards, which come with the drives' replies, but it needs more
-//! shards than a read quorum returns. Querying k drives at once then saves a round, but wastes
-//! their work for any other object. A medium object is therefore predicted only while about three
-//! of four GETs, or more, are for such objects.
+//! shards than a read quorum returns. Querying k drives at once saves a round for such an object,
+//! but wastes the extra drives' work for any other object. A medium object is therefore predicted
+//! only while about three of four GETs, or more, are for such objects.
 
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 

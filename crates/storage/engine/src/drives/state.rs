@@ -27,7 +27,8 @@ pub(crate) struct SetState {
     health: HealthView,
     /// By slot, the time since which the drive has been away.
     away_since: [Option<Instant>; DRIVES_MAX as usize],
-    /// The first slot of each liveness probe in progress.
+    /// The liveness probes in progress. Each is identified by the first of the slots that it
+    /// probes.
     probed: HolderMask,
     changes: MembershipChanges,
 }
@@ -92,9 +93,9 @@ impl SetState {
         (last - first >= probe_every).then(|| last + 2 * probe_every)
     }
 
-    /// Records drives as stuck, but stops once as many drives are down as writes tolerate. A node
-    /// that finds more was most likely paused itself, and would otherwise refuse writes that the
-    /// drives are about to accept.
+    /// Records drives as stuck, but stops once as many drives are down as writes tolerate. If more
+    /// drives seem stuck, this node was most likely paused itself. Without the limit it would
+    /// refuse writes that the drives are about to accept.
     fn mark_stuck(&mut self, drives: &SetDrives, slots: &[usize], why: &str) {
         for &slot in slots {
             if self.health.down_count() >= drives.quorum.away() {

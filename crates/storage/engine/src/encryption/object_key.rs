@@ -10,7 +10,8 @@ use holdfast_types::BucketId;
 /// The part number of an object that was not uploaded in parts.
 pub(crate) const WHOLE_OBJECT: u32 = 0;
 
-/// An object key and its envelope. It is boxed, so that requests without one stay small.
+/// An object key and its envelope. It is boxed, so that the futures of requests without encryption
+/// stay small.
 pub(crate) struct ObjectKey {
     pub(super) key: Key,
     pub(crate) envelope: Envelope,
@@ -32,7 +33,8 @@ impl ObjectKey {
     }
 
     /// The key that authenticates the list of parts when an SSE-C upload is completed without the
-    /// customer's key. The upload stores it in the clear, so it must never encrypt a secret.
+    /// customer's key. The upload's record stores the completion key in the clear, so that key must
+    /// never encrypt a secret.
     pub(crate) fn completion_key(&self) -> Key {
         Key::derive(self.key.expose(), "holdfast completion key 1")
     }
@@ -69,8 +71,8 @@ impl ObjectKey {
     }
 }
 
-/// Wraps the object key with the current version of its ring key. `None` if that version already
-/// wraps it, or if a customer's key does.
+/// Wraps the object key with the current version of the key ring's key that the envelope names.
+/// `None` if the object key is already wrapped with that version, or with a customer's key.
 pub(crate) async fn rewrap(
     keys: &KeyRing,
     envelope: &Envelope,

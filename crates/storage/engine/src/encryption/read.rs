@@ -27,8 +27,8 @@ use super::{
 /// Checks the request's customer key, and decrypts the checksums in `meta`. Returns the object's
 /// encryption key if the request needed it.
 ///
-/// If the ring key is unavailable, a HEAD succeeds without the checksums, because clients such as
-/// `mc rm` request them before they delete an object.
+/// If the key ring's key for the object is unavailable, a HEAD succeeds without the checksums,
+/// because clients such as `mc rm` request them before they delete an object.
 pub(crate) async fn unlock(
     keys: &KeyRing,
     bucket: BucketId,

@@ -37,7 +37,7 @@ pub(crate) struct BodyTarget<'a> {
 }
 
 /// As [`Bodies::receive`]. The size and digest in the result are those that clients see. Each call
-/// starts a new stream, also for a part that is sent again (INV-CRYPT-1).
+/// starts a new stream, even if the same part was sent before (INV-CRYPT-1).
 pub(crate) async fn receive(
     target: BodyTarget<'_>,
     key: Option<&ObjectKey>,

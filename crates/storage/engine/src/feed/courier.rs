@@ -34,7 +34,8 @@ pub(super) const DUE_MICROS: u64 = 10_000_000;
 /// `DUE_MICROS`.
 const FRESH_MICROS: u64 = DUE_MICROS / 2;
 
-/// The most bytes that wait in memory for one target. As many again may be in delivery.
+/// The most bytes that wait in memory for one target. The batch that is being delivered does not
+/// count, and can be just as large.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The memory that a record takes in addition to its events.

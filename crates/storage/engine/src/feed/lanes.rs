@@ -23,7 +23,8 @@ impl<K: Hash + Eq + Clone, T> BatchLanes<K, T> {
         self.push_within(key, item, 0, usize::MAX)
     }
 
-    /// As [`Self::push`], but drops an item that would bring the queue above `bytes_max`.
+    /// As [`Self::push`], but drops an item that would bring the queue above `bytes_max`. The item
+    /// that starts a lane is never dropped.
     pub(super) fn push_within(&self, key: &K, item: T, bytes: usize, bytes_max: usize) -> bool {
         let mut lanes = self.0.lock();
         let Some(queue) = lanes.get_mut(key) else {

@@ -46,8 +46,9 @@ const RECORD_BYTES_MAX: usize = limits::INLINE_SHARD_BYTES_MAX as usize;
 /// A record waits at most this long for more events, however slow the last flush was.
 const FILL_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// A lane starts its next record after this time even if the last one is not stored yet. A set
-/// without a quorum thus delays the other sets of its lane only briefly.
+/// A lane starts its next record after this time even if the last one is not stored yet. Several
+/// sets can share a lane (see [`OutboxLane`]), and a set without a quorum must not delay the events
+/// of the others for long.
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A set and a target. The notifications of a pool share the lane of its first set. Changes for

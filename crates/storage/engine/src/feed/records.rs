@@ -31,8 +31,9 @@ pub(super) const RECORDS_AT_ONCE: usize = 64;
 /// The most sets that are tried, one after the other, for a new record.
 const HOMES_TRIED: usize = 2;
 
-/// The most names that are tried while the outcome of each write is unknown. A duplicate record
-/// only causes a duplicate delivery.
+/// The most attempts to store a record, each under a new name. A set is tried a second time only if
+/// the outcome of the last write is unknown. If that write did succeed, the duplicate record only
+/// causes a duplicate delivery.
 const NAMES_TRIED: usize = 3;
 
 /// The events of one target that were stored together.

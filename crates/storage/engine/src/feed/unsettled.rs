@@ -12,8 +12,8 @@ use crate::set::Set;
 const LISTED_MAX: u32 = 1000;
 
 /// Whether a read quorum of each set replies, and no drive that replies has an unsettled object in
-/// `buckets`. Every chosen entry is on one of those drives, and an entry is settled only after its
-/// event is stored (INV-FEED-1).
+/// `buckets`. If so, all events are stored: every chosen entry is on one of those drives, and an
+/// entry is settled only after its event is stored (INV-FEED-1).
 pub(super) async fn are_settled(sets: &[Set], buckets: &BTreeSet<BucketId>) -> bool {
     !join_all(sets.iter().map(|set| is_settled(set, buckets))).await.contains(&false)
 }

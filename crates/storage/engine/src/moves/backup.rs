@@ -1,10 +1,10 @@
 //! Starts and finishes a backup.
 //!
 //! Moves and re-encoding pause meanwhile (INV-BACKUP-1), because both replace the shards of an
-//! object that no client has changed. If that happens between the copies of two nodes, the backup
-//! can have too few shards of either encoding. Clients' changes do the same harm, so each set
-//! either makes them wait, which is a *hold*, or records that they happened (INV-BACKUP-2). After a
-//! recorded change, the backup is not accepted.
+//! object that no client has changed. If that happens after one node's drives were copied and
+//! before another's are, the backup can have too few shards of either encoding. Clients' changes do
+//! the same harm, so each set either makes those changes wait, which is a *hold*, or records that
+//! they happened (INV-BACKUP-2). After a recorded change, the backup is not accepted.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -48,7 +48,8 @@ pub struct BackupRequest {
     pub limit: Duration,
     /// How long writes are held at most.
     pub hold: Option<Duration>,
-    /// The reason why some process would neither hold its writes nor record them.
+    /// Set if some process of the cluster would neither hold its writes nor record them. The text
+    /// says why.
     pub obstacle: Option<String>,
 }
 
@@ -181,8 +182,8 @@ impl Moves {
         let view = match self.backup().await {
             Ok(view) => view,
             Err(error) => {
-                // Lift the hold. Its end stays above 0, so writers know that there was one, and
-                // record their next change.
+                // Lift the hold. Its end time stays above 0, so writers know that a hold has ended,
+                // and record their next change.
                 let release = |record: &mut BackupRecord| {
                     record.hold_until_micros = record.hold_until_micros.min(1);
                 };
@@ -323,7 +324,8 @@ async fn raise_backup_epoch(set: &Set) -> Result<(), StoreError> {
     SetMembership(set).raise_backup_epoch().await
 }
 
-/// Runs a step in a set, and again if it lost against another writer.
+/// Runs a step in a set, and retries it after a conflict with another writer or a change of the
+/// set's epoch.
 async fn retried<F: Future<Output = Result<(), StoreError>>>(
     step: impl Fn() -> F,
 ) -> Result<(), StoreError> {

@@ -16,8 +16,9 @@ const OWNERSHIP_BYTES_MAX: usize = 704 << 10;
 /// bounds of later windows.
 const UNCOMPRESSED_RANGES_MAX: usize = PLAIN_RANGES_MAX / 2;
 
-/// Hands a frozen window over without the keys that are not in sync (INV-MOVE-3). If the record
-/// has no space for all of them, the end of the window stays behind as a whole.
+/// Hands a frozen window over without the keys that are not in sync (INV-MOVE-3). If the bucket's
+/// record has no space for all their ranges, the last ranges are replaced by one that reaches to
+/// the end of the window.
 pub(super) fn hand_over(
     frozen: &Ownership,
     outcome: &mut PassOutcome,
@@ -50,8 +51,9 @@ pub(super) fn record_full(may_compress: bool) -> String {
     )
 }
 
-/// One range for each run of keys whose copy failed, with short bounds, and one for each key that
-/// was left behind without an error.
+/// The ranges that stay in the source. Consecutive keys whose copy failed share one range, whose
+/// bounds are shortened to save space. A key that was left behind without an error gets a range
+/// with only that key.
 fn ranges_behind(outcome: &PassOutcome) -> Vec<KeyRange> {
     let has_failed = |key: &Bytes| outcome.behind.get(key).is_some_and(Option::is_some);
     let mut keys: Vec<&Bytes> = outcome.synced.iter().chain(outcome.behind.keys()).collect();

@@ -77,8 +77,8 @@ struct TargetEntry<'a> {
 }
 
 impl Copier<'_> {
-    /// Makes the target's register equal to what was `found` in the source. Returns the operation
-    /// that it wrote in the target.
+    /// Makes the target's register equal to the value that was `found` in the source. Returns the
+    /// operation that it wrote in the target.
     pub(super) async fn copy(
         &self,
         register: (&RegisterKey, VersionId),
@@ -175,9 +175,9 @@ impl Copier<'_> {
         Ok(copy)
     }
 
-    /// Stores an object's parts with these indexes in the target, as the parts of uploads that do
-    /// not exist. The pass removes the parts' registers later, and the bytes stay because the
-    /// object's entry refers to them.
+    /// Stores an object's parts with these indexes in the target, each in a temporary part register
+    /// whose upload ID belongs to no real upload. The pass removes the parts' registers later, and
+    /// the bytes stay because the object's entry refers to them.
     pub(super) async fn store_parts(
         &self,
         key: &RegisterKey,

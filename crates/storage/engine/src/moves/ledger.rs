@@ -46,8 +46,8 @@ pub(super) struct CopyLedger {
     pub(super) cleared: HashSet<OperationId>,
     /// Whether a pass has reached the end of the window.
     pub(super) is_copied_once: bool,
-    /// Whether the last scan found only small objects, whose copies are not worth keeping during a
-    /// pause.
+    /// Whether the last scan found only small objects. They are cheap to copy again, so a pause
+    /// gives the window up instead of keeping it open.
     pub(super) has_only_small_objects: bool,
     /// Which map placed each key while the window was being copied.
     pub(super) ownership_before: Option<Ownership>,
@@ -67,7 +67,8 @@ impl CopyLedger {
         out.into_bytes().into()
     }
 
-    /// Adds the [`Self::receipts`] of the only node that has written these registers (INV-MOVE-8).
+    /// Adds a worker's [`Self::receipts`]. No other node may have written these registers in the
+    /// target (INV-MOVE-8).
     pub(super) fn add_receipts(&mut self, receipts: &[u8]) -> Result<(), CodecError> {
         let mut input = Reader::new(receipts);
         while input.remaining() > 0 {

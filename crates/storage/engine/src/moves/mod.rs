@@ -100,8 +100,8 @@ const BUCKETS_AT_ONCE: usize = 4;
 const LARGE_BODIES_MIN: usize = 4;
 const LARGE_BODIES_MAX: usize = 32;
 
-/// The body buffer bytes that a node needs for each large body that it copies concurrently. Each
-/// copy takes a few stripes of memory.
+/// A node copies one large body at once for this many bytes of its memory for bodies. Each copy
+/// takes a few stripes of memory.
 const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
 
 /// This process' part in moving data between pools.
@@ -198,8 +198,8 @@ impl Moves {
         Ok(())
     }
 
-    /// Whether all nodes support copying for another node's mover, windows over several ranges, and
-    /// compressed records.
+    /// Whether the cluster level allows three features: copying for another node's mover, windows
+    /// over several ranges, and compressed ranges in a bucket's record.
     fn has_recovery_level(&self) -> bool {
         self.sets.level() >= ClusterLevel::RECOVERY
     }
@@ -342,7 +342,8 @@ impl Moves {
     /// drives that are offline now. Returns one line that tells the operator what will happen.
     ///
     /// # Errors
-    /// When that would give up nothing, or the registry's set has no write quorum.
+    /// When no version would be given up, moves are paused, or the registry's set has no write
+    /// quorum.
     #[dyn_async]
     pub async fn accept_loss(&self) -> Result<String, StoreError> {
         loss::accept_loss(self).await

@@ -66,7 +66,7 @@ pub(super) struct Mover<'a> {
     /// Keys that were left behind twice because clients kept changing them. Each gets its own
     /// window.
     busy_keys: Vec<Bytes>,
-    /// The last window that this mover has opened at its cursor.
+    /// The last window that this mover has planned from its position in `cursors`.
     opened: Option<KeyRange>,
     /// When this mover began.
     since: HybridTime,

@@ -18,8 +18,8 @@ const PEAK_FACTOR: f64 = 1.5;
 /// The largest burst, in seconds of copying at the peak rate. Bursts make up for late timers.
 const BURST_SECONDS: f64 = 0.1;
 
-/// Movers set the limit with each renewal of their lease. After a longer gap there was no mover,
-/// and so there is nothing to make up for.
+/// Movers set the limit with each renewal of their lease. If the limit was not set for longer than
+/// this, the node had no mover, and so it does not make up for that time.
 const IDLE_MICROS: u64 = 3_000_000;
 
 /// The longest wait before the limit is read again, in seconds. An operator may have changed it.

@@ -54,9 +54,9 @@ const REGISTERS_AT_ONCE: usize = 512;
 /// Unreadable keys and a full target do not count.
 const FAILED_KEYS_MAX: usize = 31;
 
-/// After a window's freeze has timed out (was thawed) this many times, large keys are copied during
-/// the freeze instead of being left behind in the source, because the bucket's record may have no
-/// space for their ranges.
+/// A freeze normally leaves keys with many uncopied bytes behind in the source. Once the window's
+/// freeze has timed out (was thawed) this many times, such keys are copied during the freeze
+/// instead, because the bucket's record may have no space for their ranges.
 const THAWS_WITH_KEYS_LEFT: u8 = 3;
 
 /// What a scan shows of a register.

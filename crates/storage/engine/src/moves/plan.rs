@@ -44,8 +44,8 @@ struct WindowBudget {
     bytes: u64,
     /// The number of source sets, which share the free space of the targets.
     sources: u64,
-    /// A larger body counts as only this many bytes. Only one node can work on a body, so a window
-    /// needs several bodies to keep all nodes busy.
+    /// The most bytes that one body counts against `bytes`. Only one node can work on a body, so a
+    /// window needs several bodies to keep all nodes busy.
     body_bytes_max: u64,
 }
 

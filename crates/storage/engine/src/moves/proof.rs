@@ -1,5 +1,5 @@
 //! The proof that a pool is empty: no bucket's record uses a map with that pool, and a new scan of
-//! its sets finds nothing live.
+//! the pool's sets finds no live register.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;

@@ -4,10 +4,11 @@
 //! A rename is a write of the new key and a delete of the old one, in any two sets. Without the
 //! barrier, the destination could have the object under neither key.
 //!
-//! The new key may itself have been renamed, and so deleted, before its write was sent. The
-//! object's content may then be in any write up to the moment at which the sender noticed the
-//! deletion. The time from the write to that moment is a *gap*. The write counts as unsent until
-//! all writes before the gap's end have arrived.
+//! The new key may itself have been renamed, and so deleted, before its write was sent. The sender
+//! then finds no object, and does not know which later write has the content. It may be any write
+//! up to the moment at which the sender noticed the deletion. The time from the first write to that
+//! moment is a *gap*. The first write counts as unsent until all writes before the gap's end have
+//! arrived.
 //!
 //! Some writes are not in the feed until a *repair*, a comparison of the bucket with its
 //! destination, finds them. Examples are the writes made while a replication rule was disabled. All
@@ -15,7 +16,7 @@
 //!
 //! A write with a [`SendObstacle`] may never arrive, or only after the deletes have made space. If
 //! all earlier writes are of that kind, or if one write has found the destination full, the sender
-//! decides for each delete whether it may pass them (INV-FEED-9).
+//! decides for each delete whether the delete may be sent before those writes (INV-FEED-9).
 
 use std::{
     cmp::Reverse,
@@ -61,8 +62,8 @@ const REUSE_MICROS: u64 = 1_000_000;
 
 const PAGE_RECORDS: usize = 256;
 
-/// The scans for one destination's unsent writes, which this node's waiting deletes of one queue
-/// share.
+/// Scans the feed for one destination's unsent writes. All deletes that wait in the same queue on
+/// this node share the scans.
 pub(super) struct DeleteBarrier {
     destination: String,
     guard: Arc<ExpiryGuard>,
@@ -123,9 +124,10 @@ impl DeleteBarrier {
         }
     }
 
-    /// Waits a few seconds for the writes before a delete; `None` if it still has to wait.
+    /// Waits a few seconds for the writes before a delete; `None` if the delete must wait longer.
     pub(super) async fn wait(&self, sets: &Sets, deleted_micros: u64) -> Option<BarrierPassage> {
-        // A node whose clock is ahead gives an earlier write a later time.
+        // A write from before the delete can have a later time, if its node's clock is ahead. The
+        // delete therefore also waits for writes up to the maximum clock skew after it.
         let mut horizon = deleted_micros.saturating_add(CLOCK_SKEW_MICROS_MAX);
         let last = *self.last.lock();
         if horizon < last.span.oldest_micros
@@ -137,7 +139,8 @@ impl DeleteBarrier {
         let end = clock.monotonic_micros() + WAIT_MICROS_MAX;
         while clock.monotonic_micros() < end {
             let span = self.next_scan(sets).await.span;
-            // Ignore writes that only a later scan finds, because they came after the delete.
+            // This scan began after the delete, so it covers all earlier writes. Lower the horizon,
+            // so that the delete does not wait for newer writes that later scans find.
             horizon = horizon.min(span.newest_micros);
             if horizon < span.oldest_micros {
                 return Some(BarrierPassage::InOrder);

@@ -66,7 +66,7 @@ pub(super) struct ChangeSweeper {
     /// only by sweeps, so the next pass sweeps even if no regular sweep is due.
     is_urgent: Arc<AtomicBool>,
     last_sweep: Result<(), StoreError>,
-    /// The outcomes of the passes over each target that has records.
+    /// For each target that has records, the task through which its passes report their outcomes.
     tasks: BTreeMap<String, Arc<WorkerTask>>,
 }
 
@@ -152,7 +152,7 @@ impl RepairJob for ChangeSweeper {
     }
 }
 
-/// Probes the destination, and reports to the other nodes if this one is cut off. Only a claim can
+/// Probes the destination, and reports to the other nodes if this node is cut off. Only a claim can
 /// carry that report. To get a claim stored, this holds a random record ID that no record has.
 async fn report_if_cut_off(sets: Arc<Sets>, lane: Arc<ChangeLane>, set: SetIndex) {
     lane.reach.clone().probe(sets.clone()).await;
@@ -172,7 +172,8 @@ struct BacklogPass {
 
 impl BacklogPass {
     /// Sends this node's due records. During an outage, a pass sends one record as a probe. The
-    /// next pass continues after that record, because the record itself may be the cause.
+    /// next pass continues after that record, because the record itself may be the reason why the
+    /// destination seems to be down.
     async fn run(&self, position: &mut Bytes, reads_young: bool) -> Result<(), StoreError> {
         let Self { sets, set, lane, .. } = self;
         // Only one node moves the records that are dated in the future, because several nodes would

@@ -1,6 +1,7 @@
-//! The feed records of one set and one queue of a destination that this node is delivering. If that
-//! takes long, the node stores one *claim* for all of them, which tells other nodes not to send
-//! them too (see `feed::claims`).
+//! The feed records that this node *holds*, which means that it is delivering them. They are
+//! tracked separately for each set and each queue of a destination. If a delivery takes long, the
+//! node stores one *claim* for all held records, which tells other nodes not to send them too (see
+//! `feed::claims`).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

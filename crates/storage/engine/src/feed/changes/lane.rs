@@ -241,8 +241,8 @@ impl ChangeLane {
             .ok()?;
         let id = match (self.queue, changes.first()) {
             // A repair may queue a large body that is already being sent. Both records get the same
-            // ID, so that they are not sent at once. A record that waits like a delete keeps its
-            // own ID, because it would otherwise block the write that it waits for.
+            // ID, so that they are not sent at once. A record that waits at the delete barrier
+            // keeps its own ID. With a shared ID, it could block the write that it waits for.
             (ChangeQueue::Large, Some(change @ VersionChange { key, version, .. }))
                 if change.deleted_micros().is_none() =>
             {
@@ -352,8 +352,8 @@ impl ChangeLane {
                     large.push(change);
                 }
                 // A delete cannot stay in the small queue, which a search for deletes skips. It
-                // goes to the large one, because changes move only to queues that are scanned
-                // later.
+                // goes to the large queue, because a scan would miss a change that moves to a queue
+                // which was scanned earlier.
                 Some(SendOutcome::Replaced(correction))
                     if self.queue == ChangeQueue::Small && correction.is_delete() =>
                 {

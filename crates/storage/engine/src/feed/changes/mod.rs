@@ -79,7 +79,8 @@ pub struct ChangeFeed {
     pub(super) lanes: LanesSlot,
     pub(super) queued: Notify,
     pub(crate) expiry: Arc<ExpiryGuard>,
-    /// The destinations whose small queue has no delete left from a lower cluster level.
+    /// The destinations whose small queue is known to have no deletes. Below
+    /// `ClusterLevel::GROWTH`, deletes are stored in that queue too.
     pub(super) with_separate_deletes: Mutex<BTreeSet<String>>,
 }
 
@@ -119,14 +120,15 @@ impl ChangeFeed {
         self.sets.all().iter().flat_map(live_nodes_of).collect::<BTreeSet<_>>().len().max(1)
     }
 
-    /// How often an operator has given up a set, or accepted its loss of writes. Either can lose
-    /// waiting changes.
+    /// The number of times that an operator has given up a set, or accepted that a set has lost
+    /// writes. Either can lose waiting changes.
     #[must_use]
     pub fn losses(&self) -> usize {
         self.sets.losses()
     }
 
-    /// Stores changes that no write has caused.
+    /// Stores changes that do not come from a client's write, such as those that a repair has
+    /// found.
     ///
     /// # Errors
     /// When no set accepts them. Some may be stored then.
@@ -171,7 +173,7 @@ impl ChangeFeed {
 
     /// A time before which every stored change has been sent (INV-FEED-4). That is the time of the
     /// oldest waiting record, or the start of this call if there is none. It is [`UNDATED_MICROS`]
-    /// while a record is waiting that was dated in the future.
+    /// while any waiting record was dated in the future (see `undated`).
     ///
     /// # Errors
     /// When a set has no read quorum.
@@ -425,7 +427,7 @@ impl ChangeFeed {
 
 /// The queues to scan in all sets, in an order that misses no record (INV-FEED-4).
 async fn scan_order(sets: &Sets) -> Result<Vec<ChangeQueue>, StoreError> {
-    // Other nodes may store records in a pool that this one has not heard of.
+    // Other nodes may store records in a pool that this node does not know yet.
     Box::pin(sets.read_layout()).await?;
     // A record that moves is stored under its new name before the old one is deleted. Changes move
     // only to the large queue, so that one is scanned last. With several pools,

@@ -16,7 +16,8 @@ use crate::set::sets::Sets;
 const REUSE_MICROS: u64 = 3_000_000;
 
 /// After a failed probe, a node waits this long before it substitutes for others. If the
-/// destination itself was down, the other nodes' claims no longer say "cut off" by then.
+/// destination itself was down, all nodes were cut off. The wait gives the others time to notice
+/// that it is back, and to update their claims.
 const RECOVERY_MICROS: u64 = 15_000_000;
 
 pub(super) struct DestinationReach {
