@@ -23,8 +23,8 @@ const RETRY_MICROS: u64 = 5_000_000;
 const QUARANTINED_MAX: usize = 1000;
 
 /// Fails if the standby lacks a version in spite of its recovery point, or has quarantined a
-/// version that the primary has. A listing does not show that a version is quarantined. Returns
-/// what only one of the sites has.
+/// version that the primary has. A listing does not show that a version is quarantined. Returns the
+/// sentences of [`list_differences`] for both sites.
 pub(super) async fn check_standby(
     site: &LocalSite,
     peer: &SitePeer,
@@ -103,7 +103,8 @@ pub(super) async fn list_quarantined(site: &LocalSite) -> Vec<(String, String, S
     rows.map(|row| (row.bucket, row.key, row.version)).collect()
 }
 
-/// Starts a comparison at `progress`, in place of the one that `before` names.
+/// Starts a comparison at `progress`, and records it in place of `before.switch_job`. The new job
+/// is cancelled if the switch has changed since `before` was read.
 pub(super) async fn start(
     site: &LocalSite,
     before: &SiteState,

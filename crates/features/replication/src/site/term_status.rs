@@ -21,7 +21,7 @@ use super::history::SiteHistory;
 
 const DOCUMENT: &str = "site-progress";
 
-/// The most notes that are stored. Further notes are only logged.
+/// Once this many notes are stored, further notes are only logged, and one last note says so.
 const NOTES_MAX: usize = 500;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ const NOTES_MAX: usize = 500;
 pub(super) struct SiteProgress {
     term: u64,
     pub(super) recovery_point_micros: Option<u64>,
-    /// A version that the standby lacks in spite of that point.
+    /// A version that the standby lacks in spite of the recovery point.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<String>,
     /// At the standby: for each document that has arrived, the ID of its last change at the
@@ -64,7 +64,8 @@ impl ProgressDocument {
         Self { document: JsonDocument::new(DOCUMENT, store, clock.clone()), clock }
     }
 
-    /// What operators see of a site that has these mirrors and bucket destinations.
+    /// The site's status for operators. `destinations` names this site's mirrors and bucket
+    /// destinations.
     pub(super) async fn view(
         &self,
         state: &SiteState,

@@ -14,8 +14,9 @@ use tokio::time::{sleep, timeout};
 use super::local::LocalSite;
 use crate::verify::waits;
 
-/// The time between two messages of a repair that keeps queuing changes. Each message costs every
-/// node a scan of its sets. A node that does not respond is also waited for this long.
+/// While a repair keeps queuing changes, this node tells the other nodes at this interval to send
+/// them. Each such message costs every node a scan of its sets. The interval is also the time limit
+/// for the nodes' replies.
 const MESSAGE_EVERY: Duration = Duration::from_millis(500);
 
 /// Without a trigger, a round only stores which versions this node's lifecycle jobs could not

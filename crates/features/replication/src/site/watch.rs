@@ -97,7 +97,8 @@ async fn check_role(site: &LocalSite, state: Arc<SiteState>) -> Result<Duration,
         site.state().release_sender();
     } else if site.state().holds_sender() {
         Box::pin(confirm_role(site, &state)).await?;
-        // A gateway may have no route to the other site, so without a reply it waits for a node.
+        // A gateway may have no route to the other site, so it may get no reply. It then holds its
+        // clients back until a storage node has checked the role.
         if site.config.is_gateway && site.state().holds_clients() && site.state().holds_sender() {
             let is_checked = site.services.workers.works_elsewhere(WORKER).await;
             if !is_checked || site.state().read().await?.revision != state.revision {

@@ -106,7 +106,8 @@ impl Worker for SiteWorker {
 
 impl SiteWorker {
     /// Stores the round's problem for `adminctl site status`; an empty one clears it. A failure is
-    /// not stored while another node runs this worker successfully, because it is only this node's.
+    /// not stored while another node runs this worker successfully, because the failure then
+    /// concerns only this node.
     async fn store_problem(&self, term: u64, problem: &str) -> Result<(), StoreError> {
         if !problem.is_empty() && self.site.services.workers.works_elsewhere(SITE_WORKER).await {
             return Ok(());
@@ -116,7 +117,7 @@ impl SiteWorker {
 
     async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
         let site = &*self.site.clone();
-        // Read this before the recovery point, which accounts only for resyncs that started
+        // Read `resynced` before the recovery point, which accounts only for resyncs that started
         // earlier.
         let resynced = losses::current(site, before).await?.resynced;
         // Read the recovery point before sending the settings, because the point is valid only once

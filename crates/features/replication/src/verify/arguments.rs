@@ -8,8 +8,8 @@ pub(super) const CONTENT: &str = "content";
 /// node of an older release that resumes a job without it removes a standby's extra versions.
 pub(super) const AUTOMATIC: &str = "automatic";
 
-/// The argument of a repair that decides about the versions that only one side still has, and the
-/// values that fetch them.
+/// The argument that holds a repair's [`Unmatched`] choice. `RESTORE` and `RESTORE_ALL` are the two
+/// values with which the repair fetches versions from the destination.
 pub(super) const UNMATCHED: &str = "unmatched";
 pub(super) const RESTORE: &str = "restore";
 pub(super) const RESTORE_ALL: &str = "restore-all";

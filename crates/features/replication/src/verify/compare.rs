@@ -1,4 +1,4 @@
-//! The comparison of one key's listed versions. Pure.
+//! The comparison of one key's listed versions. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ pub(super) enum VersionVerdict {
     Equal,
     /// The destination need not have it.
     Skipped,
-    /// No rule has a prefix of its key.
+    /// Its key does not start with the prefix of any rule.
     OutsidePrefix,
     /// Only the destination has it, and a deletion at the source explains that.
     Kept,
@@ -79,9 +79,9 @@ pub(super) struct ComparedVersion {
     /// The attribute times of an original that differs. They reveal a change that was made and
     /// undone between two comparisons.
     pub(super) times: AttributeTimes,
-    /// Whether the side that lacks it probably had it once.
+    /// For a version that only one side has: whether the other side probably had it once.
     pub(super) was_shared: bool,
-    /// Whether it has tags that the destination cannot store.
+    /// Whether the version has tags that the destination cannot store.
     pub(super) lacks_tags: bool,
 }
 
@@ -237,7 +237,8 @@ fn classify_extra(
     }
 }
 
-/// Marks the first version that the destination lists at another place, or twice.
+/// Marks the first version that the destination lists in a different order than the source, or
+/// twice.
 fn check_order(compared: &mut [ComparedVersion], copies: &[VersionSummary]) {
     let equal = compared.iter().filter(|it| it.verdict == VersionVerdict::Equal);
     let order: Vec<VersionId> = equal.map(ComparedVersion::id).collect();

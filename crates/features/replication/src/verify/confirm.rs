@@ -23,8 +23,9 @@ use super::{
 /// The counter that is 1 once the job has stopped waiting for the feed.
 pub(super) const STALLED: &str = "stalled_backlog";
 
-/// The feed counts as stalled when its oldest change has been the same for 40 s, which is longer
-/// than the pause between two retries.
+/// The pause between two checks of the feed. The feed counts as stalled when its oldest change has
+/// been the same for `STALLED_POLLS` checks. That is 40 s, which is longer than the pause between
+/// two retries.
 const FEED_POLL: Duration = Duration::from_millis(250);
 const STALLED_POLLS: u32 = 160;
 

@@ -1,4 +1,4 @@
-//! What the responses to HEAD and GetObjectTagging say about a copy. Pure.
+//! What the responses to HEAD and GetObjectTagging say about a copy. This module does no I/O.
 
 use holdfast_engine_api::{
     api::ListedObject,

@@ -33,7 +33,8 @@ const DOCUMENT: &str = "replication-identities";
 /// A status request waits this long for a destination.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The version that a trial delete names. No object has it.
+/// The version ID in a *trial delete*, a request that deletes nothing and makes a Holdfast
+/// destination report its bucket's ID. No object has this version.
 const TRIAL_VERSION: &str = "00000000-0000-4000-8000-000000000001";
 
 /// What a destination last said about its bucket.
@@ -45,7 +46,8 @@ struct BucketIdentity {
     id: String,
     losses: usize,
     /// The key and modification time of the bucket's first object, or an empty string if it has
-    /// none. This is set only if the destination's access key may not read the creation date.
+    /// none. This is set only if the creation date cannot be read, as when the destination's access
+    /// key may not list buckets.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_object: Option<String>,
 }
@@ -265,7 +267,8 @@ impl IdentityProbe<'_> {
             let id = self.known.id.clone();
             return Some(BucketIdentity { id, first_object, ..Default::default() });
         };
-        // Some servers change the date of a bucket. An older object shows that it is not new.
+        // Some servers change the creation date of an existing bucket. An object that is older than
+        // that date shows that the bucket was not recreated.
         let seconds = |date: &str| date.get(.."2000-01-01T00:00:00".len()).map(str::to_owned);
         let modified = first.and_then(|it| seconds(it.text_of("LastModified")));
         let is_same = self.destination.kind == DestinationKind::Mirror

@@ -78,7 +78,8 @@ async fn compare_key(
         if !is_unstorable {
             (mirrored, is_unstorable) = Box::pin(head_at_mirror(pair, &listed)).await?;
         }
-        // Without a size, the ETag or the bytes decide.
+        // If the mirror reports no size, the original's size is assumed. A difference then shows
+        // only in the ETag or the bytes.
         let expected = listed.originals.first().map_or(0, |it| it.object.meta.size);
         let sizes = mirrored.iter().map(|found| stored_size(found).unwrap_or(expected));
         listed.copies = sizes.map(|size| VersionSummary { size, ..Default::default() }).collect();
@@ -216,7 +217,8 @@ impl VersionCheck<'_> {
         Ok(())
     }
 
-    /// Compares what MinIO and mirrors do not list.
+    /// Compares the properties that the listings of MinIO and mirrors lack, and names the first
+    /// that differs.
     async fn differing_header(
         &self,
         found: &HeaderMap,
@@ -292,8 +294,9 @@ impl VersionCheck<'_> {
         Ok(())
     }
 
-    /// Whether the version stays local unless it has a replication status: it may be older than a
-    /// rule that leaves out existing objects, or be a delete marker that lifecycle created.
+    /// Whether the version may be one that is never sent: it may be older than a rule that leaves
+    /// out existing objects, or be a delete marker that lifecycle created. Such a version is
+    /// expected at the destination only if its record has a replication status.
     fn may_be_local(&self) -> bool {
         let BucketPair { context, scope, destination, .. } = self.pair;
         let meta = &self.listed.object.meta;

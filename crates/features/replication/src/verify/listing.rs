@@ -1,4 +1,5 @@
-//! The listings of both sides, merged by key. It holds one page of each, and one batch of keys.
+//! The listings of both sides, merged by key. Only one page of each listing and one batch of keys
+//! are in memory at a time.
 
 use std::{collections::VecDeque, time::UNIX_EPOCH};
 

@@ -19,11 +19,12 @@ use super::{
 /// The counter of the corrupt copies that a repair has not fixed.
 pub(super) const CORRUPT: &str = "corrupt";
 
-/// How many of a bucket's first keys show whether a destination still has its objects.
+/// How many of a bucket's first keys are compared to check whether a destination still has its
+/// objects.
 const SAMPLE_KEYS: usize = 4;
 
-/// Ends the recovery point until the next repair has ended, if confirmed `keys` show a loss.
-/// Returns whether they do.
+/// Returns whether `keys`, whose differences have been confirmed, show a loss. If so, this makes
+/// the recovery point unknown until a repair has ended.
 pub(super) async fn record_loss(
     pair: &BucketPair,
     run: &JobRun,

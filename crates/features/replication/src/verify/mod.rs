@@ -89,7 +89,7 @@ pub enum RecoveryPoint {
     /// Every write that was acknowledged before this time has arrived, or a later state of it has,
     /// or it cannot be sent and an operator has unblocked it. In Unix microseconds.
     At(u64),
-    /// It is unknown for this reason.
+    /// The recovery point is unknown. The text says why.
     Unknown(String),
 }
 
@@ -203,7 +203,8 @@ impl Verifier {
     }
 
     /// As [`Self::repair`] with [`Unmatched::Remove`], but also removes the versions that the
-    /// `earlier` repair only listed, because they may be from another source.
+    /// `earlier` repair has listed. That repair left them in place because they may be from another
+    /// source.
     ///
     /// # Errors
     /// As [`Self::verify`].
@@ -245,8 +246,7 @@ impl Verifier {
 
     /// Records that a new site destination needs no first repair, as after a switch of roles.
     ///
-    /// # Errors
-    /// When that cannot be stored.
+    /// # Errors When the ledger cannot be written.
     #[dyn_async]
     pub(crate) async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
         let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
@@ -262,8 +262,7 @@ impl Verifier {
     /// Makes the recovery point unknown until all changes up to now have arrived. Returns whether
     /// it was unknown already.
     ///
-    /// # Errors
-    /// When the feed cannot be read, or that cannot be stored.
+    /// # Errors When the feed cannot be read, or the ledger cannot be written.
     #[dyn_async]
     pub(crate) async fn suspend_recovery_point(&self, id: &str) -> Result<bool, StoreError> {
         let was_unknown = self.read_recovery_point(id).await?.micros().is_none();
@@ -279,7 +278,8 @@ impl Verifier {
         Ok(was_unknown)
     }
 
-    /// Starts a repair at `progress` that removes nothing, and leaves the recovery point known.
+    /// Starts a repair at `progress` that removes nothing. Unlike [`Self::resync`], starting it
+    /// does not make the recovery point unknown.
     ///
     /// # Errors
     /// As [`Self::verify`].
@@ -337,7 +337,8 @@ impl Verifier {
             return unknown("an abandoned set may have had unsent changes");
         }
         let has_corrupt_copy = Box::pin(self.context.corrupt.read()).await?.contains(id);
-        // A repair on a node of an older release counts as complete without reading any copy.
+        // A node of an older release marks a repair as complete without reading the corrupt copies
+        // again. So `complete_micros` is ignored while a corrupt copy is recorded.
         match record.complete_micros.filter(|_| !has_corrupt_copy) {
             Some(complete) if self.delivered_repairs.observe(id, complete, delivered) => {
                 Ok(RecoveryPoint::At(delivered))
@@ -376,7 +377,8 @@ impl Verifier {
         self.jobs.draft(kind, &destination.bucket, &arguments)
     }
 
-    /// Starts the job of `new` in place of that of `old`; `None` if the record has changed.
+    /// Replaces the ledger's record `old` with `new`, cancels the old job and starts the new one.
+    /// Returns `None` if the ledger's record is no longer `old`.
     async fn replace_repair(
         &self,
         id: &str,

@@ -93,8 +93,8 @@ pub(super) struct BucketPair {
     /// Whether the job fetches versions that only the destination has.
     pub(super) restores: bool,
     pub(super) has_object_lock: bool,
-    /// Whether no standby ever gets the bucket, such as the one in which a former primary saves its
-    /// unsent versions.
+    /// Whether the bucket is never sent to a standby. An example is the bucket in which a former
+    /// primary saves its unsent versions.
     pub(super) is_local: bool,
     pub(super) mirror_source: MirrorSource,
 }
@@ -145,7 +145,8 @@ impl BucketPair {
         object_call(&self.destination, method, &self.bucket, key)
     }
 
-    /// A request about the copy of a version. A mirror has only one for each key.
+    /// A request about the copy of a version. A mirror has only one copy of each key, so `id` is
+    /// not sent to it.
     pub(super) fn version_call(&self, method: Method, key: &str, id: VersionId) -> S3Call {
         let call = self.call(method, key);
         match self.is(DestinationKind::Mirror) {
@@ -202,7 +203,8 @@ impl BucketPair {
     }
 }
 
-/// Makes a mirror's lifecycle rule name the source's keys, and returns whether it can match any.
+/// Removes `remote_prefix` from the prefix in a mirror's lifecycle rule, so that the rule applies
+/// to the source's keys. Returns whether the rule can match any mirrored key.
 fn strip_prefix(element: &mut XmlElement, remote_prefix: &str) -> bool {
     if element.name != "Prefix" {
         return element.children.iter_mut().all(|child| strip_prefix(child, remote_prefix));

@@ -49,7 +49,7 @@ const STORED_HEADERS: [&str; 7] = [
 pub(super) struct RemoteVersion {
     pub(super) is_delete_marker: bool,
     pub(super) meta: ObjectMeta,
-    /// The response of MinIO or a mirror to its HEAD.
+    /// The response of MinIO or a mirror to the HEAD request for the version.
     pub(super) headers: Option<HeaderMap>,
     pub(super) encryption: Option<Sse>,
     pub(super) replica: Box<Replica>,

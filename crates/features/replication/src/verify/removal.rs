@@ -15,7 +15,8 @@ use http::Method;
 use super::{pair::ComparisonContext, remote_version::RemoteCopy};
 use crate::mirror_state::CopyOrigin;
 
-/// The argument of a repair with the digests of the findings that the operator has confirmed.
+/// The name of a repair job's argument. Its value has a digest of each finding (a line of the
+/// earlier repair's report) that the operator has confirmed.
 pub(super) const CONFIRMED: &str = "confirmed";
 
 const DIGEST_DIGITS: usize = 16;
@@ -64,7 +65,8 @@ pub(super) async fn plan_removal(
         pair.is(DestinationKind::Site) || Box::pin(extra.was_sent_by(change.bucket_id)).await?
     };
     if !is_own {
-        // The time distinguishes the objects that have been a key's version `null`.
+        // The finding includes the time, because successive objects of a key can all have the
+        // version ID `null`. A confirmation must apply to only one of them.
         let time = UNIX_EPOCH + Duration::from_micros(removal.order.micros());
         let finding = format!(
             "{}/{key} (version {}): not removed, because it may be from another source; written {}",

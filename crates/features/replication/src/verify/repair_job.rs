@@ -67,8 +67,8 @@ impl JobWork for RepairWork {
                 if done.count(UNDECIDED) == 0 && !has_corrupt_copy {
                     record.complete_micros.get_or_insert(now);
                 }
-                // Only a site has neither a bucket nor a scope. A bucket with an empty scope sends
-                // nothing, and was not compared.
+                // An empty scope means that the bucket sends nothing and was not compared. The
+                // exception is a site, whose scope is always empty and whose job names no bucket.
                 let is_idle = record.scope.is_empty() && !done.bucket.is_empty();
                 if done.count(LACKING) > 0 || has_corrupt_copy {
                     record.arrived = None;
@@ -142,8 +142,8 @@ impl RepairWork {
     }
 }
 
-/// Fetches the bodies that the source cannot read from the destination. The store accepts a fetched
-/// body only if all its drives together cannot restore the original.
+/// Fetches the destination's copy of each body that is unreadable at the source. The store accepts
+/// a fetched body only if all its drives together cannot restore the original.
 async fn fetch_lost_bodies(pair: &BucketPair, run: &mut JobRun, keys: &[ComparedKey]) {
     for ComparedKey { key, versions } in keys {
         for version in versions {

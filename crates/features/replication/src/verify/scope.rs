@@ -1,5 +1,5 @@
 //! A destination's *scope*: the versions of a bucket that it should have, and the extra ones that
-//! it may have. Pure.
+//! it may have. This module does no I/O.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,8 +20,10 @@ pub(super) struct DestinationScope {
     pub(super) revision: String,
     /// Why the destination gets nothing from this bucket.
     pub(super) idle_reason: Option<&'static str>,
-    /// Whether the rules have changed often enough to have been disabled and enabled again.
-    /// A mirror pauses without a trace while its site is the standby.
+    /// Whether replication may have been paused at some time, so that deletes were not sent. That
+    /// is possible once the rules have changed often enough to have been disabled and enabled
+    /// again. It is always possible for a mirror, which pauses without any record while its site is
+    /// the standby.
     pub(super) may_have_paused: bool,
     /// The destination's lifecycle rules, once they are read.
     pub(super) remote_expiry: Option<ExpiryForecast>,
@@ -143,7 +145,8 @@ impl DestinationScope {
     }
 
     /// Whether a reader of the destination must get this version, which is current at the source.
-    /// The sides run their lifecycle rules at different times, so one that both expire is exempt.
+    /// The sides run their lifecycle rules at different times, so a version that has expired under
+    /// the rules of both sides is exempt.
     pub(super) fn must_serve(&self, current: &ListedVersion, now: u64) -> bool {
         let sides = [&self.local_expiry, &self.remote_expiry];
         let expiring = sides.into_iter().flatten().filter(|it| it.has_expired(current, now));

@@ -251,7 +251,7 @@ impl<'a> UnmatchedRepair<'a> {
                 continue;
             };
             match VersionFetch::new(self.pair, key, copy).run().boxed().await {
-                // The source has it, or a later `null`.
+                // The source already has this version, or a later `null` version of the key.
                 Err(JobError::Store(StoreError::PreconditionFailed { .. })) => {}
                 outcome => outcomes.push((self.name(key, version), outcome)),
             }

@@ -24,7 +24,8 @@ const DIFFERENCES: &str = "differences";
 /// confirmed by a second comparison.
 const CONFIRMED_MAX: u64 = 1000;
 
-/// How often a difference in a site's users or settings must be seen again.
+/// A difference in a site's users or settings is reported only if this many further comparisons
+/// show it too.
 const SITE_RECHECKS: u32 = 5;
 
 /// Compares a standby's users and settings, and reports how far it was complete at a promotion.
@@ -33,8 +34,8 @@ pub(crate) trait SiteCheck: Send + Sync + 'static {
     /// The differences in users, buckets and settings, one line each.
     async fn differences(&self) -> Result<Vec<String>, StoreError>;
 
-    /// The recovery point at this site's promotion, or 0 if that says nothing about the other site.
-    /// `None` if the other site has lost data, and its repair has not started yet.
+    /// The recovery point at this site's promotion, or 0 if there was none or the other site has
+    /// lost data. The result is `None` instead while the repair of such a loss has not started.
     async fn promoted_micros(&self) -> Result<Option<u64>, StoreError>;
 }
 

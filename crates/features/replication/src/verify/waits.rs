@@ -29,7 +29,7 @@ const DOCUMENT: &str = "replication-held-versions";
 const EXAMPLES_MAX: usize = 8;
 
 /// An example is kept for a day of lifecycle rules, and at least this long. Lifecycle jobs run four
-/// times a day, and each renews it.
+/// times a day, and each run renews the example.
 const KEPT_MIN: Duration = Duration::from_secs(60);
 
 /// How many waiting changes are searched for unblocked writes, which are among the oldest.

@@ -7,8 +7,9 @@
 //!
 //! If the volumes name none of the layout's addresses, the drives may be copies whose originals
 //! still run at those addresses. The node never contacts those addresses, and forgets them once
-//! most nodes run at the new ones (INV-BACKUP-3). That counts as a *separation* in the layout, as
-//! does a restore. Nodes with different numbers of separations refuse each other.
+//! most nodes run at the new ones (INV-BACKUP-3). The layout counts such a move as a *separation*,
+//! and counts a restore from a backup as one too. Nodes with different numbers of separations
+//! refuse each other.
 
 use std::{
     collections::{BTreeMap, HashSet},

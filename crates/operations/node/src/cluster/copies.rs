@@ -40,7 +40,8 @@ pub struct StartingNode<'a> {
     pub peers: &'a [Arc<RemoteNode>],
 }
 
-/// Whether the node at `url` moves while the other nodes stay. `layout` is from before the move.
+/// Whether the node at `url` moves while the other nodes stay. `layout` is the layout before the
+/// move, and `moved` the layout after it.
 #[must_use]
 pub fn moves_alone(layout: &Layout, url: &str, moved: &Layout) -> bool {
     let old = moved.node(url).and_then(|me| layout.nodes.get(me.get()));

@@ -53,8 +53,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(300);
 /// An additional pause while only an operator can help, which may take days.
 const CALL_AGAIN: Duration = Duration::from_millis(700);
 
-/// A node that refuses to form a cluster responds to surveys for this long, so that the other nodes
-/// find the cause too.
+/// A node that refuses to form a cluster keeps responding to surveys for this long before it exits,
+/// so that the other nodes find the cause too.
 const REFUSAL_LINGER: Duration = Duration::from_secs(2);
 
 /// How often the node logs what it is waiting for.

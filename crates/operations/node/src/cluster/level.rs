@@ -206,8 +206,8 @@ impl LevelKeeper {
         self.engine.membership.current_layout().cluster
     }
 
-    /// A keeper whose raise leaves out the nodes at these URLs. If one of them returns, it either
-    /// adopts the mark in its first handshake or is refused (INV-LEVEL-2).
+    /// Returns a keeper whose raise leaves out the nodes at these URLs. If one of them returns, it
+    /// either adopts the mark in its first handshake or is refused (INV-LEVEL-2).
     pub fn without(&self, urls: &[String]) -> Self {
         let mut peers = self.nodes.others.now();
         peers.retain(|peer| urls.iter().all(|url| authority_of(url) != authority_of(peer.name())));

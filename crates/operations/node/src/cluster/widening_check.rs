@@ -85,8 +85,8 @@ impl WideningQuery {
         self.new_directories.iter().map(space).collect()
     }
 
-    /// Names an added volume that overlaps another volume, or is on the same disk. The latter is
-    /// allowed if the node's drives already share a disk.
+    /// Names an added volume that overlaps another volume, or is on the same disk. Sharing a disk
+    /// is allowed with `--allow-root-disk`, or if the node's drives already share one.
     fn overlap(
         &self,
         directories: &DriveDirectories,

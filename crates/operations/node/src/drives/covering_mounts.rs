@@ -30,7 +30,7 @@ pub struct KnownLocations {
     pub served: BTreeSet<String>,
     /// The volumes in which the drives of active pools belong. Any other volume is for a new pool.
     /// `None` if the node was started without one of these volumes, because an unknown volume may
-    /// then be the same one under a new name.
+    /// then be the absent volume under a new name.
     pub(crate) in_use: Option<BTreeSet<String>>,
     /// Whether any drive of the cluster is in memory.
     pub has_drive_in_memory: bool,

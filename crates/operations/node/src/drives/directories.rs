@@ -88,11 +88,11 @@ impl DriveDirectories {
     /// Locks the directories in `volumes`. A node that has no drive yet also creates the missing
     /// ones.
     ///
-    /// # Errors
-    /// [`FatalError`] when two paths are the same directory, or when another process has locked all
-    /// directories. A lock on only some is tolerated, because that process may be unable to exit,
-    /// and the other drives can serve. A node without drives also fails if a directory cannot be
-    /// used for a drive now, and is not just waiting for its disk to be mounted.
+    /// # Errors [`FatalError`] when two paths are the same directory, or when another process has
+    /// locked all directories. If the other process has locked only some directories, the node
+    /// starts, because that process may be unable to exit and the remaining drives can serve. A
+    /// node without drives also fails if a directory cannot be used for a drive now, and is not
+    /// just waiting for its disk to be mounted.
     pub fn prepare(
         storage: Arc<dyn Storage>,
         mut volumes: Vec<String>,

@@ -11,8 +11,8 @@
 //!
 //! The file `opens` on each drive has a line `<drive> <count> <node> <path>` for every drive,
 //! sorted by ID. The last two fields are optional. Further lines record each drive's disk
-//! ([`crate::drives::disk_locations`]). The file is replaced atomically and durably. A corrupt one
-//! is ignored, because other drives have copies.
+//! ([`crate::drives::disk_locations`]). The file is replaced atomically and durably. Its first line
+//! has a checksum. A corrupt file is ignored, because other drives have copies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -267,7 +267,8 @@ impl Incarnations {
     }
 
     /// The last disk location of each of a node's drives, by directory. If several drives were last
-    /// in one directory, the shortest path wins, which prefers a drive with its own file system.
+    /// in one directory, the location with the shortest `within` wins, which prefers a drive with
+    /// its own file system.
     #[must_use]
     pub(crate) fn last_locations(
         &self,

@@ -64,8 +64,8 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     }
 }
 
-/// The number of a set's counting drives that are on nodes that respond, and the number needed to
-/// admit a new drive.
+/// The number of a set's counting drives that were found on responding nodes, and the number needed
+/// to admit a new drive.
 fn there(nodes: &[NodeSurvey], layout: &Layout, set: &SetLayout) -> (usize, usize) {
     let is_there = |slot: &&DriveSlot| {
         let holds = |surveyed: &SurveyedDirectory| match &surveyed.found {
