@@ -32,7 +32,7 @@ pub trait DocumentOwner<T>: Sync {
     fn decode(&self, bytes: Option<Bytes>) -> impl Future<Output = Result<T, StoreError>> + Send;
 
     /// Adds to `content` any data that the owner stores outside the document. This is the last step
-    /// of every read, also if the document is unchanged.
+    /// of every read, even if the document is unchanged.
     fn complete(&self, content: T) -> impl Future<Output = Result<T, StoreError>> + Send
     where
         T: Send,

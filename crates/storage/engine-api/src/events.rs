@@ -157,7 +157,7 @@ pub struct StoredNote {
     /// The targets that get the event.
     #[prost(message, repeated, tag = "2")]
     pub recipients: Vec<EventRecipient>,
-    /// What the gateway recorded about the request.
+    /// See [`EventNote::context`].
     #[prost(bytes = "bytes", tag = "3")]
     pub context: Bytes,
     /// The bucket's name.

@@ -79,8 +79,8 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// refused by a drive with newer settings is authorized again.
     async fn known_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
-    /// As [`Self::known_settings`], after a check against the registry unless there was one in the
-    /// last second or the registry is unavailable.
+    /// As [`Self::known_settings`], after a check against the registry. The check is skipped if the
+    /// settings were checked in the last second, or if the registry is unavailable.
     async fn recent_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
     /// As [`Self::known_settings`], after a check against the registry. Use it before you reject a

@@ -3,10 +3,10 @@
 //! The parent module defines *current*, *lost*, *unprotected* and *exposed* key versions, and what
 //! it means to *open* the ring.
 //!
-//! A write of the ring that was never acknowledged can be read, and still disappear when one drive
-//! is lost. A change therefore takes two writes: the first adds a key version, and the second
-//! activates that version once the first write is acknowledged (INV-CRYPT-3). A crash in between
-//! leaves a version that nothing uses.
+//! A node can read a write of the ring that was never acknowledged, but that write can still
+//! disappear when one drive is lost. Adding a key version therefore takes two writes: the first
+//! stores the version, and the second makes it current once the first write is acknowledged
+//! (INV-CRYPT-3). A crash in between leaves a version that nothing uses.
 
 use std::sync::Arc;
 
@@ -134,8 +134,9 @@ impl KeyRing {
         self.edit(activate).await
     }
 
-    /// Wraps the ring with the first configured root key, in one write. `Lost` key versions that
-    /// can be unwrapped become active again. The caller ensures that every node has that root key.
+    /// Wraps the ring with the first configured root key. One write rewraps the versions, and a
+    /// second records that the previous root key is no longer needed. `Lost` key versions that can
+    /// be unwrapped become active again. The caller ensures that every node has that root key.
     ///
     /// # Errors
     /// When a KMS is unavailable, no version can be unwrapped, or one cannot be wrapped. The ring
@@ -314,8 +315,9 @@ impl KeyRing {
         Ok((known, ring, root))
     }
 
-    /// Fails, with a key's name and error, if the ring has active key versions that its present
-    /// root key wraps, and that root key unwraps none of them.
+    /// Tries to unwrap the active key versions that the ring's present root key wraps. Succeeds if
+    /// there are none, or as soon as one can be unwrapped. Otherwise it returns a key's name and
+    /// error.
     pub(super) async fn opens_any(
         &self,
         ring: &RingDocument,

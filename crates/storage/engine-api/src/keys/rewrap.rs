@@ -71,7 +71,8 @@ async fn move_version(
         Ok(plain) => {
             let old = is_same_root.then_some(&version.wrapped[..]);
             match wrap_verified(target, name, &plain, old).await {
-                // The target need not have a key for a name that was removed.
+                // A failure to wrap is tolerated only for a removed version, because the target's
+                // KMS need not have a key of that name.
                 Err(error) if version.state != VersionState::Removed => return Err(error),
                 wrapped => wrapped,
             }

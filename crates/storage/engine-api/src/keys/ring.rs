@@ -34,7 +34,8 @@ const DOCUMENT: &str = "key-ring";
 /// The name of the key for SSE-S3 unless the operator names another.
 pub(super) const DEFAULT_KEY: &str = "default";
 
-/// A write rereads a ring that is older than this, so a rotation reaches all nodes in this time.
+/// An object write rereads the ring if the cached copy is older than this, so a rotation reaches
+/// all nodes in this time.
 const RING_FRESH: Duration = Duration::from_secs(5);
 
 /// How long a failure of the KMS is cached, so that not every request waits for its own failure.
@@ -48,7 +49,7 @@ pub struct KeySettings {
     pub roots: Vec<Arc<dyn RootKey>>,
     /// The key for SSE-S3, if the operator names one.
     pub default_key: Option<String>,
-    /// How often all keys are unwrapped again.
+    /// How often all active key versions are unwrapped again.
     pub refresh: Duration,
     /// How long a key stays in use after it was last unwrapped.
     pub lifetime: Duration,
@@ -143,9 +144,9 @@ impl KeyRing {
         if has_failed { usual.min(RING_FRESH) } else { usual }
     }
 
-    /// Reads the ring and unwraps every key again. [`Self::status`] shows the keys that failed. If
-    /// the ring is wrapped by the publicly known root key, this also rewraps it with the node's own
-    /// root key, if the node has one.
+    /// Reads the ring and unwraps every active key version again. [`Self::status`] shows the keys
+    /// that failed. If the ring is wrapped by the publicly known root key, this also rewraps it
+    /// with the node's own root key, if the node has one.
     ///
     /// # Errors
     /// When the ring cannot be read.

@@ -36,8 +36,8 @@ pub(super) struct BallotState {
     pub(super) floor: HybridTime,
     /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,
-    /// How far ahead of the clock the next ballot is picked, so that it is still the newest after
-    /// the delay that `WriteClient::record_destination` causes before the Accept.
+    /// How far ahead of the clock the next ballot is picked. `WriteClient::record_destination`
+    /// delays the Accept, and the ballot should still be the key's highest after that delay.
     lead_micros: u32,
     /// Whether any ballot so far had to be far ahead of the clock. Requests then carry this flag,
     /// so that drives accept the ballot (INV-REG-7).

@@ -172,7 +172,8 @@ impl Draft {
         Ok(self.marked(metadata))
     }
 
-    /// Sets `metadata`, which must be the draft's own, with or without a lock's mark.
+    /// Replaces the draft's metadata with `metadata`, which may differ from it only by a lock's
+    /// mark.
     pub(super) fn marked(self, metadata: Bytes) -> Self {
         // A delete may be decided twice, before and after its version got a lock. An operation ID
         // identifies one content, so the marked tombstone needs another ID.

@@ -179,8 +179,9 @@ impl<M: Machine<Outcome: Send> + Send + 'static> QuorumCoordinator<M> {
     }
 }
 
-/// Keeps the cause of a write's unknown outcome over its attempts. An attempt that meets a newer
-/// epoch learns nothing about the write, so its error must not replace that cause.
+/// Keeps the cause of a write's unknown outcome over its attempts. An attempt that drives refuse
+/// because the bucket or the set has changed learns nothing about the write, so its error must not
+/// replace that cause.
 #[derive(Default)]
 pub(super) struct UnknownCause {
     pub(super) was_undetermined: bool,

@@ -21,7 +21,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::task;
 
-/// The lock for one key hash, and how often it was acquired.
+/// The lock for one key hash, and the number of times that it was acquired.
 #[derive(Default)]
 struct Lock {
     mutex: Arc<tokio::sync::Mutex<()>>,

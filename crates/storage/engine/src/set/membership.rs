@@ -99,7 +99,7 @@ impl SetMembership<'_> {
     }
 
     /// Returns a membership with an epoch above `older`, once enough drives other than `slot` have
-    /// adopted it. It decides a new epoch unless one is known already.
+    /// adopted it. A new epoch is decided unless this process already knows such a membership.
     pub(crate) async fn renew(
         &self,
         older: SetEpoch,
@@ -192,8 +192,9 @@ impl SetMembership<'_> {
         let key = SetLayout::register(self.0.index());
         let decided = self.0.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await;
         if matches!(decided, Err(StoreError::InvalidArgument { .. })) {
-            // The change may conflict with one that was decided but never issued. No drive reports
-            // that one, so the caller would otherwise propose the same change forever.
+            // The change may conflict with a membership that was decided but never issued. No drive
+            // reports that membership, so read it from the register. The caller would otherwise
+            // propose the same change forever.
             self.learn().await;
         }
         decided
@@ -573,7 +574,8 @@ impl Membership {
         }
     }
 
-    /// Records a drive's open count, so that writes allow for recent restarts.
+    /// Records a drive's open count, which shows whether the drive has restarted. For a while after
+    /// a restart, unconditional writes read the drives' bounds before they pick a ballot.
     pub fn note_open_count(&self, drive: DriveId, count: u64) {
         for set in self.sets.all() {
             if set.drives.members.now().set.slot_of(drive).is_some() {
@@ -605,8 +607,8 @@ impl Membership {
         self.sets.fetch_memberships().await;
     }
 
-    /// Whether any set has accepted a loss since the layout was `earlier`, or ever if that is
-    /// `None`.
+    /// Whether an operator has accepted a loss in any set since the layout `earlier`. If `earlier`
+    /// is `None`, every loss counts.
     #[must_use]
     pub fn has_accepted_loss_since(&self, earlier: Option<&Layout>) -> bool {
         let losses = |layout: &Layout| -> u64 {

@@ -365,9 +365,9 @@ impl Set {
         Ok(self.update_latest(scope, key, version.into(), decide).await?.0)
     }
 
-    /// As [`Self::update`], but if the write takes a rank among the key's versions, `decide` gets
-    /// the latest version. Also returns a version ID, which is that of the written version if the
-    /// decision was to write.
+    /// As [`Self::update`], but if `destination` is a new version or a new `null` version, `decide`
+    /// gets the key's latest version. Also returns a version ID, which is that of the written
+    /// version if the decision was to write.
     #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
     pub(crate) async fn update_latest<T: Send>(
         &self,
@@ -387,7 +387,8 @@ impl Set {
             Updating { set: self, scope, key, destination, subject, original: None, decide }
                 .run()
                 .await;
-        // The outcome of a condition reveals the version to the client (INV-QUORUM-3).
+        // The outcome of a condition reveals the version to the client, so a thin version first
+        // needs spare shards (INV-QUORUM-3).
         if let Some(thin) = thin {
             thin.add_spares().await;
         }

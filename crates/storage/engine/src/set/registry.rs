@@ -138,9 +138,9 @@ impl Sets {
         Ok((self.registry_set(home.set())?, home.stamp()))
     }
 
-    /// Returns a retryable error for an unknown set. A process that has missed a whole move must
-    /// first learn of the new pool from its peers' drives, because the stored layout is in that
-    /// pool.
+    /// Returns the set with this index, or a retryable error if the set is unknown. A process that
+    /// has missed a whole move must first learn of the new pool from its peers' drives, because the
+    /// stored layout is in that pool.
     fn registry_set(&self, index: SetIndex) -> Result<&Set, StoreError> {
         self.at(index).map_err(|_| StoreError::Overloaded {
             message:

@@ -187,9 +187,9 @@ impl Scanning<'_> {
         Ok(PageMerge::of(self.pages(false, false).await?.into_full()))
     }
 
-    /// Reads each name that one page shows and another page may have skipped from the drive that
-    /// sent the latter page, and adds the registers to that page. Returns false if a drive does not
-    /// reply, in which case the pages cannot be evaluated.
+    /// Finds the names that one page shows and another page may have skipped. Reads each of them
+    /// from the drive that may have skipped it, and adds the registers to that drive's page.
+    /// Returns false if a drive does not reply, in which case the pages cannot be evaluated.
     async fn read_skipped(&self, pages: &mut [(usize, ScanPage)]) -> bool {
         let end = common_end(pages);
         let mut wanted = BTreeSet::new();

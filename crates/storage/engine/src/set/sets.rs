@@ -26,9 +26,10 @@ use super::{Set, actor::SetActor, owed::RecorderSlot};
 /// new epoch exceeds all epochs that the drives have forgotten. The epoch divided by this number
 /// also counts the set's losses, and every node knows the epoch from the layout.
 ///
-/// A separate count would not be safe below cluster level 5. The previous release rejects a
-/// membership with an unknown field, and a cluster that needs `adminctl drive accept` may be unable
-/// to raise its level. A drive also keeps its epoch when the membership itself is lost.
+/// A separate count of losses in the membership would not be safe below cluster level 5. The
+/// previous release rejects a membership with an unknown field, and a cluster that needs `adminctl
+/// drive accept` may be unable to raise its level. A drive also keeps its epoch when the membership
+/// itself is lost.
 pub(crate) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
 /// How long an operator's query waits for a node. A healthy node replies in milliseconds.

@@ -38,8 +38,8 @@ pub(super) struct Updating<'a, D> {
     pub(super) key: &'a RegisterKey,
     pub(super) destination: Destination,
     pub(super) subject: Subject,
-    /// Set for the write of a move between pools, which ignores object locks and the phase of an
-    /// upload.
+    /// Set if a move between pools makes this write. Such a write ignores object locks and the
+    /// phase of an upload.
     pub(super) original: Option<Original>,
     /// The caller's decision. It gets the current value and, if `subject` asks for them, the key's
     /// versions.

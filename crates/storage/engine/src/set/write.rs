@@ -43,9 +43,9 @@ use super::{
 };
 
 /// The pause before the third attempt and later ones. A write that has failed twice is probably
-/// blocked by another write, which also lacks holders, and whose writer still waits for the offline
-/// drives. No other writer can succeed meanwhile. Without a pause, this write would use up all its
-/// attempts before the other write retries.
+/// blocked by another write. That other write has too few holders, and its writer is still waiting
+/// for offline drives. No other writer can succeed meanwhile. Without a pause, this write would use
+/// up all its attempts before the other write retries.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
 /// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, the lock's owner
@@ -190,8 +190,9 @@ impl<'a> Writing<'a> {
         let traces = unknown.is_some();
         let staged = self.stage(draft, unknown.as_deref()).await?;
         if !traces && self.drives().restarts.is_recent() && !planted(Bug::CeilingIgnored) {
-            // Raise this process's ballots above each drive's bound, if the bound is within the
-            // clock skew limit.
+            // A drive has restarted recently, and may refuse a ballot with the current time. Raise
+            // this process's ballots above each drive's bound, if the bound is within the clock
+            // skew limit.
             for bound in Box::pin(read_bounds(self.drives(), self.scope, self.route)).await {
                 self.set.draw_above(bound);
             }
