@@ -349,8 +349,9 @@ impl GatewayService {
         answer.map(|body| GatewayBody::new(body, place).traced(span).counted(completion))
     }
 
-    /// The response `NoSuchBucket` when the bucket of a request does not exist. S3 reports that
-    /// before anything else that is wrong with an authenticated request, and clients rely on it.
+    /// The response `NoSuchBucket` when the bucket of a request does not exist. S3 reports a
+    /// missing bucket before any other error of an authenticated request, and clients rely on this
+    /// order.
     async fn missing_bucket(&self, resource: &Resource) -> Option<Response<s3s::Body>> {
         let bucket = resource.bucket().filter(|_| !resource.is_admin())?;
         let error = self.inner.authorizer.store.known_settings(bucket).await.err()?;

@@ -13,7 +13,8 @@ use holdfast_types::view::{RefusalSummary, RequestView};
 /// The length of a window.
 pub(super) const WINDOW: Duration = Duration::from_secs(60);
 
-/// The entries that one address gets in a window: enough to see what the client is trying.
+/// The number of entries that one address gets in a window: enough to see what the client is
+/// trying.
 const LINES_MAX: u64 = 10;
 
 /// The number of addresses that are counted separately. All further addresses share one limit.

@@ -34,7 +34,8 @@ pub(super) trait Receiver: Send {
     /// The receiver's name in this process's log.
     fn place(&self) -> String;
 
-    /// Delivers all documents or, with an error, none.
+    /// Delivers the documents. After an error they all count as undelivered, although the receiver
+    /// may have stored some or all of them.
     async fn deliver(&mut self, documents: &[Bytes]) -> Result<(), Undelivered>;
 }
 
@@ -44,7 +45,8 @@ pub(super) trait Receiver: Send {
 pub(super) struct AuditDelivery {
     queue: Arc<AuditQueue>,
     receiver: Box<dyn Receiver>,
-    /// The batches that were taken from the queue and are not delivered yet. The last one is next.
+    /// The batches that were taken from the queue and are not delivered yet. They are sent from the
+    /// end of this list.
     batches: Vec<Vec<Bytes>>,
     /// Whether the receiver has accepted a part of the last batch from the queue.
     has_accepted: bool,

@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 /// The queue's limit: about 20,000 requests with typical keys.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The limits of one delivery, in documents and in bytes. Web servers accept this much by default.
+/// The limits of one delivery, in documents and in bytes. Web servers accept a request body of this
+/// size by default.
 const DELIVERY_MAX: usize = 1000;
 const DELIVERY_BYTES_MAX: usize = 512 << 10;
 

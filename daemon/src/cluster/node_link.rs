@@ -56,7 +56,8 @@ impl Node for MovableNode {
     }
 
     fn heard(&self) -> Option<u64> {
-        // The count must keep growing when the address changes.
+        // Add up the counts of all addresses, so that the total keeps growing when the address
+        // changes.
         let later = self.next.get().and_then(|next| next.heard());
         Some(self.remote.heard()? + later.unwrap_or_default())
     }

@@ -63,8 +63,9 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Checks the variables. `is_open` returns whether a setting comes from the environment, and
-    /// `read` returns the text of a file.
+    /// Checks the variables. `is_open` returns whether this process takes a setting from the
+    /// environment (it uses the setting, and no flag overrides it), and `read` returns the text of
+    /// a file.
     ///
     /// # Errors
     /// [`FatalError`] for a name that is probably misspelt, a secret's file that cannot be used, or
@@ -127,7 +128,7 @@ impl Environment {
                 format!("rename it to HOLDFAST_VOLUMES if that is what you meant, or unset {name}"),
             ));
         }
-        // `Config::read` refuses this later, with a message that shows the value.
+        // `Config::read` refuses `MINIO_ENDPOINTS` later, with a message that shows the value.
         if self.get("MINIO_ENDPOINTS").is_some() {
             return Ok(());
         }
@@ -136,7 +137,7 @@ impl Environment {
             name.starts_with("MINIO_") && !value.is_empty() && !is_service_link(name, value)
         };
         // A configuration for MinIO always names its directories. If MinIO's variables are set but
-        // name no directories, those were left out by mistake.
+        // name no directories, the directories were left out by mistake.
         self.settings.keys().filter(is_theirs).min().map_or(Ok(()), |name| {
             Err(FatalError::new(
                 format!("{no_volumes}; {name} is set, which requires explicit drive directories"),

@@ -184,8 +184,8 @@ fn is_open(file: &Path) -> bool {
 }
 
 /// The startup banner, with the endpoint, the credentials and three commands to try. It includes
-/// the secret key only if `shows_secret`, because journals store the output and others can read
-/// them.
+/// the secret key only if `shows_secret`, because journals store the output and other users can
+/// read those journals.
 #[must_use]
 pub(crate) fn greeting(endpoint: &str, root: &RootKeys, file: &Path, shows_secret: bool) -> String {
     let (user, file) = (&root.user, file.display());

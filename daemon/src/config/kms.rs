@@ -13,7 +13,7 @@ use holdfast_types::amount::parse_duration;
 /// MinIO's settings for key servers that Holdfast cannot use.
 const KEY_SERVERS: [&str; 2] = ["MINIO_KMS_KES_ENDPOINT", "MINIO_KMS_SERVER"];
 
-/// The default mode, and where root keys come from apart from the cluster secret.
+/// The default encryption mode, and the sources of root keys other than the cluster secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KmsSettings {
     /// `HOLDFAST_KMS_KEY`.

@@ -77,8 +77,8 @@ pub struct Translated {
 
 impl Translated {
     /// Translates the variables, and the `flags` that [`remove_minio_flags`] found on the command
-    /// line. `is_open` returns whether a setting comes from the environment, and `read` returns the
-    /// text of a file.
+    /// line. `is_open` returns whether this process takes a setting from the environment (it uses
+    /// the setting, and no flag overrides it), and `read` returns the text of a file.
     ///
     /// # Errors
     /// [`FatalError`] when the file that `MINIO_CONFIG_ENV_FILE` names cannot be read.
@@ -101,8 +101,8 @@ impl Translated {
             if ours.starts_with("OPENID") && !has_openid || ours.starts_with("LDAP") && !has_ldap {
                 continue;
             }
-            // The parity is not translated: `config/parity.rs` reads both variables and a conflict
-            // is an error, because a wrong guess would last for the life of a pool.
+            // The parity is not translated. `config/parity.rs` reads both our variable and MinIO's,
+            // and a conflict is an error, because a pool keeps its parity for life.
             if ours == "PARITY" && is_open(ours) {
                 continue;
             }
@@ -159,8 +159,8 @@ impl Translated {
         ["", "_FILE"].iter().any(|form| self.get(&format!("HOLDFAST_{ours}{form}")).is_some())
     }
 
-    /// Uses `value` for our setting unless that is already decided. `theirs` names the value's
-    /// source in messages.
+    /// Uses `value` for our setting unless the command line or another variable already sets it.
+    /// `theirs` names the value's source in messages.
     fn take(&mut self, ours: &str, theirs: &str, value: String, is_open: impl Fn(&str) -> bool) {
         let setting = format!("HOLDFAST_{ours}");
         // MinIO's unit runs `minio server $MINIO_OPTS $MINIO_VOLUMES`. A value that is also on the
@@ -271,7 +271,7 @@ impl Translated {
     }
 
     /// Turns TLS off if a MinIO setting names a directory without certificates. MinIO does the
-    /// same, so its configurations often name the directory in any case.
+    /// same, so its configurations often name the directory even if they do not use TLS.
     fn disable_tls_without_certs(&mut self, is_missing: impl Fn(&str) -> bool) {
         let theirs = self.sources.iter().find(|(ours, _)| *ours == "CERTS_DIR");
         let directory = self.get("HOLDFAST_CERTS_DIR").map(str::to_owned);
@@ -290,7 +290,7 @@ impl Translated {
         *dirs = format!("{}:{dirs}", certs.join("CAs").display());
     }
 
-    /// Whether a MinIO setting other than the incidental ones was translated.
+    /// Whether a MinIO setting outside `INCIDENTAL` was translated.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.sources.iter().any(|(ours, _)| !INCIDENTAL.contains(&ours.as_str()))

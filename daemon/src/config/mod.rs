@@ -167,7 +167,7 @@ pub struct Config {
     pub outbound: OutboundGuard,
     /// The proxies for requests to servers outside the cluster.
     pub outbound_proxies: ProxySettings,
-    /// The CAs of such servers.
+    /// The trusted CAs for servers outside the cluster.
     pub outbound_cas: TrustedCas,
     /// The factor by which tests scale drive sizes down ([`holdfast_node::system::sizing`]).
     pub scale: u32,

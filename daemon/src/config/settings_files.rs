@@ -1,8 +1,8 @@
 //! Adds the file and line of an invalid setting to a startup error.
 //!
 //! systemd passes a service the variables of its `EnvironmentFile`, but not their origin. A node
-//! that fails to start therefore reads the usual files, and names a line if its value is the one in
-//! effect. The values themselves are never printed.
+//! that fails to start therefore reads the usual files, and names a line if its value is in effect
+//! or if systemd ignored it because of `export`. The values themselves are never printed.
 
 use std::{
     collections::HashMap,
@@ -171,7 +171,7 @@ fn names_in(text: &str) -> Vec<&str> {
 }
 
 /// The text and path of the file on standard input. The unit passes its settings file this way,
-/// because only root can open it.
+/// because only root can open that file.
 fn standard_input() -> Option<(String, String)> {
     let file = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     let found = file.metadata().ok()?;

@@ -7,7 +7,7 @@ use holdfast_fabric::SharedSettings;
 use super::{Config, RootKeys, openid};
 
 impl Config {
-    /// The settings that must be the same on all nodes, because a client may reach any of them.
+    /// The settings that must be the same on all nodes, because a client may reach any node.
     #[must_use]
     pub fn shared_settings(&self, root: &RootKeys) -> SharedSettings {
         let mut domains = self.domains.clone();

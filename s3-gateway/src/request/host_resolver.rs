@@ -39,7 +39,8 @@ pub(crate) struct HostResolver {
     is_for_minio: bool,
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
-    /// Hosts that do not begin with a bucket's name, and when each was checked.
+    /// Hosts that begin with no bucket's name or only with an imported bucket's name, and when each
+    /// was checked.
     clear: Mutex<HashMap<String, u64>>,
 }
 

@@ -110,13 +110,13 @@ fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<
 }
 
 /// Checks that a Version 2 signature names the request's resource. Admin requests are refused,
-/// because that version signs too little of them.
+/// because Version 2 does not sign their query parameters.
 fn check_signed_resource(
     signed: &Resource,
     resource: &Resource,
     query: &[Pair<'_>],
 ) -> S3Result<()> {
-    // MinIO's operations on buckets are selected by parameters that this version does not sign.
+    // MinIO's operations on buckets are selected by parameters that Version 2 does not sign.
     let is_extension = resource.key().is_none() && minio_extensions::names_operation(query);
     if resource.is_admin() || is_extension {
         return Err(version_2_refused());

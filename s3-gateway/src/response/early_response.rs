@@ -28,8 +28,8 @@ use crate::response::GatewayBody;
 /// disconnect.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// The longest wait for a version ID. It covers the 20 s within which a completion writes its
-/// object, and is still below the 30 s after which some clients and proxies disconnect.
+/// The longest wait for a version ID. A multipart completion has 20 s to write its object. The wait
+/// is longer than that, but still below the 30 s after which some clients and proxies disconnect.
 const QUIET_FOR_VERSION: Duration = Duration::from_secs(25);
 
 /// The XML declaration, which must come first in a document. It is therefore sent before the white

@@ -8,8 +8,9 @@
 //! | `AssumeRoleWithLDAPIdentity` | LDAP users who have a policy, unless one denies it |
 //! | `GetCallerIdentity` | any signed request, except from the other site |
 //!
-//! There are no roles. A session has the permissions of its user, restricted by the request's
-//! session policy if there is one. Responses use the XML format of STS.
+//! The *other site* is the peer in a pair of primary and standby clusters. There are no roles. A
+//! session has the permissions of its user, restricted by the request's session policy if there is
+//! one. Responses use the XML format of STS.
 
 mod answer;
 mod ldap;
@@ -168,7 +169,7 @@ impl TokenService {
         let witness = activity.witness();
         match &done {
             Ok(_) => witness.record_decision(DecisionSignificance::Whole, || judged(granted)),
-            // A denial by a policy is already recorded, and takes precedence over this one.
+            // A denial by a policy is already recorded, and takes precedence over this record.
             Err(error) if error.status_code() == Some(StatusCode::FORBIDDEN) => {
                 witness.record_decision(DecisionSignificance::Refusal, || {
                     judged(detail_of(error).unwrap_or_default())
@@ -259,8 +260,8 @@ impl TokenService {
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }
 
-    /// The caller that a request signed with the new credentials would have, but without the
-    /// session policy that the client chose.
+    /// The [`Caller`] that the new credentials will authenticate as. The session policy that the
+    /// client chose is left out, so that only the user's own policies are evaluated.
     async fn future_caller(&self, keys: &sessions::SessionKeys, now: u64) -> S3Result<Caller> {
         let sealing = self.users.keys().await.map_err(s3_error)?;
         let session = sessions::open(sealing, keys.token.reveal(), &keys.access_key, now);

@@ -18,8 +18,8 @@ use crate::{
 
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
-/// The most unknown policies that an error names. The token's claim with the policy names may list
-/// hundreds of groups.
+/// The maximum number of unknown policy names in an error. The names come from a claim of the
+/// token, which may list hundreds of groups.
 const NAMES_SHOWN_MAX: usize = 10;
 
 /// The error code (STS API, AssumeRoleWithWebIdentity, "Errors").

@@ -21,7 +21,7 @@ const ROOT: &str = "ReplicationConfiguration";
 const RULES_MAX: usize = 1000;
 const ID_BYTES_MAX: usize = 255;
 
-/// The children that an element may have. All others hold text.
+/// The children that an element may have. Elements without an entry here hold only text.
 fn children_of(name: &str) -> &'static [&'static str] {
     match name {
         ROOT => &["Role", "Rule"],

@@ -51,11 +51,13 @@ const LENIENT: &[&str] = &[
     "VersioningConfiguration MfaDelete Status",
 ];
 
-/// Lenient documents that remove a setting when they are empty. An unknown element is refused in
-/// such a document if nothing else has a value, because ignoring it would remove the setting.
+/// Lenient documents that remove a setting when they are empty. If no known element of such a
+/// document has a value, an unknown element is refused. Ignoring it would leave the document empty,
+/// and so remove the setting.
 const CLEARING: &str = "NotificationConfiguration Tagging";
 
-/// Elements that select objects. Every child narrows the selection, so none is harmless.
+/// Elements that select objects. Every child narrows the selection, so no unknown child is
+/// harmless.
 const SELECTORS: &str = "Filter FilterRule S3Key";
 
 /// Elements that contain integers. s3s stops at the first character that is not a digit, so it
@@ -95,8 +97,8 @@ impl Schema {
     }
 
     /// Whether an unknown element, or one inside it, can be ignored. A name that matches a known
-    /// one, in any letter case, cannot: the client has misspelled or misplaced it. Neither can a
-    /// `*Configuration`, which requests a feature.
+    /// name in any letter case is not harmless, because the client has misspelled or misplaced it.
+    /// A name that ends in `Configuration` is not harmless either, because it requests a feature.
     fn is_harmless(&self, name: &str) -> bool {
         !self.is_strict
             && !is_significant(name)

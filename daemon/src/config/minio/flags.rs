@@ -19,9 +19,9 @@ const SAME: [(&str, &str); 4] = [
 /// The flags for MinIO's legacy configuration directory, of which MinIO reads only `certs`.
 const SETTINGS_DIR: [&str; 2] = ["--config-dir", "-C"];
 
-/// The flags that have no effect here, with whether they take a value and the reason. `--config` is
-/// left out so that it is refused on the command line. It must not be ignored, because the file
-/// that it points to lists the drives.
+/// The flags that have no effect here, in groups. Each group says whether its flags take a value,
+/// and why they have no effect. `--config` is left out so that it is refused on the command line.
+/// It must not be ignored, because the file that it points to lists the drives.
 const OTHERS: [(&[&str], bool, &str); 6] = [
     (
         &["--quiet", "--json", "--anonymous"],

@@ -56,7 +56,8 @@ impl Translated {
         self.name_missing_key();
     }
 
-    /// If only one key is set, makes the error name the other by its matching MinIO variable.
+    /// Prepares the error for root credentials of which only one key is set. Records the missing
+    /// key's MinIO variable as its source, so that the error names both keys as MinIO does.
     fn name_missing_key(&mut self) {
         let source = |ours: &str| self.sources.iter().find(|(known, _)| *known == ours);
         let [(user, users), (password, passwords)] = KEYS;
