@@ -54,7 +54,8 @@ pub(crate) const fn start(index: u64) -> u64 {
     (index * PLAIN_BYTES).saturating_sub(HEADER_BYTES as u64)
 }
 
-/// The segments that hold `range`. An empty plaintext has one, so that its tag is checked.
+/// The segments that hold `range`. An empty plaintext still has one segment, so that its tag is
+/// checked.
 pub(crate) fn covering(size: u64, range: &Range<u64>) -> Range<u64> {
     assert!(range.start <= range.end && range.end <= size, "a range is inside its plaintext");
     let first = (range.start + HEADER_BYTES as u64) / PLAIN_BYTES;

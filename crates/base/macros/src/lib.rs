@@ -103,7 +103,8 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     let statements = &body.stmts;
     body.stmts = parse_quote! {
         Box::pin(async move {
-            // Borrowing an argument moves all of it into the future, used or not.
+            // Mentioning each argument makes the `async move` block capture all of it, even if the
+            // body does not use it.
             #(let _ = &#arguments;)*
             // This fixes the block's type, so that the body's results are coerced to it.
             if let Some(output) = None::<#output> {

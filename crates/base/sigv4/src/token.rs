@@ -1,6 +1,7 @@
 //! Bearer tokens that a client signs with its secret key, as in Prometheus scrape configurations
 //! for MinIO. They are JSON Web Tokens (RFC 7519) with the algorithm HS512. The server does not
-//! store them: a token is valid as long as its key is, or until the expiry time that it contains.
+//! store them: a token is valid until its key stops being valid or its optional expiry time passes,
+//! whichever comes first.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};

@@ -24,8 +24,8 @@ const NAMES: [&str; 8] = [
     "slowed_micros",
 ];
 
-/// How long each pass through a section sleeps after [`slow_down`]. This outweighs the section's
-/// own work.
+/// How long each pass through a section sleeps after [`Counter::slow_down`]. This outweighs the
+/// section's own work.
 const SLOWED_BY: Duration = Duration::from_millis(1);
 
 /// A flag in a cache line of its own, because every allocation on every core reads it.

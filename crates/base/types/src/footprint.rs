@@ -1,4 +1,5 @@
-//! [`Footprint`]: why object versions take more space than their size and the parity explain.
+//! [`Footprint`]: counters for the space that object versions take beyond their size and their
+//! set's normal parity.
 
 use std::ops::{AddAssign, SubAssign};
 

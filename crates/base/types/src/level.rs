@@ -46,7 +46,7 @@ impl ClusterLevel {
 }
 
 impl Default for ClusterLevel {
-    /// Data and messages that state no level predate levels, and so have the first one.
+    /// The first level. Data and messages without a level were written before levels existed.
     fn default() -> Self {
         Self::FIRST
     }

@@ -26,7 +26,8 @@ pub struct MoveStatus {
     pub versions_lost: u64,
     /// Object bytes copied per second, recently.
     pub bytes_per_second: u64,
-    /// All buckets; after the move, those that it has covered.
+    /// The number of buckets in the cluster. After the move, the number of buckets that the move
+    /// has covered.
     pub buckets: u64,
     /// Buckets that have not reached the goal.
     pub buckets_left: u64,

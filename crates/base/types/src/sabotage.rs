@@ -35,7 +35,7 @@ pub enum Bug {
     MoveDropsMarkers,
     /// Events are delivered from their writer's memory, and never stored.
     EventsNotStored,
-    /// A write that lost a node is re-encoded only while its version is the latest.
+    /// A write during which a node failed is re-encoded only if its version is the latest.
     ReencodeOnlyLatest,
     /// The deletion of a version counts as lost only if the drives remember what they accepted.
     DeleteNeedsMemory,
@@ -43,7 +43,7 @@ pub enum Bug {
     CeilingIgnored,
     /// A writer forgets which of its own rounds failed.
     FailedRoundsForgotten,
-    /// A replica is stored however long ago its sender read it.
+    /// A replica is stored no matter how long ago its sender read the version.
     ReplicaAgeIgnored,
     /// The replica delete of an absent version writes no tombstone.
     ReplicaDeleteUnrecorded,

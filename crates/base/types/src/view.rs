@@ -203,7 +203,8 @@ pub struct DriveView {
     /// The bytes available for new objects; 0 if it is full or does not respond.
     #[serde(default)]
     pub free_bytes: u64,
-    /// Its space in a form that can be added up; `None` from older releases. Use [`Self::space`].
+    /// Its space, adjusted so that a sum over drives counts a shared file system only once; `None`
+    /// from older releases. Use [`Self::space`].
     #[serde(default)]
     pub share: Option<DriveSpace>,
     /// Why it is out of service, or a problem that it has while serving. The text never contains
@@ -402,8 +403,8 @@ pub struct ScrubPassView {
     pub started_at: u64,
     /// When it ended.
     pub finished_at: u64,
-    /// Whether the pass read every byte that was live both when the pass began and when the pass
-    /// reached that byte.
+    /// Whether the pass read every live byte. Bytes that were written after the pass began, or
+    /// deleted before the pass reached them, do not count.
     pub complete: bool,
     /// Shards read.
     pub shards: u64,
@@ -419,7 +420,8 @@ pub struct ScrubPassView {
     pub bytes_missed: u64,
 }
 
-/// One node's quarantine: the versions that have too few intact shards on all drives together.
+/// One node's quarantine: the versions that have too few intact shards on all drives together, and
+/// the reverted writes that may have been acknowledged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QuarantineView {
@@ -427,7 +429,8 @@ pub struct QuarantineView {
     pub node: String,
     /// The quarantined versions.
     pub entries: Vec<QuarantineRow>,
-    /// How often since the node started a version was not added because the list was full.
+    /// The number of times that a version was not added because the list was full, counted since
+    /// the node started.
     pub refused: u64,
     /// Why the node sent no report; empty if it sent one.
     pub error: String,

@@ -2,7 +2,8 @@
 
 use crate::layout::{DriveSlot, Layout, Pool, SetLayout};
 
-/// The unit of a weight: 1 MiB. Weights stay exact in programs that read JSON numbers as floats.
+/// The unit of a weight: 1 MiB. This keeps weights small enough to stay exact in programs that read
+/// JSON numbers as floats.
 pub(crate) const WEIGHT_UNIT_BYTES: u64 = 1 << 20;
 
 /// A layout with each pool weighted by the object bytes that it can hold, so that all pools fill up

@@ -2,7 +2,8 @@
 //!
 //! These copies may have been taken at different times, so the progress marks on the later ones
 //! make the earlier ones look outdated. But each copy has everything that its drive had when the
-//! backup began, so it counts towards a read quorum for those objects.
+//! backup began, so it counts towards a read quorum for the objects that were written before the
+//! backup.
 
 use holdfast_engine::offline::{backup_limit_micros, backup_register};
 use holdfast_types::Entry;

@@ -32,7 +32,8 @@ impl<'a> BucketCatalog<'a> {
         let mut named = BTreeMap::new();
         let range = PrefixRange::new(vec![Keyspace::Bucket as u8]);
         for register in MergedRegisters::new(drives, &range) {
-            // Tombstones are ignored, because a move of the registry also leaves them.
+            // Tombstones are ignored, because they do not prove a deletion: a move of the registry
+            // also leaves tombstones in its old set.
             let records = register.entries().filter_map(|(_, entry)| {
                 Some((entry.ballot, OfflineBucket::from_bytes(&entry.metadata)?))
             });

@@ -20,8 +20,9 @@ pub(crate) enum Certainty {
     MaybeStale(&'static str),
     /// There is evidence of a delete.
     MaybeDeleted(&'static str),
-    /// The witnesses that may have deleted and purged the value are a read quorum, and outnumber
-    /// its holders.
+    /// The value was probably deleted. A read quorum of witnesses has nothing in the register and
+    /// may have purged a tombstone, and these witnesses outnumber the value's holders. `versions`
+    /// also uses this for an unsettled entry that it takes from an outdated or damaged drive.
     Outvoted,
     /// The object was created during a backup, after too many of the drives had been copied.
     AfterBackup,

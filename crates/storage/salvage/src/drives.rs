@@ -1,4 +1,6 @@
-//! Opens the given drives, groups them into erasure sets, and finds those that are outdated.
+//! Opens the given drives, and groups them into erasure sets. It also finds the *outdated* drives,
+//! such as old copies and replaced drives, which do not count towards a read quorum. The others are
+//! *current*.
 
 use std::{
     cell::Cell,
@@ -69,8 +71,9 @@ pub(crate) struct SourceDrives {
 }
 
 impl SourceDrive {
-    /// Whether the drive is not outdated, and its damage cannot hide a change that was made in the
-    /// range at the log position `position` or later.
+    /// Whether the drive can be trusted for this range of keys. It must not be outdated, and its
+    /// damaged files must not be able to hide a change in the range from log position `position`
+    /// on.
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
         self.why_outdated().is_none() && self.reader.knows(start, end, position)
     }
@@ -273,7 +276,8 @@ impl SourceDrives {
     }
 }
 
-/// The subdirectories in which the drives of widened pools are.
+/// The `pool@N` subdirectories of a volume, which contain the drives that `adminctl pool widen` has
+/// created.
 fn pool_directories(volume: &Path) -> BTreeSet<PathBuf> {
     let entries = volume.read_dir().into_iter().flatten().flatten();
     let is_pool =

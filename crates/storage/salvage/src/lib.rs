@@ -1,7 +1,7 @@
 //! Copies objects from the drives of a stopped cluster into a directory (`docs/salvage.md`).
 //!
-//! It needs no quorum, layout or network. It never writes to a drive, and never writes a byte that
-//! has not passed its checksum (INV-SALVAGE-1).
+//! It needs no quorum, layout or network. It never writes to a drive, and never writes a byte of an
+//! object that has not passed its checksum (INV-SALVAGE-1).
 //!
 //! | module | holds |
 //! |---|---|

@@ -21,9 +21,11 @@ const LAST_MICROS: u64 = 253_402_300_799_999_999;
 pub trait SalvageProgress {
     /// Shows one line.
     fn note(&self, text: &str);
-    /// Called for each version and each block, so it should show only some of the calls.
+    /// Reports the totals so far. This is called for each version and each block, so the
+    /// implementation should limit how often it prints.
     fn advance(&self, totals: &SalvageTotals);
-    /// Called for each file that is searched, so it should show only some of these lines.
+    /// Reports the search of a damaged drive. This is called for each file, so the implementation
+    /// should limit how often it prints.
     fn searching(&self, text: &str);
 }
 

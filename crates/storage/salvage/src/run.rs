@@ -222,7 +222,8 @@ impl SalvagePass<'_> {
         if status == LineStatus::Lost { self.write_overwritten(version, &older) } else { Ok(()) }
     }
 
-    /// For a version whose value is lost, writes the newest readable value that it had overwritten.
+    /// Called when a version's value is lost. Writes the newest readable one of the `older` values,
+    /// which the lost write had replaced.
     fn write_overwritten(
         &mut self,
         version: &SalvageVersion,

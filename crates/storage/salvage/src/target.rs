@@ -109,7 +109,8 @@ impl TargetDirectory {
         create_new(&self.parent(&format!("{}/{name}", self.run), true)?.0, name)
     }
 
-    /// Stores the bytes that `produce` yields, unless the file has them already. Returns its path.
+    /// Stores the bytes that `produce` yields, and returns the file's path. Nothing is written if
+    /// the file at the preferred path has these bytes already. `produce` may be called twice.
     pub fn store(
         &self,
         file: &OutputFile<'_>,

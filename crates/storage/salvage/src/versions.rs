@@ -137,9 +137,10 @@ fn across_sets(
     Some(SalvageVersion { key, id, value, others, is_latest: false })
 }
 
-/// The value that is still on a drive that was copied early in a backup, if `value` is a later
-/// tombstone. A backup with such a delete is not a consistent snapshot: without this value, a
-/// renamed object could be missing under both its old and its new name.
+/// Finds a version that was deleted while a backup was being copied. If `value` is the tombstone of
+/// such a delete, returns the value from a drive that was copied before the delete. A backup with
+/// such a delete is not a consistent snapshot: without this value, a renamed object could be
+/// missing under both its old and its new name.
 fn deleted_between_copies(
     drives: &SourceDrives,
     register: &RegisterCopies<'_>,

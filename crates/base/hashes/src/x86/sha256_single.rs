@@ -3,8 +3,8 @@
 //!
 //! Each round depends on the previous one, but a block's message schedule (FIPS 180-4, section
 //! 6.2.2, step 1) depends only on that block. The schedules of eight blocks are therefore computed
-//! at once, one in each lane of a vector register, which leaves less work for the rounds. The same
-//! method with AVX-512 is slower by a quarter.
+//! at once, one in each lane of a vector register, which leaves less work for the rounds. AVX-512
+//! is not used, because it makes this method a quarter slower.
 
 use std::arch::x86_64::{
     __m256i, _mm256_add_epi32, _mm256_set_epi64x, _mm256_set1_epi32, _mm256_shuffle_epi8,

@@ -57,7 +57,8 @@ pub struct SetAcceptance {
     pub drives: Vec<InspectedDrive>,
     /// The key ranges for which too few drives still have their records.
     pub ranges: Vec<String>,
-    /// Changes that may be lost with the logs, if no drive of the set is intact.
+    /// The changes in the lost parts of the drives' logs. They are listed only if no drive of the
+    /// set is intact.
     pub changes: Vec<LossView>,
     /// The slots whose directories are empty, one bit each.
     pub empty_slots: u16,
@@ -143,7 +144,7 @@ impl LossView {
 pub struct LossPage {
     /// The objects and records. There may be none although another page follows.
     pub keys: Vec<LossView>,
-    /// What else may be given up, and why its names cannot be known.
+    /// Descriptions of possible further losses, each with the reason why its keys cannot be listed.
     pub unnamed: Vec<String>,
     /// The marker of the next page, if there is one.
     pub next: Option<String>,
