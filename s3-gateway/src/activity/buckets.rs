@@ -15,8 +15,8 @@ use parking_lot::RwLock;
 
 use crate::activity::counters::RequestOutcome;
 
-/// The most buckets that are tracked. Requests to others are counted only by operation. MinIO
-/// tracks 100.
+/// The most buckets that are tracked. Requests to others are counted only by operation. For
+/// comparison, MinIO tracks 100.
 const BUCKETS_MAX: usize = 1_000;
 
 /// The operation that ends the tracking of a bucket.

@@ -55,7 +55,8 @@ impl Judgements {
         Some((weight == DecisionSignificance::Refusal as usize, judgement))
     }
 
-    /// The outcome for each action and resource; empty if there is only one.
+    /// The outcome for each combination of action, resource and version. The list is empty if the
+    /// request has only one such combination.
     pub(super) fn parts(&self) -> Vec<DecidedPart> {
         let heard = self.0.lock();
         let several = heard.parts.iter().filter(|_| heard.parts.len() > 1);
@@ -83,8 +84,8 @@ impl DecisionRecorder {
         Self { activity, about: None }
     }
 
-    /// Returns a recorder that records `what` as the resource, for subjects that policies have no
-    /// name for.
+    /// Returns a recorder that records `what` as the resource, for a request about something that
+    /// has no resource name in policies.
     pub(crate) fn about(self, what: &dyn fmt::Display) -> Self {
         let about = self.listens().then(|| what.to_string().into());
         Self { about, ..self }

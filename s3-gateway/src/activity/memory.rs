@@ -2,8 +2,8 @@
 //! its ID.
 //!
 //! For each minute it keeps the slowest requests, not counting time spent waiting for the client,
-//! and the latest failures. A quiet node therefore keeps every request, and a busy one the
-//! outliers.
+//! and the latest failures. A quiet node therefore keeps every S3 request, and a busy node keeps
+//! the outliers. Admin requests are not kept.
 
 use std::{
     cmp::{Ordering, Reverse},

@@ -37,8 +37,8 @@ pub struct NodeSizes {
     node: String,
     storage: Arc<dyn Storage>,
     /// The volumes, in the order of the machine's drives. The list only grows. During a widening,
-    /// both drives in a volume get the sizes of the whole disk, because one of them will have it to
-    /// itself.
+    /// both drives in a volume get the sizes of the whole disk, because only one of the two drives
+    /// remains afterwards.
     volumes: Mutex<Vec<String>>,
     allow_root_disk: bool,
     /// See [`DriveOptions::shares_disk`].

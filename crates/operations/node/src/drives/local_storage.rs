@@ -234,7 +234,7 @@ fn delete_drive_files(directory: &str) -> io::Result<bool> {
     let count = entries.len();
     entries.retain(|entry| is_ours(&entry.file_name().to_string_lossy()));
     // Subdirectories are deleted first, then files such as the layout, and the identity last, so
-    // that the rest is still recognized after a crash.
+    // that the files that a crash leaves are still recognized as this drive's.
     entries.sort_by_key(|entry| (entry.file_name() == "identity", !entry.path().is_dir()));
     for entry in &entries {
         if entry.file_name() == "identity" {

@@ -125,8 +125,9 @@ impl Mounts {
         Self(text.lines().filter_map(line).collect())
     }
 
-    /// The location of a directory. A missing one is located where it would be created. `None` if
-    /// no part of the path can be read. A pool's subdirectory has the location of its volume.
+    /// The location of a directory. A directory that does not exist gets the location in which it
+    /// would be created. `None` if no part of the path can be read. A pool's subdirectory has the
+    /// location of its volume.
     #[must_use]
     pub fn locate(&self, path: &Path) -> Option<DirectoryLocation> {
         let path = path.to_str().map_or(path, |text| Path::new(volume_of(text)));
@@ -156,7 +157,8 @@ impl Mounts {
         })
     }
 
-    /// Where a directory would be on each of the mounts that its own mount hides.
+    /// For each mount that is hidden under the mount of `top`, the location that the same directory
+    /// would have on that hidden mount.
     #[must_use]
     pub(crate) fn hidden_under(&self, top: &DirectoryLocation) -> Vec<DirectoryLocation> {
         let is_under = |mount: &&Mount| {

@@ -2,8 +2,8 @@
 //! is missing.
 //!
 //! A mount point without its disk looks like a new drive, or like an older one if files were left
-//! there. A drive in it would be on the system disk, and the cluster would give up the drive that
-//! belongs there (INV-MEMBER-5).
+//! there. A drive in such a mount point would be on the system disk, and the cluster would give up
+//! the drive that belongs there (INV-MEMBER-5).
 //!
 //! An *engine* is a container engine, such as Docker or Kubernetes. A host directory that it
 //! bind-mounts into the container is *lent*. For an empty directory, the first matching row
@@ -21,17 +21,19 @@
 //! | existed already among other empty drive paths, and there is no cluster yet | no |
 //! | any other | yes |
 //!
-//! A lent directory may be a mount point whose disk is missing on the host. That is ruled out for
-//! an engine's named volume, for a node's only drive in one of `HOMES`, and for a single node's
-//! directories on one file system outside `MOUNTS`. A single node may also have several
-//! directories in one volume, because an engine mounts volumes before it starts the container.
+//! A lent directory may be a mount point whose disk is missing on the host. Three kinds of lent
+//! directory are assumed not to be such a mount point: an engine's named volume; a node's only
+//! drive, if it is in one of `HOMES`; and a single node's directories, if all are on one file
+//! system and outside `MOUNTS`. A single node may also have several directories in one volume,
+//! because an engine mounts volumes before it starts the container.
 //!
 //! A directory with files is accepted, unless a disk is expected there or it is on the file system
 //! of `/`.
 //!
 //! `--allow-root-disk` lifts all of these refusals except two: an empty directory where a disk is
 //! expected, and one that is not where the previous drive was. A store with only one directory
-//! needs no flag and gets a warning, unless a disk is expected there.
+//! needs no flag and gets a warning, unless a disk is expected there or its previous drive may have
+//! been elsewhere.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -61,7 +63,8 @@ const ENGINE_MOUNTED_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/re
 const HOMES: [&str; 4] = ["/home", "/root", "/opt", "/var/lib"];
 
 /// Host directories in which disks are mounted. A lent directory whose path within its file system
-/// starts like this is a mount point without its disk.
+/// starts with one of these is taken to be a mount point without its disk. If the disk were
+/// mounted, the path would be relative to that disk's own root.
 const MOUNTS: [&str; 3] = ["/mnt", "/media", "/run/media"];
 
 /// Part of the path of every `emptyDir` volume, which Kubernetes deletes with its pod.
@@ -117,7 +120,8 @@ impl PreviousDrive {
     }
 }
 
-/// The kind of machine or container that this process runs in, and the file systems of its system.
+/// The kind of machine or container that this process runs in, and the file systems that the
+/// operating system is on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MachineEnvironment {
     /// The device number of the file system of `/`.

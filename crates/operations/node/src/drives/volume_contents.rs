@@ -28,7 +28,8 @@ pub(crate) struct DirectoryPlan {
     pub deletable: Vec<String>,
 }
 
-/// The directories of a volume while no layout is known: those with a drive, or else the volume.
+/// The drive directories to use in a volume while no layout is known: those that have a drive's
+/// files or, if there are none, the volume itself.
 #[must_use]
 pub fn initial_directories(storage: &dyn Storage, volume: &str) -> Vec<String> {
     let found = match storage.pool_directories(volume).is_empty() {

@@ -139,8 +139,8 @@ impl DriveAcceptance {
         let _ = tokio::time::timeout(BUSY_WAIT, idle).await;
         let layout = self.engine.membership.current_layout();
         let seats = self.drives.seats();
-        // A seat at a path that the layout does not know has no drive assigned. It is paired with
-        // one of this node's drives that no seat has.
+        // A seat at a path that the layout does not know has no drive assigned. Such a seat is
+        // paired with one of this node's drives that is not assigned to any seat.
         let slots = layout.active_sets().flat_map(|set| &set.drives);
         let mut missing = slots.filter(|slot| {
             slot.node == self.me && seats.iter().all(|seat| seat.drive != Some(slot.drive))

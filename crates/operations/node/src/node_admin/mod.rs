@@ -61,7 +61,7 @@ impl NodeAdmin {
         }
     }
 
-    /// The set of a drive, and how many of its drives may fail before writes stop.
+    /// The set of a serving drive, and how many of that set's drives may fail before writes stop.
     async fn spare_of(&self, drive: DriveId) -> Option<(u32, Option<u32>)> {
         let view = self.engine.overview.cluster().await;
         let drive = drive.to_string();

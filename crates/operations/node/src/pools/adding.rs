@@ -117,7 +117,7 @@ impl PoolManager {
     }
 
     /// Adds a pool that was appended to the volumes, once more than half of the nodes list it. The
-    /// first of those nodes adds the pool, and the others make only a dry run.
+    /// first of those nodes adds the pool, and all other nodes make only a dry run.
     pub(super) async fn add_appended(&self, spec: &PoolSpec) -> Result<(), StoreError> {
         let layout = self.read_layout().await?;
         let lists_it = |inventory: &NodeInventory| {
@@ -140,7 +140,8 @@ impl PoolManager {
             )));
         }
         let dry_run = listing.first().copied() != self.nodes.me();
-        // A setting on the old nodes counts too, so that it is never silently overruled.
+        // A parity setting on the existing nodes counts too, so that it is never silently
+        // overruled.
         let old = inventories.into_iter().flatten().filter(|it| lists_it(it).is_some());
         let settings = old.map(|it| it.parity).filter(|it| !it.assignments.is_empty()).collect();
         self.add(

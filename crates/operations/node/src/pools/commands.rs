@@ -133,7 +133,8 @@ impl PoolManager {
         Ok(layout)
     }
 
-    /// Undoes the addition or decommission of the named pool, or else the last command.
+    /// Undoes the addition, widening or decommission of the named pool. Without a name, undoes the
+    /// last command.
     async fn cancel(
         &self,
         name: Option<&str>,

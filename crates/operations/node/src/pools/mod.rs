@@ -127,7 +127,8 @@ impl PoolManager {
     }
 }
 
-/// The pool with this index, or the newest one with exactly the drives that these arguments name.
+/// Finds a pool by `name`, which is either its index or volume arguments. Arguments select the
+/// newest pool that has exactly those drives.
 fn find_pool(layout: &Layout, name: &str) -> Result<usize, StoreError> {
     let by_drives = || {
         let arguments: Vec<_> = name.split_whitespace().map(str::to_owned).collect();

@@ -22,8 +22,9 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
 /// A node has this long to read a new layout. A slower node reads the layout in its next round.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fails unless every remaining node that responds stores `layout` and can unwrap the key ring, and
-/// those nodes have a write quorum of every remaining set.
+/// Checks the nodes that remain after the retirement. Each one that responds and has drives must
+/// have stored `layout`, and must be able to unwrap the key ring. Together, those nodes must have a
+/// write quorum of every remaining set.
 pub(super) async fn check_remaining_nodes(
     manager: &PoolManager,
     layout: &Layout,

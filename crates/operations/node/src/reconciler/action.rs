@@ -260,7 +260,8 @@ impl ObservedState<'_> {
     }
 
     /// Decides about a drive that the cluster has replaced. If it is in the directory where its
-    /// successor was, the directory was restored to a snapshot from before the replacement.
+    /// replacement was last opened, the directory was restored to a snapshot from before the
+    /// replacement.
     fn former_member(&self, path: &str) -> SeatAction {
         let was_here = |drive| {
             let last = self.incarnations.place_of(self.layout, drive);

@@ -321,8 +321,9 @@ impl Reconciler {
 
 /// The status of a directory whose new drive cannot join its set.
 ///
-/// A quorum error quotes the status of every missing drive. It must not become a status itself:
-/// with several blank disks, each status would quote all the others again in every round.
+/// A quorum error quotes the status of every missing drive. That error's text must not become a
+/// drive's status: with several blank disks, each status would quote all the others again in every
+/// round.
 fn replacement_failure(error: &StoreError) -> String {
     match error {
         StoreError::BelowQuorum { set, need, have, .. } => format!(

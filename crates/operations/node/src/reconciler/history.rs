@@ -50,14 +50,15 @@ pub struct History {
     pub(crate) written: Option<Layout>,
     /// The quarantine's count of changes when it was last saved; `None` until it is loaded.
     pub(crate) saved_quarantine: Option<u64>,
-    /// Why the open counts could not be saved the last time.
+    /// The error of the last attempt to save the open counts, if it failed.
     pub(crate) unsaved_counts: Option<String>,
     /// The number of *deletable* pools in the layout: those that are retired and empty, and have
     /// left their disks to another pool.
     pub(crate) deletable_pools: usize,
-    /// The time at which to close the drives of the pool that became deletable last.
+    /// The time at which to close the drives of the pool that most recently became deletable.
     pub(crate) close_at: Option<Instant>,
-    /// Why the files of a deletable pool's drive could not be deleted the last time.
+    /// Why the last round did not delete the files of a deletable pool's drive: the deletion
+    /// failed, or the files may still be needed.
     pub(crate) undeleted: Option<String>,
     /// Whether the sets' membership registers have been read since the cluster became ready.
     pub(crate) has_learnt: bool,

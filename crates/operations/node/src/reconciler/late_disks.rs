@@ -28,8 +28,9 @@ pub fn covered(storage: &dyn Storage, were: BTreeMap<String, DiskLocation>) -> B
     were.into_iter().filter(is_covered).map(|(path, _)| path).collect()
 }
 
-/// The cluster that this node must serve instead of the cluster of `layout`. There is one only if
-/// this is a single node, and disks of one other cluster were mounted over all of its drives.
+/// The cluster that this node must serve instead of the cluster of `layout`. The result is `None`
+/// unless this is a single node, and disks of one other cluster were mounted over all of its
+/// drives.
 #[must_use]
 pub fn successor(
     layout: &Layout,

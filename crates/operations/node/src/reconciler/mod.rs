@@ -198,7 +198,8 @@ impl Reconciler {
         seats.filter_map(|seat| Some((seat.drive?, seat.path))).collect()
     }
 
-    /// Tells `directories` where drives were before, which it needs to check empty directories.
+    /// Tells `directories` where drives were before. It needs those locations to tell a wiped drive
+    /// from a missing disk.
     fn remember_locations(&mut self, layout: &Layout) {
         let serving = self.serving().into_iter().map(|(_, path)| path);
         self.history.served.extend(serving);

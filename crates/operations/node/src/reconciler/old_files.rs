@@ -2,7 +2,8 @@
 //! needs their space (INV-MEMBER-10).
 //!
 //! The files stay in the drive's subdirectory `aside` while the disk has at least as much free
-//! space as they take. They always stay if their set may not know all the keys in them.
+//! space as they take. They always stay if they may contain keys that the set has since lost,
+//! because a check of the set's objects would not cover those keys.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,7 +31,8 @@ pub struct OldFiles {
     directories: Arc<DriveDirectories>,
     drives: NodeHandle,
     engine: Arc<Engine>,
-    /// How far the objects of each set were read, while its old files wait to be deleted.
+    /// Before old files are deleted, all objects of their set are checked to be readable. This is
+    /// how far that check has got in each set.
     positions: BTreeMap<SetIndex, Bytes>,
     /// The duration of the last round if it failed, otherwise zero. The worker pauses this long,
     /// within `PAUSE` and `PAUSE_MAX`, before it repeats a failed check.

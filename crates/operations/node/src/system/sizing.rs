@@ -111,8 +111,9 @@ pub struct Sizes {
     pub drives: Vec<DriveSizes>,
 }
 
-/// The units in which bodies cross connections. Larger ones save system calls, copies and wake-ups,
-/// but every stream and every client that pauses holds some of them.
+/// The units in which bodies cross connections. Larger units save system calls, copies and
+/// wake-ups. They cost memory, because every stream and every paused client holds a few buffers of
+/// these sizes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransferSizes {
     /// One read of a shard, one frame between nodes, and one write to a client.
@@ -160,8 +161,8 @@ impl TransferSizes {
         if connections > self.large_connections {
             return self;
         }
-        // A frame is half of an upload's HTTP/2 flow-control window, so that the next one is sent
-        // while it is read.
+        // A frame is half of an upload's HTTP/2 flow-control window, so that the client can send
+        // the next frame while this node reads the current one.
         let frame_bytes = UPLOAD_WINDOW_BYTES / 2;
         Self { body_read_bytes: 512 << 10, frame_bytes, tls_read_bytes: 256 << 10, ..self }
     }
@@ -224,12 +225,14 @@ impl Sizes {
             peer_streams: (machine.memory_bytes / (16 * MIB)).clamp(1_024, 65_536) as usize,
             // The minimum holds ten of the longest XML documents.
             held_bytes: parts(2).clamp(80 * MIB, GIB),
-            // Each register waits for several syncs in a row, and concurrent registers share them.
+            // Each register waits for several syncs in a row, and registers that are rebuilt
+            // concurrently share those syncs.
             rebuilt_at_once: (8 * machine.processors).clamp(16, 512),
             // A few concurrent requests of half a megabyte keep a device busy. A fast device needs
             // a few more.
             io_threads: (machine.processors / count).clamp(4, 16),
-            // Beyond half of the processors, threads cost more in wake-ups than they gain.
+            // With more threads than half the number of processors, the threads cost more in
+            // wake-ups than they gain.
             arbiters: (machine.processors / 2).clamp(count.div_ceil(4), count),
             drives: machine.drives.iter().map(drive).collect(),
             machine,

@@ -21,8 +21,9 @@ const ENDS_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Mark {
     pub progress: DriveProgress,
-    /// The wall-clock time at which the mark was published. It distinguishes the mark from one with
-    /// the same numbers after a rollback, and never decreases within an opening.
+    /// The wall-clock time at which the mark was published. After a rollback, a drive can reach the
+    /// same open count and batch again, and only this time distinguishes the two marks. It never
+    /// decreases within an opening.
     pub wall_micros: u64,
 }
 

@@ -244,8 +244,9 @@ impl ProgressWitness for ProgressWatch {
     }
 }
 
-/// The progress of the cluster's drives, according to the open counts and marks on one drive.
-/// Each has the time of its mark in microseconds since the Unix epoch, or 0.
+/// The progress of the cluster's drives, according to the open counts and marks on one drive. The
+/// third field is the time of the mark in microseconds since the Unix epoch, or 0 for an entry that
+/// comes from an open count.
 pub fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress, u64)> {
     let opened = incarnations::open_counts(disk).into_iter();
     let opened =
