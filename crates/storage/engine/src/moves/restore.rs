@@ -1,6 +1,6 @@
-//! Keeps a restored cluster from replicating until an operator says that it has replaced its
-//! original (INV-BACKUP-4). A restore drill would otherwise send old objects and its own deletes to
-//! the original's destinations.
+//! Keeps a restored cluster from replicating until an operator confirms that the restored cluster
+//! has replaced the original one (INV-BACKUP-4). A restore drill would otherwise send old objects
+//! and its own deletes to the original's destinations.
 //!
 //! The layout counts *separations*: the times that the cluster was separated from a possible
 //! original, by a restore or by a change of all its addresses.
@@ -82,8 +82,8 @@ impl RestoreState<'_> {
         self.edit_restore(&edit).await.map(drop)
     }
 
-    /// Why this process must not replicate. `is_accepting` says that `adminctl drive accept` has
-    /// begun here and has not finished.
+    /// The reason why this process must not replicate, or `None` if it may. `is_accepting` says
+    /// that `adminctl drive accept` has begun here and has not finished.
     pub(crate) async fn replication_pause(
         &self,
         is_accepting: bool,

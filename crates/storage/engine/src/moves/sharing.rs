@@ -34,8 +34,8 @@ const REGISTER_BYTES: u64 = 32 << 10;
 /// shared.
 const ONE_NODE_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// A window with less work than this many of the smallest tasks is not shared. It would be done
-/// before another node noticed it.
+/// A window is shared only if it has enough work for this many tasks of the smallest size. A
+/// smaller window would be copied before another node noticed its tasks.
 const TASKS_MIN: u64 = 8;
 
 /// A window is split into about this many tasks for each node, so that fast nodes can take more

@@ -36,8 +36,8 @@ pub(crate) async fn measure(moves: &Moves) {
     moves.is_urgent.store(is_urgent, Relaxed);
 }
 
-/// Whether the goal gives the set's pool a smaller share than any one of the earlier maps does,
-/// starting with the map `since`.
+/// Whether keys move out of the set's pool: at least one map from `since` on gives the pool a
+/// larger share than the newest map does.
 fn loses_keys(layout: &Layout, set: &Set, since: u32) -> bool {
     let Some(pool) = layout.pool_of(set.index()) else { return false };
     let share = |map| layout.map(MapId(map)).map_or(0.0, |map| map.share(pool));

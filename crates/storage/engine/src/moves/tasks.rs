@@ -70,7 +70,7 @@ impl CopyTask {
         self.write(moves, Some(self), |stored| stored.is_none_or(|it| it.mover != self.mover)).await
     }
 
-    /// Stores `next` if the document is still this one, and returns whether it was.
+    /// Stores `next` if the stored document still equals `self`. Returns whether `next` was stored.
     pub(super) async fn replace(&self, moves: &Moves, next: &Self) -> Result<bool, StoreError> {
         self.write(moves, Some(next), |stored| stored == Some(self)).await
     }

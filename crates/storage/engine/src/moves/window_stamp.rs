@@ -19,8 +19,8 @@ use crate::bucket::install;
 
 use super::{Moves, subject::MoveSubject};
 
-/// How often the record is read to notice a changed window. During a long copy or a pause, no
-/// request is sent whose refusal would show the change.
+/// How often the record is read to notice a changed window. Drives normally show a change by
+/// refusing a request, but no request is sent during a long copy or a pause.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 
 /// The most attempts of a write that fails while the epoch changes. The new epoch may not be the
@@ -64,7 +64,8 @@ impl<'a> WindowStamp<'a> {
         self.install_stamp(self.stamp()).await
     }
 
-    /// Runs `request`, and again if drives refused it only because the settings have changed.
+    /// Runs `request`. Retries it under the new stamp if drives refused it only because the
+    /// bucket's settings have changed.
     pub(super) async fn run<T, F>(
         &self,
         request: impl Fn(BucketStamp) -> F,

@@ -181,8 +181,8 @@ fn matches(found: &FrozenPart, named: &CompletedPart) -> bool {
     part.etag == named.etag && named.checksum.as_ref().is_none_or(confirms)
 }
 
-/// Checks that the declared checksum has the upload's algorithm and type. Any other could not be
-/// compared.
+/// Checks that the declared checksum has the upload's algorithm and type. A checksum of another
+/// kind could not be compared with the computed one.
 fn check_kind(upload: &UploadRecord, announced: &AnnouncedObject) -> Result<(), StoreError> {
     let mismatch = |expected: &str, actual: &str| {
         let message =

@@ -228,8 +228,8 @@ pub(crate) async fn uploads_with_parts(
     let mut walk = UploadWalk::new(set, stamp, Keyspace::Part, name(0), end);
     let mut found = Vec::new();
     while let Some(uploads) = walk.next_page().await? {
-        // Keep the caller's stamp. Under a newer one that the listing has met, this set may not own
-        // the key.
+        // Keep the caller's stamp. The scan may have continued under a newer stamp, under which
+        // this set may not own the key.
         found.extend(uploads.into_iter().map(|at| UploadLocator { stamp, ..at }));
     }
     Ok(found)
@@ -287,7 +287,8 @@ struct UploadCleanup {
     uploads: Weak<Uploads>,
     node: NodeIndex,
     schedule: SweepSchedule,
-    /// The result of the last sweep, which the worker also reports in rounds without one.
+    /// The result of the last sweep, which the worker also reports in rounds in which no sweep is
+    /// due.
     last_sweep: Result<bool, StoreError>,
 }
 
@@ -416,8 +417,8 @@ impl Uploads {
             return Ok(true);
         }
         let at = &self.locate(&live, &found.key, found.upload).await?;
-        // If another set owns the key, these registers are copies that a move between pools has
-        // made and removes itself.
+        // If another set owns the key, these registers belong to a move between pools, and the move
+        // removes them.
         if at.set != found.set {
             return Ok(true);
         }

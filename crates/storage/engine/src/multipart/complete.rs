@@ -153,7 +153,7 @@ impl Uploads {
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
         // Only `finishes_earlier_decision` steps follow newer stamps. Other steps must not, because
         // under a newer stamp the key may be in another set, or a move may be handing it over to
-        // one.
+        // another set.
         let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();
@@ -241,8 +241,8 @@ impl Uploads {
         Ok(live_meta(written.as_ref())?.map(|meta| without_parts(version, meta)))
     }
 
-    /// Applies `transition` to the upload's register with a conditional write, if its phase allows
-    /// that.
+    /// Applies `transition` to the upload's register with a conditional write, if the upload's
+    /// phase allows the transition.
     pub(crate) async fn change_status(
         &self,
         at: &UploadLocator,
@@ -320,7 +320,8 @@ impl Uploads {
         }
     }
 
-    /// Gives a new object its time and lock, and reserves its share of the quota.
+    /// Gives a new object its time and lock. Also reserves its share of the quota, unless the
+    /// object is a replica.
     async fn finish_record(
         &self,
         live: &LiveBucket,

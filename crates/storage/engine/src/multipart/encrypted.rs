@@ -104,7 +104,7 @@ fn assemble_with(
     Ok(made)
 }
 
-/// Decrypts the checksum in a completion's response, also in a response that was stored for
+/// Decrypts the checksum in a completion's response, which may be a response that was stored for
 /// retries. Without the customer's key, the response for an SSE-C upload has no checksum.
 pub(super) async fn reveal_answer(
     keys: &KeyRing,

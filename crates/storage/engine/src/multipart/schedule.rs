@@ -13,8 +13,9 @@ pub(super) const TICK: Duration = Duration::from_secs(10);
 /// Ticks in an hour.
 const HOUR: u64 = 360;
 
-/// Catching up ends when the pause has doubled beyond this many ticks. It needs a limit, because
-/// unfinished uploads keep their parts, so a sweep may never find that none are left.
+/// A node that catches up doubles the pause after each sweep. It stops when a sweep leaves no
+/// parts, or when the pause exceeds this many ticks. The limit is needed because unfinished uploads
+/// keep their parts, so some parts may always be left.
 const PAUSE_MAX: u64 = 64;
 
 /// What a sweep covers.

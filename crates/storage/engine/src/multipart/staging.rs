@@ -17,8 +17,9 @@ use crate::set::{scan::OpenEntryPolicy, sets::Sets};
 
 use super::parts::UploadParts;
 
-/// The upper 48 bits of the upload ID of staged parts. In a client's upload ID these bits are part
-/// of the time, and in one that a move between pools uses they are part of a hash.
+/// The upper 48 bits of the upload ID of staged parts. Other upload IDs practically never have this
+/// value there. A client's upload ID has a time in these bits, and the IDs that moves between pools
+/// use are hashes.
 const MARK: u128 = 0xffff_7374_6167;
 
 /// Sweeps leave staged parts alone for this long, which is enough for 5 GiB at 2 MB/s.

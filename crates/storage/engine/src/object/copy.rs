@@ -58,7 +58,8 @@ impl Copies {
         let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
         let attributes = target_attributes(&copy, &meta)?;
-        // A copy that replaces its source must not undo a write that came in between.
+        // An encrypted copy onto the same key must not undo a write that came after the source was
+        // read. The same applies if only the source is encrypted.
         let is_encrypted = meta.encryption.is_some() || copy.encryption.is_some();
         let replaces_source = onto_itself && copy.source.version.is_none() && is_encrypted;
         let mut conditions = copy.conditions;
@@ -149,7 +150,7 @@ impl Copies {
     }
 
     /// Opens the source of a copy, if the copy-source conditions and the caller's permissions allow
-    /// it. All bytes are from one version, even if that is overwritten meanwhile.
+    /// it. All bytes are from one version, even if the version is overwritten meanwhile.
     async fn read_source(&self, source: &GetObject) -> Result<ObjectRead, StoreError> {
         let read = |bucket| self.objects.get_under(bucket, source);
         let buckets = &self.objects.buckets;

@@ -4,9 +4,10 @@
 //! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents
 //! like objects. The first node that reads such a document rewrites it in the background.
 //!
-//! The only drive of a set stores the entries of documents twice, but shards only once. In such a
-//! set, the content is therefore *embedded* in the entry's metadata. Larger sets do not do that,
-//! because every check for a change would send the content over the network.
+//! If a set has only one drive, that drive stores the entries of documents twice, but shards only
+//! once. In such a set, the content is therefore *embedded* in the entry's metadata if it fits, so
+//! that it has two copies. Larger sets do not embed it, because every check for a change would send
+//! the content over the network.
 
 use std::{
     collections::{BTreeSet, HashMap},

@@ -24,7 +24,7 @@ const PARTS_MIN: usize = 4;
 /// The memory of one part in all lists of a [`CachedObject`], without its strings.
 const PART_BYTES: usize = 256;
 
-/// The cache gets this fraction of the memory for bodies: 300,000 parts on a node with 16 GiB.
+/// The cache's size is the memory for bodies divided by this: 300,000 parts on a node with 16 GiB.
 const BODY_MEMORY_DIVISOR: usize = 32;
 
 /// The cache is split only into partitions of at least this size, which is enough for several
@@ -66,8 +66,8 @@ impl EntryCache {
         self.partition(query).0.read().get(&key).cloned()
     }
 
-    /// The record of the live object that a query has found. If `cached` is not that object's
-    /// entry, it is cleared, and then set to the found entry if that has enough parts to be cached.
+    /// The record of the live object that a query has found. Afterwards, `cached` is the cache's
+    /// entry for the found object, or `None` if the object has too few parts to be cached.
     pub(super) fn record_of(
         &self,
         query: &ReadQuery,

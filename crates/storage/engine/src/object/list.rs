@@ -59,8 +59,9 @@ impl Lists {
             let is_object = candidate.entry.kind == EntryKind::Put;
             is_object.then(|| listed_object(key, candidate, list.with_attributes)).transpose()
         };
-        // Below this level, drives of an older release may return the keys with delete markers that
-        // other drives skip, and each such key would cost a read of its own.
+        // Below this level, some drives may run an older release, which cannot skip keys with
+        // delete markers. If only the other drives skipped them, each such key would cost a read of
+        // its own.
         let can_skip = self.buckets.sets.level() >= ClusterLevel::INTEGRITY;
         let fetch = |set, live: &LiveBucket, fetch| {
             let skip_markers = can_skip && live.settings.versioning() != Versioning::Unversioned;

@@ -331,7 +331,7 @@ impl<T> Merger<T> {
         let missing = self.query.limit - self.emitted() + 1;
         // The number of a page's names in one set deviates from the average by about its square
         // root, so a margin of three times that avoids nearly all second rounds. No set has to
-        // supply more than `missing` names, so the margin beyond that is capped at an eighth.
+        // supply more than `missing` names, so the limit is capped at `missing` plus an eighth.
         let share = missing.div_ceil(self.sources.len().max(1));
         let most =
             if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };

@@ -105,10 +105,10 @@ impl ReplicaRemoval<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Queues a version for replication after its lock has refused a replica delete. By deleting
-    /// the version, the other site has discarded its own changes to it. That site may also have
-    /// received the version again before those changes arrived here, so it needs the version's
-    /// current state.
+    /// Queues a version for replication back to the other site, after the version's lock has
+    /// refused that site's delete. The other site lost its own changes to the version when it
+    /// deleted its copy. It may have received the version again since, but from before those
+    /// changes arrived here. It therefore needs the version's current state in any case.
     async fn send_back(&self, live: LiveBucket) -> Result<(), StoreError> {
         if live.settings.get(REPLICATION).is_none() {
             return Ok(());
@@ -196,7 +196,8 @@ impl ReplicaRemoval<'_> {
         }
     }
 
-    /// The revision that gives a protected version the sender's lock, if that is newer.
+    /// The revision that gives a protected version the sender's lock, if the sender's lock is
+    /// newer.
     fn newer_lock(&self, meta: &ObjectMeta) -> Option<Box<Replica>> {
         let matters = meta.lock.protects() && !planted(Bug::ReplicaDeleteKeepsLock);
         let sent = self.replica.state.as_ref().filter(|_| matters)?;

@@ -4,11 +4,13 @@
 //! entry refers to them (INV-REF-1). A drive that lacks the bytes stores the entry with its shard
 //! marked as missing, and is healed (INV-REF-2). The bytes are stored again in three cases:
 //!
-//! - The body is small enough to be stored inside its entry, where a read finds it in one round.
-//!   If it is unreadable, the entry refers to it instead, so that a legal hold can be lifted.
+//! - The body is small enough to be stored inside its entry, where a read finds it in one round. If
+//!   such a body is unreadable, a revision refers to the old bytes instead, so that a legal hold
+//!   can still be lifted.
 //! - A copy onto itself needs a new ETag or checksum.
-//! - Some drive lacks bytes and would not notice that. This is possible if the cluster is at its
-//!   first level, or if the write is a copy onto itself, which takes a new order.
+//! - Some drive lacks the bytes, and would accept the new entry without marking its shard as
+//!   missing. This is possible if the cluster is at its first level, or if the write is a copy onto
+//!   itself, which takes a new order.
 
 use std::future::ready;
 
@@ -216,8 +218,9 @@ impl MetadataRewrite<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Whether the cluster level guarantees that drives notice missing bytes of a revision. A
-    /// version ID other than `null` proves that level, even if this node has not yet seen it.
+    /// Whether the cluster level guarantees that drives notice missing bytes of a revision. Version
+    /// IDs other than `null` exist only from that level on, so such an ID proves the level even if
+    /// this node has not yet read it.
     fn has_level(&self, version: VersionId) -> bool {
         !version.is_null() || self.objects.sets.level() >= ClusterLevel::VERSIONS
     }
@@ -355,8 +358,8 @@ async fn is_everywhere(part: StoredBody) -> bool {
     answers.len() == usize::from(drives.n()) && answers.iter().all(is_there)
 }
 
-/// The error for an object that some drive lacks shards of, and that is too large to be stored
-/// again as one body.
+/// The error for an object that must be stored again because some drive lacks its shards, but is
+/// too large for one body.
 fn too_large(set: &Set) -> StoreError {
     let (need, down) = (set.drives.n(), set.drives.health.down_count());
     let detail = "the metadata of an object larger than 5 GiB can only be changed while all its \

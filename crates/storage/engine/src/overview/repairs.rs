@@ -1,9 +1,9 @@
 //! The repairs that should finish before a node stops.
 //!
-//! An object that a drive has missed can become unreadable when another node stops. Waiting helps
-//! only while the drive's *backlog*, the number of repairs that it needs, shrinks, so a backlog
-//! counts as stalled unless it reaches a new minimum within [`STALL_TIME`]. The wait therefore ends
-//! even if some repairs always fail, or clients keep causing new ones.
+//! An object that a drive has missed can become unreadable when another node stops. A drive's
+//! *backlog* is the number of repairs that it needs. Waiting helps only while the backlog shrinks,
+//! so a backlog counts as stalled unless it reaches a new minimum within [`STALL_TIME`]. The wait
+//! therefore ends even if some repairs always fail, or clients keep causing new ones.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -60,7 +60,7 @@ pub(super) struct RepairWatch {
     /// The trend of each backlog. The key is the drive and its open count, because a restart causes
     /// a new backlog.
     trends: BTreeMap<(DriveId, u64), Trend>,
-    /// The last count of each set, with the slot of each drive.
+    /// The backlogs that were last counted in each set, each with the slot of its drive.
     cached: BTreeMap<SetIndex, Vec<(usize, PendingRepairs)>>,
     cached_until: Option<Instant>,
 }

@@ -139,7 +139,8 @@ impl IndexMerge {
         self.sources.iter().filter(|it| it.failed.is_some() || !it.gaps.is_empty()).count() as u8
     }
 
-    /// The reason why the index of `slot` says nothing about a register, or `None` if it covers it.
+    /// The reason why the index of `slot` says nothing about a register, or `None` if the index
+    /// covers the register.
     pub(crate) fn why_not_covered(&self, slot: usize, compared: &ComparedRegister) -> Option<&str> {
         let register = compared.key.encode_register(compared.version);
         self.sources[slot].why_not_covered(&register)

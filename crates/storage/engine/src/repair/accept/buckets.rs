@@ -113,7 +113,7 @@ async fn catch_up(sets: &Sets, name: &str, stamp: BucketStamp) -> Result<bool, S
     sets.update_registry(&key, decide).await
 }
 
-/// Creates a record for a bucket that has lost its own, and returns the new name.
+/// Creates a record for a bucket whose record is lost, and returns the bucket's new name.
 async fn register(
     sets: &Sets,
     buckets: &Buckets,

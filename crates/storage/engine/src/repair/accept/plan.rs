@@ -35,7 +35,7 @@ pub(super) struct Planner<'a> {
 struct SetSurvey {
     /// The drives that are closed because they have lost writes.
     refused: Vec<InspectedDrive>,
-    /// The keys that the only drive of a set gives up with its corrupt ranges.
+    /// In a set of one drive: the keys that are lost if the drive's corrupt ranges are given up.
     lost_keys: Vec<LossView>,
     empty: HolderMask,
     /// The nodes and paths of the drives that are out of service for another reason.
@@ -91,8 +91,9 @@ impl Planner<'_> {
         let mut drives = survey.refused;
         let changes: BTreeSet<_> =
             drives.iter_mut().flat_map(|drive| std::mem::take(&mut drive.changes)).collect();
-        // If any drive of the set still responds, it has these changes, so they are left out here.
-        // The steps that reconcile the drives report what is really lost.
+        // `changes` are the writes that the closed drives have lost. If any drive of the set still
+        // responds, it may have those writes, so they are left out here. The steps that reconcile
+        // the drives report what is really lost.
         let changes = changes.into_iter().filter(|_| ranges.is_empty());
         let lost_keys = survey.lost_keys.into_iter().filter(|_| !lost.is_empty());
         let lost_keys: BTreeSet<_> = lost_keys.map(|it| it.named(&names)).collect();

@@ -25,7 +25,8 @@ use crate::{
     set::{census::Census, owed::ensure_event},
 };
 
-/// Attempts for one register. The first is often refused by the floors of reopened drives.
+/// The most retries after failed attempts for one register. The first attempt is often refused by
+/// the floors of reopened drives.
 const ATTEMPTS: u32 = 8;
 
 /// The drives may also disagree about the buckets' stamps, so requests carry this placeholder,
@@ -55,7 +56,8 @@ struct RegisterWork {
 }
 
 impl Reconciliation<'_> {
-    /// Whether all drives have the same settled entry, and enough shards of it.
+    /// Whether all drives have the same settled entry, and enough shards of it. New drives may lack
+    /// the register.
     pub(super) fn is_agreed(&self, compared: &ComparedRegister) -> bool {
         let heads = || compared.held.iter().filter_map(|(_, entries)| entries.first());
         let operation = heads().next().map(|head| head.operation);
@@ -224,8 +226,8 @@ impl Reconciliation<'_> {
         (chosen, loss)
     }
 
-    /// Whether a write quorum once had an entry's shards. If so, the remaining shards are kept, and
-    /// the entry is left to the quarantine (INV-ROT-1).
+    /// Whether a write quorum once had an entry's shards. If so, and the register has no intact
+    /// value, the remaining shards are kept, and the entry is left to the quarantine (INV-ROT-1).
     fn is_corrupt(&self, views: &[(usize, KeyView)], candidate: &Candidate) -> bool {
         let write_quorum = self.all.set.quorum().write();
         let registers = views.iter().filter_map(|(_, it)| it.registers.get(&candidate.version));
