@@ -34,7 +34,7 @@ impl Json {
     }
 
     /// The value without the differences that clients introduce when they rewrite a policy: the
-    /// order of lists, lists of one item, and empty IDs.
+    /// order of lists, duplicate items, lists of one item, and empty IDs.
     pub(crate) fn normalized(self) -> Self {
         match self {
             Self::List(items) => {

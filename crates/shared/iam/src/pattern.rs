@@ -75,7 +75,8 @@ impl Pattern {
         pattern
     }
 
-    /// Whether the pattern matches `text`. A variable without a value matches nothing.
+    /// Whether the pattern matches `text`. A variable without a value matches nothing. If the meter
+    /// runs out of steps, this returns `true` to end the search, and the request is denied.
     pub fn covers(&self, text: &str, context: PolicyContext<'_>) -> bool {
         let meter = context.meter;
         if !self.has_variables {
@@ -164,7 +165,8 @@ impl Pattern {
     }
 
     /// The pattern with values in place of its variables. `None` if a variable has no value, or if
-    /// the values alone have more than `bytes_max` bytes, so that no such text can match.
+    /// the values alone have more than `bytes_max` bytes, so that no text of that length can match.
+    /// It is also `None` if the meter runs out of steps.
     fn filled(&self, context: PolicyContext<'_>, bytes_max: usize) -> Option<Cow<'_, Self>> {
         if !self.has_variables {
             return Some(Cow::Borrowed(self));

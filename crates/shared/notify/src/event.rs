@@ -81,7 +81,8 @@ pub struct ObjectEvent {
     pub key: String,
     /// The version; empty in an unversioned bucket.
     pub version_id: String,
-    /// Orders the writes of one key. In events that were not stored, it is only a time.
+    /// Orders the writes of one key. For an event that is not stored in the feed, it is derived
+    /// from a timestamp alone.
     pub sequencer: String,
     /// The object's size.
     pub size: u64,

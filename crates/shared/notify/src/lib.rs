@@ -1,7 +1,7 @@
 //! Bucket notifications: rules, the JSON of events, and the targets that receive them.
 //!
-//! Owns every connection to a webhook, Kafka or NATS. Never stores or retries an event, which is
-//! the job of the engine's feed.
+//! Owns every connection to a webhook, Kafka or NATS. A client may send an event again on a new
+//! connection, but storing events and retrying failed deliveries is the job of the engine's feed.
 //!
 //! | module | holds |
 //! |---|---|

@@ -25,13 +25,15 @@ use crate::{
     webhook::WebhookClient,
 };
 
-/// Events about reads that may wait for one target. More are discarded.
+/// The most *unstored* events that may wait for one target. More are discarded. Unstored events,
+/// such as those about reads, bypass the feed and wait only in memory.
 const UNSTORED_MAX: usize = 1024;
 
-/// How many of them are sent at a time, which leaves most connections to stored events.
+/// How many unstored events are sent at a time, which leaves most connections to stored events.
 const UNSTORED_SENDS_MAX: usize = 6;
 
-/// An error is reported for this long. Another node may have delivered the events since.
+/// An error is reported only for this long after the last attempt, because another node may have
+/// delivered the events since then.
 const ERROR_MICROS: u64 = 30_000_000;
 
 /// What all targets of a node share.
@@ -125,7 +127,8 @@ impl EventTarget {
         view
     }
 
-    /// Tries once to deliver events, and returns for each whether the target has it.
+    /// Tries once to deliver events, and returns for each whether the target has it. If there is no
+    /// client or no JetStream connection, the result is a single `false`.
     #[dyn_async]
     pub async fn deliver(&self, events: &[ObjectEvent]) -> Vec<bool> {
         let results = self.send(events).await;
@@ -165,7 +168,8 @@ impl EventTarget {
         });
     }
 
-    /// The result of each event; `None` for those that were not tried.
+    /// The result of each event; `None` for those that were not tried. If there is no client or no
+    /// JetStream connection, the result is a single error.
     async fn send(&self, events: &[ObjectEvent]) -> Vec<Option<DeliveryResult>> {
         let outgoing = |event: &ObjectEvent| OutgoingEvent {
             path: event.path(),

@@ -90,8 +90,7 @@ impl Connector {
 
     /// The permitted addresses of a host.
     ///
-    /// # Errors
-    /// Why there is none.
+    /// # Errors When the lookup fails, or the guard refuses every address.
     pub async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
         self.permitted(self.look_up(host, port).await?, false)
     }
@@ -237,8 +236,7 @@ async fn open_tunnel(
 
 /// Gives an attempt a time limit.
 ///
-/// # Errors
-/// That of the attempt, or that the time has passed.
+/// # Errors The attempt's own error, or a timeout message.
 pub async fn within<T>(
     limit: Duration,
     attempt: impl Future<Output = Result<T, String>>,

@@ -16,7 +16,7 @@ const FORBIDDEN_NAMES: &str = "metadata metadata.goog metadata.google.internal \
 /// Decides which addresses a node may connect to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OutboundGuard {
-    /// If there are any, an address must be in one of them.
+    /// The allow list. Unless it is empty, an address must be in one of these networks.
     allowed: Vec<IpNetwork>,
 }
 

@@ -18,8 +18,9 @@ pub(crate) struct MinioRule {
     pub needs_own_action: bool,
 }
 
-/// Actions that only one operation needs. An Allow of the general action covers the operation, and
-/// a Deny that names the specific one blocks it, in both dialects (AWS's rules and MinIO's).
+/// Operations that have a specific action, in addition to the general action that the request is
+/// checked for. An Allow of the general action covers the operation, and a Deny that names the
+/// specific one blocks it, in both dialects (AWS's rules and MinIO's).
 const SPECIFIC: [(&str, &str); 5] = [
     ("HeadBucket", "s3:HeadBucket"),
     ("DeleteBucketCors", "s3:DeleteBucketCors"),
@@ -56,7 +57,8 @@ pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> 
         "s3:DeleteObjectVersionTagging" => ("s3:DeleteObjectTagging", false),
         "s3:ListBucket" if operation == "HeadBucket" => ("s3:ListBucket", true),
         "s3:PutBucketCORS" if operation == "DeleteBucketCors" => ("s3:DeleteBucketCors", false),
-        // Tags and `If-Match` of a write, and the tags that a copy takes along, need nothing more.
+        // MinIO requires no extra permission for the tags or the `If-Match` header of a write, or
+        // for copying an object's tags.
         "s3:PutObjectTagging" if writes_object(operation) => ("s3:PutObject", true),
         "s3:GetObjectTagging" if operation == "CopyObject" => ("s3:GetObject", true),
         "s3:GetObject" if is_upload => ("s3:PutObject", true),

@@ -153,9 +153,9 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
 
 /// Rejects actions that fit none of the statement's resources.
 ///
-/// A bucket policy must not apply a bucket action to objects only. Applying an object action to the
-/// bucket only allows nothing, but is accepted because the tests of S3 clients rely on it. In an
-/// identity policy, one action that fits is enough, as in IAM.
+/// A bucket policy must not apply a bucket action to objects only. The reverse mistake, an object
+/// action whose only resource is the bucket, allows nothing. It is accepted because the tests of S3
+/// clients rely on it. In an identity policy, one action that fits is enough, as in IAM.
 fn check_fit(
     kind: PolicyKind<'_>,
     action: &Element,

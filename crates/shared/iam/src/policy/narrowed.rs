@@ -73,7 +73,8 @@ impl<'a> NarrowingSearch<'a> {
         self.policy.statements.iter().filter(|statement| !statement.denies)
     }
 
-    /// The resource patterns of the Allow statements. Each serves as a sample of what it matches.
+    /// The resource patterns of the Allow statements. The text of each pattern is used as an
+    /// example of a resource that the pattern matches.
     fn resources(self) -> impl Iterator<Item = (&'a Statement, String)> {
         let patterns = self.allowing().flat_map(|it| it.targets.resources().map(move |p| (it, p)));
         patterns.filter_map(move |(statement, pattern)| {
@@ -100,7 +101,7 @@ fn query<'a>(action: &'a str, resource: &'a str) -> PermissionQuery<'a> {
     PermissionQuery { principal: Principal::User(""), action, resource, facts: &Placeholders }
 }
 
-/// Advice on a condition whose key has a wrong value in MinIO.
+/// Advice on a condition that is stricter here, because MinIO gives its key a wrong value.
 fn stricter_condition(statement: &Statement) -> Option<String> {
     let uploads = statement.targets.has_action(actions::find("s3:PutObject")?);
     let advice = statement.conditions.iter().find_map(|condition| match &condition.values {

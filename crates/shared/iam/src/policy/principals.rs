@@ -2,8 +2,8 @@
 //!
 //! The account field of a user's ARN is ignored: `arn:aws:iam:::user/NAME` and
 //! `arn:aws:iam::123456789012:user/NAME` are the same user. An account without a name
-//! (`arn:aws:iam:::root`, or any number) is the cluster. A Deny for it applies to all users, while
-//! an Allow for it grants users nothing: as at AWS, their own policies decide.
+//! (`arn:aws:iam:::root`, or any 12-digit number) is the cluster. A Deny for it applies to all
+//! users, while an Allow for it grants users nothing: as at AWS, their own policies decide.
 //!
 //! Each user is also an account of their own, which GetCallerIdentity reports. So
 //! `arn:aws:iam::NAME:root` is the user NAME.

@@ -2,7 +2,8 @@
 //!
 //! S3 User Guide, "The meaning of public": a policy counts as public unless every Allow is
 //! restricted. An Allow is restricted if it names fixed principals, or if a condition requires
-//! fixed values (without wildcards or variables) for a key that a client cannot choose freely.
+//! fixed values (without wildcards or variables) for a key in `OWNED`, or a small network for
+//! `aws:SourceIp`.
 
 use super::statement::Statement;
 use crate::condition::{Condition, ConditionValues, IpNetwork, SetQualifier};

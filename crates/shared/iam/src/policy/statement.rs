@@ -130,7 +130,8 @@ impl Statement {
             // MinIO consults a bucket's policy for anonymous requests only.
             Some(_) if context.dialect == Dialect::Minio && !is_anonymous => false,
             Some(principals) => principals.cover(context, self.denies),
-            // Anonymous clients have no identity policies, and a bucket policy must name them.
+            // An Allow without principals never applies to anonymous clients. They have no identity
+            // policies, and a bucket policy must name them as a principal.
             None => self.denies || !is_anonymous,
         }
     }

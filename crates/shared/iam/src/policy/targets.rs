@@ -23,7 +23,8 @@ pub(crate) struct ResolvedQuery<'a> {
     pub ask: &'a PermissionQuery<'a>,
     pub action: &'static Action,
     pub meter: &'a StepMeter,
-    /// What patterns are compared with. Only `*` matches the resource of an action that has none.
+    /// The text that resource patterns are compared with. It is empty for an action without a
+    /// resource, so only `*` matches it.
     resource: &'a str,
     /// A narrower name for the same request, such as `s3:HeadBucket`.
     specific: Option<&'static Action>,
@@ -228,7 +229,8 @@ impl Resources {
     }
 
     fn cover(&self, resource: &str, context: PolicyContext<'_>, denies: bool) -> bool {
-        // "All but the user's own directory" allows nothing to a caller who has none.
+        // An Allow with `NotResource` allows nothing if one of its variables has no value.
+        // Otherwise that pattern would exclude nothing, and the caller would get too much.
         let is_clear = |pattern: &Pattern| pattern.has_variable_values(context);
         if self.is_negated && !denies && !self.patterns.iter().all(is_clear) {
             return false;

@@ -85,7 +85,8 @@ impl KafkaConnection {
         response.map_err(|error| format!("{error}; check the sasl settings"))
     }
 
-    /// Sends a batch to each of some partitions, and returns the results in the same order.
+    /// Sends one batch to each partition in `batches`, which maps partitions to indices into
+    /// `events`. Returns one result for each partition, in the order of `batches`.
     pub(super) async fn produce(
         &mut self,
         topic: &str,

@@ -40,7 +40,8 @@ struct KafkaSession {
 struct KafkaBroker {
     host: String,
     port: u16,
-    /// Opened on first use. It has one request in flight, so that a quota's pause holds for all.
+    /// Opened on first use. It has at most one request in flight, so that a pause that the broker
+    /// asks for delays all requests.
     connection: Mutex<Option<KafkaConnection>>,
 }
 
@@ -179,7 +180,8 @@ impl KafkaSession {
             };
             for (batch, result) in batches.into_values().zip(outcomes) {
                 if batch.len() > 1 && matches!(result, Err(DeliveryError::Rejected(_))) {
-                    // The topic has a lower limit, or one event is too large for it.
+                    // The batch exceeds the topic's size limit. Retry with smaller batches, so that
+                    // only an event that is too large by itself is rejected.
                     bytes_max = bytes_max.min(bytes) / 2;
                     queue.extend(batch);
                 } else {

@@ -146,7 +146,8 @@ impl LdapConnection {
                 self.ldap.with_controls(PagedResults { size, cookie: cookie.clone() });
             }
             let (entries, result) = self.query(base, Scope::Subtree, filter, attributes).await?;
-            // OpenLDAP refuses pages above its limit, and may allow none.
+            // OpenLDAP refuses a page size above its limit, and may not allow paging at all. Retry
+            // with smaller pages, and finally without paging.
             if result.rc == ADMIN_LIMIT_EXCEEDED && cookie.is_empty() && size > 0 {
                 size /= 5;
                 continue;

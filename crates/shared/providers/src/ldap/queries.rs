@@ -74,9 +74,9 @@ impl<'a> LdapQueries<'a> {
         Ok(None)
     }
 
-    /// The refreshed record of a user. If a group base DN is missing, the groups below it may have
-    /// Deny policies. The record then stays as it is, or is suspended if anything else about the
-    /// user changed.
+    /// The refreshed record of a user. If a group base DN is missing, the user's groups below it
+    /// are not dropped, because they may have Deny policies. The record then stays as it is, or is
+    /// suspended if anything else about the user changed.
     pub(super) async fn refreshed(
         &mut self,
         dn: &DistinguishedName,

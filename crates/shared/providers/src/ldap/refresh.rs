@@ -113,7 +113,8 @@ async fn refresh(
     let mut queries = client.connect().await?;
     let mut before = users.directory().await.map_err(|error| error.to_string())?;
     if users.has_extended_records() {
-        // Records from a lower cluster level then count as changed, and get their IDs.
+        // Records that were written at a lower cluster level have no entry ID. This makes them
+        // count as changed, so that they are stored again with their IDs.
         Arc::make_mut(&mut before).extend_external();
     }
     let mut found = RefreshFindings::default();
@@ -152,7 +153,7 @@ async fn refresh(
 #[derive(Default)]
 struct RefreshFindings {
     changed: Vec<(String, ExternalUser)>,
-    /// The entries that have another DN, by their former names.
+    /// The users whose entries have moved to another DN, each with the user's former name.
     moved: Vec<(String, LdapUser)>,
 }
 
@@ -187,8 +188,8 @@ impl RefreshFindings {
 }
 
 /// The LDAP users whose records are in use, and those that have an attached policy but no record.
-/// The latter need one before they sign in, so that a later entry with the same DN is recognized as
-/// a different person.
+/// The latter need a record before they sign in, so that a later entry with the same DN is
+/// recognized as a different person.
 fn users_to_refresh(directory: &Directory, now_micros: u64) -> Vec<DistinguishedName> {
     let external = directory.external();
     let in_use = directory.external_in_use(now_micros).into_iter();

@@ -145,7 +145,8 @@ impl Provider {
     }
 
     /// Whether `issuer` is the provider's. `None` while its document has never been fetched, and
-    /// then this starts a fetch without waiting for it.
+    /// then this retries the fetch in the background if the last attempt began at least
+    /// [`PAUSE_MICROS`] ago.
     pub(super) fn has_issuer(self: &Arc<Self>, issuer: &str) -> Option<bool> {
         let memory = self.memory.lock();
         if let Some(published) = &memory.published {

@@ -37,8 +37,8 @@ const FAILURE_KEPT: Duration = Duration::from_secs(1);
 const POLL_MILLIS: Range<u64> = 20..300;
 
 /// If the history cannot be stored for this long, the node uses its own copy, because a cluster
-/// without a write quorum must still decrypt objects. This wait is much longer than the store's
-/// errors last when all nodes start or write at once.
+/// without a write quorum must still decrypt objects. The store also fails briefly when all nodes
+/// start or write at once, and this wait is much longer than such failures.
 const STORE_WAIT: Duration = Duration::from_secs(30);
 
 /// This node's token, and the means to get another one.

@@ -133,7 +133,8 @@ impl VaultClient {
         for _ in 0..=REDIRECTS_MAX {
             let is_configured = request.uri().host() == first.host();
             let http = if is_configured { &self.http } else { &self.guarded_http };
-            // A login that was repeated unnoticed could count twice towards a lockout.
+            // A login gets a new connection, because the HTTP client silently repeats a request
+            // that fails on a reused one. The login could then count twice towards a lockout.
             let http = if is_login { http.unpooled() } else { http.clone() };
             let response = http.send(request.clone()).await.map_err(|error| {
                 let why = format!("cannot reach {server}: {error}");

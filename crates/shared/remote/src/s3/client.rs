@@ -139,7 +139,8 @@ impl PooledClient {
         moved.map_or_else(|| endpoint.clone(), Arc::new)
     }
 
-    /// Stores the bucket's region and returns its endpoint, if that is not the `used` one.
+    /// If a response says that the bucket is in another region, stores that region and returns its
+    /// endpoint. `None` if that endpoint is the same as `used`.
     fn learn_region(
         &self,
         call: &S3Call,
