@@ -23,7 +23,8 @@ pub(crate) struct DestinationMonitor {
     registry: Arc<DestinationRegistry>,
     replicator: Arc<Replicator>,
     clock: Arc<dyn Clock>,
-    /// Empty unless this node is the one that measures.
+    /// The last measurement of each destination. It is empty unless this node measures for the
+    /// cluster.
     measured: Mutex<Vec<DestinationView>>,
 }
 

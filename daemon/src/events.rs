@@ -35,7 +35,7 @@ pub(crate) struct EventMonitor {
 }
 
 impl EventMonitor {
-    /// Starts to deliver events, and to count those that wait.
+    /// Starts delivering events, and counting the events that wait for delivery.
     pub(crate) fn start(
         services: &Arc<Services>,
         feed: &Arc<Feed>,

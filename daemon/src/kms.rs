@@ -22,9 +22,9 @@ const REWRAP_RETRY: Duration = Duration::from_secs(2);
 /// The root keys that the settings name, the preferred one first.
 ///
 /// A generated cluster secret is stored beside the data and would protect nothing, so a node
-/// without a configured secret uses [`LocalRootKey::unprotected`]. Every node has that key, so the
-/// ring can still be opened if a secret is set later. Old keys come after the unprotected key,
-/// because they must never wrap a new ring.
+/// without a configured secret uses [`LocalRootKey::unprotected`]. Every node has the unprotected
+/// key, so the key ring can still be opened if a secret is set later. Old keys come after the
+/// unprotected key, because they must never wrap a new ring.
 ///
 /// # Errors
 /// [`FatalError`] when Vault's CA certificates cannot be read.

@@ -92,8 +92,8 @@ use crate::{
     server::{console::ConsoleListener, listener, router::RequestRouter, tls},
 };
 
-/// How long the drives have to close. Before that, busy connections have [`listener::DRAIN`] to
-/// finish, and idle ones are closed at once.
+/// The time limit for closing the drives at shutdown. Before the drives are closed, busy
+/// connections have [`listener::DRAIN`] to finish, and idle ones are closed at once.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The earliest plausible time, 2025-01-01, in microseconds since the Unix epoch. A clock that
@@ -158,7 +158,7 @@ impl Running {
         self.members.missing(&self.engine)
     }
 
-    /// Follows the stored cluster level. Never returns.
+    /// Keeps this node up to date with the stored cluster level. Never returns.
     async fn follow_level<T>(&self) -> T {
         self.level.follow_until_newest().await;
         std::future::pending().await
@@ -589,7 +589,7 @@ impl Process {
         listener: Listener,
         router: &Arc<RequestRouter>,
     ) -> (JoinHandle<()>, watch::Sender<bool>) {
-        // This is logged late, so that a refused start prints only its cause and fix.
+        // The start is logged only now, so that a refused start prints only its cause and fix.
         let commit = Some(self.config.commit).filter(|commit| !commit.is_empty());
         tracing::info!(commit, "starting holdfastd {}", env!("CARGO_PKG_VERSION"));
         let stop = watch::Sender::new(false);

@@ -120,7 +120,8 @@ impl DiskFile for HangingFile {
     }
 
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
-        // This method must not block, so a hanging or delayed disk reports that it would.
+        // This method must not block, so a hanging or delayed disk returns `false`, which means
+        // that the read would block.
         let would_wait = self.hang.is_on() || self.delay.is_on();
         if would_wait { Ok(false) } else { self.inner.try_read_at(offset, buf) }
     }

@@ -50,8 +50,8 @@ const DELAY: Duration = Duration::from_millis(5);
 /// The name of the switch for the counters, without the process ID.
 const COUNT: &str = "count-";
 
-/// The names of the switches that each slow down a section of code that runs serially, without the
-/// process ID. Each name is paired with the counter that times its section.
+/// The names of the `slow-*` switches, without the process ID. Each switch slows down one section
+/// of code that runs serially. Each name is paired with the counter that times its section.
 const SLOWED_SECTIONS: [(&str, Counter); 3] = [
     ("slow-drive-lock-", Counter::DriveLock),
     ("slow-serving-exchange-", Counter::ServingExchange),

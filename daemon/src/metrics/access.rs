@@ -1,6 +1,6 @@
 //! Authorizes scrapes. A scrape needs a token or signature of a user with the `admin:Prometheus`
-//! permission, unless the settings make metrics public. Making the metrics with bucket names public
-//! takes a further setting.
+//! permission, unless the settings make metrics public. Metrics that contain bucket names are
+//! public only with `MINIO_PROMETHEUS_AUTH_TYPE=public`.
 
 use holdfast_s3_gateway::GatewayService;
 use http::request::Parts;
@@ -28,7 +28,8 @@ pub struct MetricsAccess {
 }
 
 impl MetricsAccess {
-    /// Metrics are public if `reader` is `None`. `names_buckets` extends that to bucket metrics.
+    /// Metrics are public if `reader` is `None`. Metrics with bucket names are public only if
+    /// `names_buckets` is also true.
     #[must_use]
     pub const fn new(reader: Option<String>, names_buckets: bool, gateway: GatewayService) -> Self {
         Self { reader, names_buckets, gateway }

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 /// The content type of [`text`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The most samples in one document between nodes, so that the samples of a thousand buckets are
-/// split over several messages.
+/// The maximum number of samples in one message between nodes. A larger family, such as one with
+/// samples for a thousand buckets, is split over several messages.
 const SAMPLES_MAX: usize = 2_000;
 
 /// The Prometheus type of a family.

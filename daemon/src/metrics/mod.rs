@@ -195,8 +195,8 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Serves metrics from `sources`. They are public if `reader` is `None`, and `names_buckets`
-    /// extends that to the metrics with bucket names.
+    /// Serves metrics from `sources`. They are public if `reader` is `None`. Metrics with bucket
+    /// names are public only if `names_buckets` is also true.
     #[must_use]
     pub fn new(
         sources: Arc<MetricSources>,

@@ -61,7 +61,8 @@ pub(super) fn of_certificates(sources: &MetricSources) -> MetricFamily {
     .with(expiries.map(|(path, at)| (labels([("path", &path.to_string_lossy())]), at)))
 }
 
-/// Whether this node can open the key ring. There are no samples until the ring was read once.
+/// Whether this node can open the key ring. There are no samples until the ring has been read for
+/// the first time.
 pub(super) async fn of_keys(sources: &MetricSources) -> [MetricFamily; 2] {
     let ring = match sources.engine.keys.cached_status() {
         None => keys::status(&sources.engine.keys).await,

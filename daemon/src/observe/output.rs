@@ -164,7 +164,8 @@ impl LineQueue {
         }
         self.emptied.notify_all();
         let unreported = self.dropped.load(Ordering::Relaxed) - pending.reported;
-        // A report after a failed write would fail too, and cause the next report.
+        // Report dropped lines only after a successful write. While writes fail, the report would
+        // itself be dropped, which would cause another report.
         (is_written && unreported > 0).then(|| {
             pending.reported += unreported;
             unreported

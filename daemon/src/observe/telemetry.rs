@@ -165,7 +165,7 @@ where
         .with_filter(ours)
 }
 
-/// The attributes of this process. Those in `attributes` (`OTEL_RESOURCE_ATTRIBUTES`) take
+/// The attributes of this process. Values from `attributes` (`OTEL_RESOURCE_ATTRIBUTES`) take
 /// precedence.
 fn resource(attributes: &str, name: Option<&str>, port: u16) -> Resource {
     let said = |key: &str| {

@@ -1,5 +1,5 @@
 //! What this node reports about itself. [`holdfast_admin::reports`] gathers the reports of all
-//! nodes, and produces those that need nothing from the process or the machine.
+//! nodes, and itself produces the reports that need nothing from the process or the machine.
 //!
 //! | query | handled by |
 //! |---|---|

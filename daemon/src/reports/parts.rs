@@ -29,8 +29,8 @@ use crate::{metrics::MetricSources, observe::log_tail, reports::speed::SpeedTest
 /// The release of this process.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The time limit for inspecting the machine, because a hanging disk can block that forever.
-/// `adminctl` waits longer, so that it still gets the other nodes' reports.
+/// The time limit for inspecting the machine, because a hanging disk can block the inspection
+/// forever. `adminctl` waits longer, so that it still gets the other nodes' reports.
 const MACHINE_TIME: Duration = Duration::from_secs(120);
 
 /// The time limit for reading the state of a backup. If an erasure set does not reply in time, the

@@ -1,4 +1,4 @@
-//! Starts a gateway's disk cache and the worker for `adminctl cache warm`, and reports its
+//! Starts a gateway's disk cache and the worker for `adminctl cache warm`, and reports the cache's
 //! problems.
 
 use std::{sync::Arc, time::Duration};
@@ -13,8 +13,8 @@ use holdfast_node::failure::FatalError;
 use super::{Process, sizes::memory_bytes};
 
 /// Data that waits to be written to the cache takes at most the memory divided by this. A gateway
-/// can spare that much, because it has no drives, on which a node spends a larger share of its
-/// memory.
+/// can spare this share because it has no drives. A storage node spends a larger share on its
+/// drives.
 const QUEUE_SHARE: u64 = 8;
 
 /// The upper limit on the data that waits to be written to the cache. A longer queue would not help

@@ -95,7 +95,7 @@ impl Process {
         config
     }
 
-    /// Builds the shared state, and starts to keep it current.
+    /// Builds the state that all nodes share, and starts the workers that refresh it.
     fn start_services(
         &self,
         config: &GatewayConfig,

@@ -156,7 +156,7 @@ async fn import(
 }
 
 /// Makes provisioning apply its file again. An earlier start may have applied the file, and the
-/// import has just replaced those settings.
+/// import has just replaced the settings that came from the file.
 async fn forget_provisioning(process: &Process, running: &Running) -> Result<(), FatalError> {
     let Some((_, Ok(manifest))) = &process.config.provision.file else { return Ok(()) };
     let admin = running.router.admin().expect("S3 is opened before the import");
@@ -180,8 +180,8 @@ async fn check_ldap_users(process: &Process, running: &Running) {
     }
 }
 
-/// Derives the stage from the import marks of `deployment`. If the deployment is unknown, the marks
-/// of every import from drives count.
+/// Derives the stage from the import marks of `deployment`, which is MinIO's deployment ID. If the
+/// ID is unknown, the marks of all imports that read MinIO's drives are used.
 async fn stage(running: &Running, deployment: Option<&str>) -> Result<ImportStage, FatalError> {
     let mut marks = import_marks(&*running.engine.store).await.map_err(store_failure)?;
     marks.retain(|mark| match deployment {

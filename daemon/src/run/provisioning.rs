@@ -72,13 +72,15 @@ struct ProvisionProgress {
 
 struct Provisioner {
     admin: Arc<Admin>,
-    /// This node's identity; `None` on a gateway, which has no lasting one.
+    /// This node's identity; `None` on a gateway, which has no identity that survives a restart.
     node: Option<String>,
     level: Arc<LevelKeeper>,
-    /// The parts that were neither applied nor found to be invalid.
+    /// The file and the default buckets that `apply` works on. The file is removed once it is
+    /// applied or its mistake is recorded, so that a retry skips it.
     remaining: ProvisionSettings,
     progress: watch::Sender<ProvisionProgress>,
-    /// The errors of the invalid parts, if the cluster is in use.
+    /// The mistakes in the file and in the default buckets. They are collected only if the cluster
+    /// is in use, because otherwise they are fatal.
     mistakes: Vec<String>,
     /// The applied file, until it is known that none of its edits was skipped.
     unconfirmed: Option<Manifest>,

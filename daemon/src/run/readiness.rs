@@ -1,5 +1,5 @@
-//! Determines whether the node is ready, which means that the cluster accepts writes. Reports that
-//! to the log, systemd and the health checks.
+//! Determines whether the node is ready, which means that the cluster accepts writes. Reports the
+//! readiness to the log, systemd and the health checks.
 
 use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Duration};
 
@@ -88,8 +88,8 @@ impl Process {
         Ok(())
     }
 
-    /// Keeps the readiness current, so that a node that cannot reach the drives that writes need
-    /// gets no more clients. Never returns.
+    /// Keeps the readiness current, so that load balancers stop sending clients to a node that
+    /// reaches too few drives for writes. Never returns.
     pub(super) async fn watch_readiness(&self, running: &Running) -> FatalError {
         let mut ready = running.router.readiness().load(Ordering::SeqCst);
         let mut strikes = 0;

@@ -1,4 +1,5 @@
-//! Keeps a restored cluster away from its original's replication destinations (INV-BACKUP-4).
+//! Keeps a cluster that was restored from a backup from connecting to the original cluster's
+//! replication destinations (INV-BACKUP-4).
 
 use std::{
     io,

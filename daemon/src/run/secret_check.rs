@@ -32,8 +32,8 @@ impl Running {
         }
     }
 
-    /// Updates the health checks, and returns whether no key is known to be missing. A failed
-    /// read keeps the previous result.
+    /// Updates the health checks, and returns whether no key is known to be missing. If a read
+    /// fails, the health checks keep their previous state and this returns `false`.
     pub(super) async fn check_secret(&self) -> bool {
         let Ok(problem) = Box::pin(self.find_secret_problem()).await else { return false };
         if self.router.replace_secret_problem(problem) != problem

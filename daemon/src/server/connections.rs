@@ -17,11 +17,11 @@
 //!   peer: stays open, and does not count as a client
 //! ```
 //!
-//! At the connection limit, the address with the most connections loses the one that has been idle
-//! longest. Anonymous clients with thousands of idle connections therefore cannot lock others out,
-//! and clients behind one address can use every connection while no other client needs one. Peers
-//! look like clients until they authenticate, which they do at once. To let them in, the connection
-//! limit is somewhat higher than the limit on busy connections.
+//! At the connection limit, the address with the most connections loses its longest-idle
+//! connection. Anonymous clients with thousands of idle connections therefore cannot lock others
+//! out, and clients behind one address can use every connection while no other client needs one.
+//! Peers look like clients until they authenticate, which they do at once. To let them in, the
+//! connection limit is somewhat higher than the limit on busy connections.
 
 use std::{
     cmp::Reverse,
@@ -55,7 +55,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The grace period of a dismissed connection, for requests and data that are already in flight.
 const DISMISS_GRACE: Duration = Duration::from_secs(4);
 
-/// When a limit is reached, enough connections are closed to free the limit divided by this. They
+/// When a limit is reached, connections are closed until `limit / FREED_SHARE` is free again. They
 /// are closed in batches, because choosing them scans all connections.
 const FREED_SHARE: usize = 64;
 
@@ -73,16 +73,16 @@ const CHATTER_BYTES_MAX: usize = 16 << 10;
 /// unread refusals are closed.
 const REFUSALS_MAX: usize = 4096;
 
-/// A *reserve* is a number of connections that may be open beyond the limit on busy connections,
-/// and is that limit divided by this. There are two reserves: one for connections that may turn out
-/// to be peers, and one for dismissed connections.
+/// A *reserve* is a number of connections that may be open beyond the limit on busy connections.
+/// Its size is `busy_max / RESERVE_SHARE`. There are two reserves: one for connections that may
+/// turn out to be peers, and one for dismissed connections.
 const RESERVE_SHARE: usize = 8;
 
 /// The smallest reserve, because each peer opens several connections.
 const RESERVE_MIN: usize = 16;
 
 /// One in this many busy connections may be draining the body of a refused request. The limit
-/// exists because any anonymous client can cause that.
+/// exists because any anonymous client can make a connection drain a body.
 const LINGERING_SHARE: usize = 8;
 
 /// The connections of clients, including those of peers that have not authenticated yet.

@@ -27,7 +27,8 @@ pub(super) struct GatheredBody<B: Body> {
 }
 
 impl<B: Body> GatheredBody<B> {
-    /// Joins pieces for as long as another one of the last piece's size fits into `limit_bytes`.
+    /// Wraps `body`. Pieces are joined while the next piece is expected to fit into `limit_bytes`.
+    /// The next piece is assumed to be as large as the previous one.
     pub(super) const fn new(body: B, limit_bytes: usize) -> Self {
         Self { body, limit_bytes, has_waited: false, held: None }
     }

@@ -124,8 +124,9 @@ impl HealthCheck {
             (Self::MinioReady, _) => bare(ready),
             (Self::MinioCluster(check_kind), Some(health)) => {
                 let mut answer = health.answer(check_kind).await.map(|()| Full::default());
-                // `mc ready` waits for this check. A quorum is not enough for its next command,
-                // because a new cluster stores its level and its first buckets afterwards.
+                // `mc ready` waits for this check. The client's next command needs more than a
+                // quorum, because a new cluster stores its level and its first buckets only after
+                // it has a quorum. So this check also requires the node to be ready.
                 if answer.status().is_success() && !check_kind.is_read && !check_kind.stops {
                     *answer.status_mut() = ready;
                 }

@@ -17,7 +17,8 @@ use std::{
 /// The percentage of each drive's capacity that tests leave free for clients.
 const LEFT_PERCENT: u64 = 5;
 
-/// The subjects of the tests in progress. Two tests of one subject would distort each other.
+/// The subjects of the tests in progress: a drive's path, `links` or `objects`. Two tests of one
+/// subject would distort each other.
 #[derive(Clone, Default)]
 pub struct SpeedTests(Arc<Mutex<BTreeSet<String>>>);
 

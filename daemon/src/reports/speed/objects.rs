@@ -37,7 +37,8 @@ const TESTED: &str = "objects";
 /// The number of concurrent requests: enough to keep a set busy, but far below a node's limit.
 const AT_ONCE: usize = 4;
 
-/// The most bytes that a node writes in one test. The first burst is written regardless.
+/// The most bytes that a node writes in one test. The first burst is written even if it exceeds
+/// this limit.
 const WRITTEN_BYTES_MAX: u64 = 64 << 30;
 
 /// All nodes together use at most the free space divided by this. Clients need the rest.
