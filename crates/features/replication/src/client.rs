@@ -88,7 +88,8 @@ pub(crate) fn object_path(
     if key.is_empty() { format!("/{bucket}") } else { format!("/{bucket}/{prefix}{key}") }
 }
 
-/// A request for the first copy under a prefix of the source, at a bucket's destination.
+/// A request that lists the first key under `prefix` at a bucket's destination. `prefix` is given
+/// as at the source, and the destination's own prefix is added to it.
 pub(crate) fn first_key_call(destination: &RemoteDestination, prefix: &str) -> S3Call {
     object_call(destination, Method::GET, &destination.bucket, "")
         .query("list-type", "2")

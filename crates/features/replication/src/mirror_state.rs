@@ -28,7 +28,8 @@ pub(crate) const SOURCE_HEADER: &str = "x-amz-meta-holdfast-source";
 /// too, and so can continue the mirror.
 pub(crate) const MIRROR_CLUSTER: &str = "mirror-cluster";
 
-/// The value counts against the mirror's limit for user metadata, so it is short.
+/// The length of the digest. It is short, because [`SOURCE_HEADER`] counts against the mirror's
+/// limit for user metadata.
 const DIGEST_DIGITS: usize = 24;
 const HASH_DIGITS: usize = 8;
 
@@ -55,7 +56,7 @@ impl CopyOrigin {
     }
 }
 
-/// A bucket as its mirror's objects name it.
+/// The identity of a source bucket, as it is recorded in the metadata of its mirror's objects.
 pub(crate) struct MirrorSource {
     hash: String,
     taken_over_micros: u64,

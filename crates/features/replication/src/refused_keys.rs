@@ -45,7 +45,7 @@ pub(crate) async fn refuses_key(client: &PooledClient, get: S3Call) -> Result<bo
 /// Whether the destination would read this key as a path, and refuse it or take it for another key.
 /// No request may name such a key, because it could read, overwrite or delete another object.
 ///
-/// Only an unusual key costs requests: up to two GETs that show how the server treats slashes.
+/// Only an unusual key costs requests: up to three GETs that show how the server treats slashes.
 pub(crate) async fn misreads_key(
     client: &PooledClient,
     destination: &RemoteDestination,
@@ -119,9 +119,9 @@ async fn probe_key_handling(
     }
 }
 
-/// SeaweedFS shows its way of reading keys only for a leading slash, and a proxy may hide its name.
-/// So this probes at the root of the bucket. An access key that is limited to a prefix is refused
-/// there, and the result is then `false`.
+/// Detects SeaweedFS behind a proxy that hides its `Server` header. SeaweedFS reveals that it
+/// cleans paths only for a key with a leading slash, so this probes at the root of the bucket. An
+/// access key that is limited to a prefix is refused there, and the result is then `false`.
 async fn cleans_paths_at_root(
     client: &PooledClient,
     destination: &RemoteDestination,

@@ -37,7 +37,8 @@ impl Replica {
         self.modified_micros.abs_diff(modified_micros) <= tolerance
     }
 
-    /// Whether `stored` has this version's time and ETag. Comparing IDs is not enough for `null`.
+    /// Whether `stored` has this version's time and ETag. Comparing IDs is not enough, because
+    /// different writes of a key can all have the ID `null`.
     #[must_use]
     pub fn describes(&self, stored: &ObjectMeta) -> bool {
         self.has_time(stored.modified_micros)

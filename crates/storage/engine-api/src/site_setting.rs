@@ -27,13 +27,15 @@ pub enum SiteRole {
 pub struct SiteSetting {
     /// The role of this site.
     pub role: SiteRole,
-    /// A counter that rises whenever the two sites change which of them is the primary.
+    /// A counter that rises whenever the two sites change which of them is the primary. It is 0 at
+    /// a former primary until the bucket's unsent versions have been saved.
     pub term: u64,
     /// The destination ID of the standby; empty if there is none.
     pub destination: String,
     /// Whether SSE-C objects are accepted and stay local, instead of being refused.
     pub skips_sse_c: bool,
-    /// At the standby, the revision of the primary's settings that the bucket has.
+    /// The revision of the cluster's `SiteState` from which this setting was derived. If the
+    /// cluster's revision is higher, the bucket's role is outdated.
     pub revision: u64,
 }
 

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::refused_keys::{misreads_key, refuses_key};
 
-/// Attempts without a pause, after which the feed retries the change.
+/// The most attempts in one delivery, with no pause between them. If all fail, the feed retries the
+/// change later.
 const ATTEMPTS_MAX: usize = 4;
 
 pub(super) async fn deliver(mut transfer: ChangeTransfer<'_>) -> SendResult<Arrival> {
@@ -63,7 +64,8 @@ async fn attempt_repeatedly(transfer: &mut ChangeTransfer<'_>) -> SendResult<Arr
     {
         transfer.admitted_bytes = change.size;
     }
-    // A pooled connection may be closed, and each other endpoint may work.
+    // Allow one retry for a pooled connection that the server has closed, and one for each of the
+    // other endpoints.
     let mut retries = transfer.destination.endpoints.len();
     let mut attempts = 0;
     loop {

@@ -46,7 +46,8 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<bool> {
         found => found?,
     };
     let Some(found) = found else { return Ok(false) };
-    // A scan that has found no delete has not read the writes.
+    // A scan reads the writes only if it finds a delete. If it has not seen this key's delete, its
+    // list of writes cannot be relied on.
     if change.is_delete() && scan.delete_after(key_hash(change), 0).is_none() {
         return Err(SendError::KeyReused);
     }
@@ -66,9 +67,10 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<bool> {
     Ok(true)
 }
 
-/// Sends the delete if its delivery skipped it because the bucket is gone. A standby deletes a
-/// whole bucket only after all earlier writes, which may need its space. This check follows the
-/// delivery, because the bucket can be deleted at any moment before that.
+/// Removes the version at a standby if the delivery skipped the delete because the source's bucket
+/// is gone. The standby deletes the whole bucket only after all earlier writes have arrived, and
+/// those writes may need the version's space. This runs after the delivery, because the bucket can
+/// be deleted at any moment until then.
 pub(super) async fn finish(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     if transfer.destination.kind == DestinationKind::Site
         && transfer.change.kind == ChangeKind::Removed

@@ -42,7 +42,8 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
             remove(transfer, read_micros).await
         }
         SourceState::Present(state) => Box::pin(send_state(transfer, &state, read_micros)).await,
-        // Without a delete, the standby would keep an older `null` beyond the recovery point.
+        // An absent `null` version is deleted even if the change is a write. The standby would
+        // otherwise keep an older `null`, although its recovery point has passed the write.
         SourceState::Absent if is_site && (is_removal || change.version.is_null()) => {
             remove(transfer, read_micros).await?;
             if change.kind != ChangeKind::Repair {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-/// The deletes that a node remembers. Forgetting them only makes deletes wait longer.
+/// The most deletes that a node remembers. Forgetting them only makes deletes wait longer.
 const DELETES_MAX: usize = 65_536;
 
 /// An object's size and ETag. Objects that agree in both have the same bytes.

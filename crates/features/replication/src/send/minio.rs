@@ -1,7 +1,7 @@
 //! Sends a change to MinIO, in the requests of its own replication.
 //!
-//! MinIO does not order duplicates or late requests. The sender therefore looks before it writes,
-//! and compares with the source afterwards.
+//! MinIO does not order duplicates or late requests. The sender therefore normally sends a HEAD
+//! before it writes. Afterwards it checks whether the version has changed at the source meanwhile.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

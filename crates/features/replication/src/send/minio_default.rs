@@ -1,4 +1,5 @@
-//! The default retention of a bucket at MinIO, which MinIO itself gives to no replica.
+//! The default retention of a bucket at MinIO. MinIO does not apply it to replicas, so the sender
+//! does.
 
 use holdfast_engine_api::{
     ObjectMeta,

@@ -3,8 +3,9 @@
 //! A *repair* is a job that compares a bucket with its destination, and queues a change for each
 //! difference. A write is *gone* if its version was deleted before it was sent.
 //!
-//! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror.
-//! A mirror without deletes follows the newest object instead, and never returns to an older one.
+//! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror. A
+//! mirror without deletes ignores delete markers: it gets the key's newest object, and never
+//! returns to an older object.
 
 use futures::FutureExt as _;
 use holdfast_engine_api::{
@@ -116,8 +117,9 @@ async fn may_replace(
             && order.micros() <= transfer.now_micros() + CLOCK_SKEW_MICROS_MAX
     };
     let Some(order) = origin.order().filter(is_deleted) else { return Ok(true) };
-    // The delete of a later object has its own change. If there is no such change, the source has
-    // lost the object.
+    // The source no longer has the mirror's object. Leave that object alone if it is later than
+    // this change. If it was deleted, that delete has its own change. Otherwise the source has lost
+    // the object.
     let deleted = change.expired_order.unwrap_or(change.order);
     if transfer.keeps_deleted() || order > deleted || may_be_lost(transfer, order).await? {
         return Ok(false);

@@ -1,6 +1,7 @@
 //! The sender, to which the feed hands each change for each destination.
 //!
-//! A write is *unblocked* once an operator has run `adminctl replicate unblock` for it.
+//! A write is *unblocked* once an operator has run `adminctl replicate unblock` for it. Later
+//! deletes then no longer wait for that write.
 //!
 //! | module | holds |
 //! |---|---|

@@ -49,7 +49,8 @@ pub(super) fn is_split_again(meta: &ObjectMeta, kind: DestinationKind) -> bool {
     kind == DestinationKind::Mirror && (last > first || middle.iter().any(|size| size != first))
 }
 
-/// `is_cautious` keeps the parts small where there is a choice.
+/// Divides a body into parts. With `is_cautious`, the body of a single PUT is split as soon as it
+/// exceeds [`PART_BYTES`], instead of being tried as one large part.
 pub(super) fn plan(
     meta: &ObjectMeta,
     kind: DestinationKind,

@@ -29,8 +29,8 @@ const WAIT_MICROS_MAX: u64 = 1_000_000;
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 const QUICK_PAUSE_MICROS: u64 = 10_000_000;
 
-/// Only the time that a search takes beyond this counts towards the pause after it, because writes
-/// have to wait for that pause.
+/// This time is subtracted from the duration of a search before the pause after it is computed.
+/// Writes have to wait for that pause, so a quick search should cause none.
 const QUICK_MICROS: u64 = 20_000;
 
 /// Writes that a scan keeps in memory.

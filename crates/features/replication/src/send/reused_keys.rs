@@ -148,8 +148,9 @@ pub(super) async fn check(
 }
 
 /// Whether a standby may get the bucket of `write` only after `state`, so that waiting for `write`
-/// could deadlock. That is so if some bucket was deleted between `state` and the creation of that
-/// bucket, which may then be a recreated one.
+/// could deadlock. That is the case if any bucket was deleted after `state` was written and before
+/// the bucket of `write` was created. The new bucket may have the deleted one's name. The standby
+/// can then create it only after the deletion, which waits for `state`.
 async fn is_in_recreated_bucket(
     transfer: &ChangeTransfer<'_>,
     write: &VersionChange,

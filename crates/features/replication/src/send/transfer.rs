@@ -83,7 +83,8 @@ pub(super) struct ChangeTransfer<'a> {
 }
 
 impl ChangeTransfer<'_> {
-    /// Names what the change writes at the destination.
+    /// A hash of the destination, path and version that the change writes to. It identifies the
+    /// key's lock and the saved upload.
     pub(super) fn name(&self) -> String {
         let version = self.version().unwrap_or(VersionId::NULL);
         sha256_hex(format!("{} {version} {}", self.destination.id, self.path()).as_bytes())
@@ -242,7 +243,7 @@ impl ChangeTransfer<'_> {
         format!("{}?versionId={}", escape_path(&self.path()), self.change.version)
     }
 
-    /// Sends a request without a body, and returns that of the response.
+    /// Sends a request without a body, and returns the body of the response.
     pub(super) async fn request(&self, call: S3Call) -> SendResult<Bytes> {
         self.request_with(call, Bytes::new()).await
     }

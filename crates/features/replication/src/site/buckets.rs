@@ -53,7 +53,8 @@ pub(super) async fn assign_roles(site: &LocalSite) -> Result<Arc<SiteState>, Sto
     loop {
         let mut buckets = list(site).await?;
         let has_new = buckets.values().any(|settings| settings.get(SITE).is_none());
-        // The objects of a bucket without a role have no changes in the feed.
+        // A bucket without a role needs a resync, because its writes have put no changes for the
+        // standby into the feed.
         let request_resync = |state: &mut SiteState| {
             state.needs_resync |= has_new && state.role.sends();
             Ok(())
@@ -101,7 +102,8 @@ fn is_outdated(texts: &BucketTexts, state: &SiteState) -> bool {
         && SiteSetting::of(texts).map_or(state.is_paired(), |it| it.revision < state.revision)
 }
 
-/// A writable bucket at a standby may have objects that the primary never had.
+/// Whether this cluster is or is becoming a standby, and the bucket is still writable. Such a
+/// bucket becomes local, because it may have objects that the primary never had.
 fn is_stray(texts: &BucketTexts, state: &SiteState) -> bool {
     matches!(state.role, ClusterRole::Standby | ClusterRole::HandingOver)
         && SiteSetting::of(texts).is_none_or(|role| role.accepts_writes())

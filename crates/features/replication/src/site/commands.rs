@@ -103,7 +103,8 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
         // one (INV-SITE-1).
         let step = match state.role {
             ClusterRole::Primary if is_unchanged && has_loss => 2,
-            // If the other site turns out to have been promoted earlier, the term rises then.
+            // Keep the term for now. It rises later if this site learns that the other site was
+            // promoted before this command.
             ClusterRole::Primary => {
                 state.is_unconfirmed |= other.is_none();
                 return Ok(());

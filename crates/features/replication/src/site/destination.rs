@@ -78,8 +78,8 @@ pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), Sto
 }
 
 /// Prepares the term that a switch begins. The switch has just compared the sites, so no repair
-/// follows unless this site may have more versions. Therefore the destination must exist before the
-/// first write.
+/// follows unless this site may have more versions. The destination must therefore exist before the
+/// first write, because no repair would send a write that it has missed.
 pub(super) async fn take_over(site: &LocalSite, next: &SiteState) -> Result<(), StoreError> {
     if !next.needs_resync
         && site.services.destinations.find(&next.destination_id()).await?.is_none()

@@ -1,4 +1,4 @@
-//! How two sites notice that one of them has lost data (INV-SITE-6). Pure.
+//! How two sites notice that one of them has lost data (INV-SITE-6). This module does no I/O.
 //!
 //! A *switch* is a planned exchange of the two sites' roles. A *resync* compares all objects with
 //! the destination, and sends those that it lacks.
@@ -77,7 +77,8 @@ pub(super) struct SiteReport {
 pub(super) struct SiteHistory {
     position: u64,
     peer_cluster: String,
-    /// How often this cluster had lost drives' data when that was last checked.
+    /// The number of data losses that operators had accepted in this cluster at the last
+    /// [`Self::refresh`].
     drive_losses: usize,
     pub(super) loss: Option<SiteLoss>,
     /// The other site's newest report.

@@ -86,7 +86,8 @@ impl LocalSite {
         Ok(Box::pin(self.history.read()).await?.peer.adopts_revocations)
     }
 
-    /// How often the cluster has given up data with its drives.
+    /// The number of times that an operator has given up a set, or accepted that a set has lost
+    /// writes.
     pub(super) fn drive_losses(&self) -> usize {
         self.changes().losses()
     }

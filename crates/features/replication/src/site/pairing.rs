@@ -57,7 +57,8 @@ pub struct PairReply {
     cluster: String,
     #[serde(deserialize_with = "link::read_term")]
     term: u64,
-    /// Whether the standby was empty, so that it has nothing that the primary once lost.
+    /// Whether the standby was empty. The primary's earlier losses of data then do not matter,
+    /// because the standby cannot have that data.
     #[serde(default)]
     is_new: bool,
     /// Whether the standby first saves the versions that only it has.

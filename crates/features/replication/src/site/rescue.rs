@@ -60,8 +60,8 @@ pub(super) async fn rescue_all(site: &LocalSite, peer: &SitePeer) -> Result<(), 
     Ok(())
 }
 
-/// A page of the versions that a rejoin would move, or `None` at a site that sends its changes. A
-/// marker is `BUCKET/KEY`, and the page begins after that key.
+/// A page of the versions that a rejoin would move, or `None` at a site that is not paired or that
+/// sends its changes. A marker is `BUCKET/KEY`, and the page begins after that key.
 ///
 /// # Errors
 /// When either site cannot list its versions.
@@ -225,7 +225,9 @@ impl VersionMover<'_> {
         }
     }
 
-    /// Saves and deletes a version. An unreadable one is deleted only if it `hides_primary`.
+    /// Saves and deletes a version. An unreadable version cannot be saved. It is deleted only if it
+    /// is not locked and `hides_primary`, which means that the primary has a version of the same
+    /// key.
     async fn move_version(
         &self,
         ListedVersion { object, is_delete_marker, .. }: &ListedVersion,

@@ -50,7 +50,8 @@ impl<'a> RescueBucket<'a> {
             key: object.key.clone(),
             version: Some(object.version),
             conditions: Conditions {
-                // A slow node must not replace a saved `null` with the primary's.
+                // Another node may have finished the rescue, and the primary may have sent its own
+                // `null` version since. That version must not overwrite the saved one.
                 if_match: Some(EtagCondition::Tags(vec![object.meta.etag.clone()])),
                 ..Conditions::default()
             },

@@ -53,8 +53,8 @@ pub(super) async fn put(
     while_unchanged(site, &old).configure(&name, &edit).await
 }
 
-/// Empties and deletes a bucket. One in which a rejoin had to leave versions becomes local, so that
-/// an operator can deal with them.
+/// Empties and deletes a bucket. If a rejoin had to leave versions in the bucket, the bucket
+/// becomes local instead, so that an operator can deal with those versions.
 pub(super) async fn remove(
     site: &LocalSite,
     state: &SiteState,
@@ -63,8 +63,9 @@ pub(super) async fn remove(
 ) -> Result<(), StoreError> {
     let Some(settings) = find(site, state, name, Some(expected)).await? else { return Ok(()) };
     let store = while_unchanged(site, &settings);
-    // Only a bucket with the setting `SITE_BUCKET` was at the primary, which emptied it before it
-    // deleted it.
+    // A bucket with the setting `SITE_BUCKET` was emptied and deleted at the primary, so its
+    // versions can be deleted here too. The primary does not know any other bucket, so such a
+    // bucket must already be empty.
     let is_empty = match settings.get(SITE_BUCKET) {
         Some(_) => empty(site, &*store, name).await?,
         None => store.list_versions(first_page(name, 1)).await?.versions.is_empty(),

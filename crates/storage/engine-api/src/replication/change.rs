@@ -28,8 +28,8 @@ pub enum ChangeKind {
     Repair = 3,
 }
 
-/// Why a write cannot arrive, however often it is retried. Deletes need not wait for such a write,
-/// unless it may be the copy that renamed the object which they delete (INV-FEED-9).
+/// Why a write cannot arrive, however often it is retried. A delete need not wait for such a write,
+/// unless the write may be the deleted object under a new name (INV-FEED-9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum SendObstacle {
     /// None is known.
@@ -81,7 +81,8 @@ pub struct LocalVersion {
     pub order: HybridTime,
     /// Whether it is a delete marker.
     pub is_delete_marker: bool,
-    /// Its record as it is stored, so without the checksums of an encrypted object.
+    /// Its metadata as it is stored. The checksums of an encrypted object are not decrypted, so
+    /// they are missing here.
     pub meta: ObjectMeta,
 }
 

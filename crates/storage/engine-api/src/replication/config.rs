@@ -22,7 +22,8 @@ pub struct ReplicationConfig {
     pub role: String,
 }
 
-/// What writes need to know of a destination. Its address and keys are stored elsewhere.
+/// The properties of a destination that object writes need. Its address and keys are stored
+/// elsewhere.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BucketDestination {
@@ -102,8 +103,8 @@ impl BucketDestination {
         for rule in before.rules_of(&self.id).filter(|rule| rule.is_enabled) {
             *self.earlier_prefixes.entry(rule.prefix.clone()).or_default() |= rule.existing_objects;
         }
-        // Without any rules, all prefixes are kept, because clients also pause replication by
-        // deleting the rules.
+        // Keep only the earlier prefixes that overlap a new rule. If the destination has no rules
+        // left, keep all of them, because clients also pause replication by deleting the rules.
         let kept: Vec<&String> = after.rules_of(&self.id).map(|rule| &rule.prefix).collect();
         self.earlier_prefixes.retain(|old, _| {
             kept.is_empty() || kept.iter().any(|new| new.starts_with(old) || old.starts_with(*new))
