@@ -163,8 +163,8 @@ impl RequestAdmission {
         Ok(AnonymousPermit { _present: present, _worked_on: Some(turn) })
     }
 
-    /// As [`Self::anonymous_permit`], but fails instead of waiting. For a request that cannot wait,
-    /// or that already holds memory.
+    /// As [`Self::anonymous_permit`], but fails instead of waiting. Use it for a request that
+    /// cannot wait, or that already holds memory.
     pub(crate) fn try_anonymous_permit(&self) -> S3Result<AnonymousPermit> {
         let present = self.anonymous_requests.clone().try_acquire_owned().map_err(|_| crowded())?;
         let turn = self.anonymous_queue.try_enter(1).ok_or_else(crowded)?;

@@ -58,7 +58,7 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
     /// The newest count; `None` until the first one is finished.
     pub(crate) async fn look(&self) -> Option<Arc<T>> {
         if let Some(counting) = self.begin_unless_within(0) {
-            // A result that comes too late is for the next caller.
+            // After a timeout the count continues, and a later caller gets its result.
             let _ = tokio::time::timeout(WAIT, counting).await;
         }
         self.state.lock().last.clone()

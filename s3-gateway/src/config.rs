@@ -61,7 +61,7 @@ pub struct EncryptionConfig {
     pub default: DefaultEncryption,
     /// Whether the default is ignored while the cluster level is too low, instead of failing every
     /// write. This is meant for a default that comes from a setting which the previous release
-    /// ignored.
+    /// ignored. Such a setting must not make writes fail during an upgrade.
     pub waits_for_level: bool,
 }
 
@@ -111,7 +111,8 @@ pub struct GatewayConfig {
     pub hosts: Vec<String>,
     /// The host of the public URL. Requests to it are always path-style.
     pub public_host: Option<String>,
-    /// Whether the node has MinIO's settings. Requests to unknown hosts are then always path-style.
+    /// Whether the node was configured with MinIO's settings. Requests to unknown hosts are then
+    /// always path-style.
     pub is_for_minio: bool,
     /// Counts requests and reports them to live traces and the audit log.
     pub activity: Arc<Activity>,

@@ -23,8 +23,8 @@ const PLACE: Algorithm = Algorithm::Sha256;
 const OTHERS: [Algorithm; 5] =
     [Algorithm::Sha512, Algorithm::Md5, Algorithm::Xxh64, Algorithm::Xxh3, Algorithm::Xxh128];
 
-/// The prefixed value of `checksum`, if it has no field of its own and `algorithm` names the field
-/// that carries it.
+/// Returns `checksum` in the form `NAME:value`, if its algorithm is one of [`OTHERS`] and
+/// `algorithm` names the SHA-256 field, which carries such values.
 pub(crate) fn stand_in(checksum: &Checksum, algorithm: &str) -> Option<String> {
     let is_other = OTHERS.iter().any(|other| other.name() == checksum.algorithm);
     let stands = algorithm == PLACE.name() && is_other;

@@ -116,8 +116,8 @@ impl AdminRequest<'_> {
     }
 }
 
-/// The `mc replicate` call that the query of a bucket request names. The [`Administration`] serves
-/// these.
+/// Returns the name of the `mc replicate` call, if the query of a bucket request has one. The
+/// [`Administration`] serves these calls although their path is a bucket's.
 pub(crate) fn replication_call(query: &[query::Pair<'_>]) -> Option<&'static str> {
     let calls = ["replication-metrics", "replication-reset", "replication-reset-status"];
     calls.into_iter().find(|call| query::value(query, call).is_some())

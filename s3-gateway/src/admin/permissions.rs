@@ -176,7 +176,7 @@ impl Permissions {
         bucket: &str,
         settings: &BucketSettings,
     ) -> (bool, bool) {
-        // Any key will do, because most policies treat all keys alike.
+        // The key `*` serves as a sample object key, because most policies treat all keys alike.
         let may = |action, key| {
             self.0.is_allowed_by_directory(
                 directory,
@@ -213,7 +213,8 @@ impl Permissions {
         rules.policy.as_ref().is_some_and(|policy| policy.names(user))
     }
 
-    /// Whether AWS's or MinIO's rules evaluate a bucket's policy, if it has one.
+    /// The dialect, AWS's or MinIO's, in which a bucket's policy is evaluated; `None` if the bucket
+    /// has no readable policy.
     #[must_use]
     pub fn bucket_policy_dialect(&self, settings: &BucketSettings) -> Option<Dialect> {
         self.0.authorizer.rules.of(settings).policy.as_ref().map(Policy::dialect)

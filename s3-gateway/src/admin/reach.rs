@@ -114,7 +114,7 @@ impl<'a> UserReach<'a> {
     }
 
     /// Takes the resource patterns that could match a key below `prefix`, and returns them without
-    /// their bucket part. The result always starts with `*`.
+    /// their bucket part. The first element of the result is always the pattern `*`.
     fn key_patterns(&self, bucket: &str, prefix: &str, settings: &BucketSettings) -> Vec<String> {
         let rules = self.authority.authorizer.rules.of(settings);
         let granted = rules.policy.iter();

@@ -13,8 +13,8 @@
 //! pressed body at once, however few others there are. A worker ends when it has too few bodies and
 //! none of them is pressed. It then returns the unhashed bytes to their bodies.
 //!
-//! A body is hashed more slowly beside others than alone. While there are few bodies for the number
-//! of processors, each therefore gets its own worker.
+//! A body is hashed more slowly beside others than alone. Each body therefore gets its own worker
+//! while there are several processors for each body.
 
 use std::{
     cmp::Reverse,
@@ -48,8 +48,8 @@ const BACKLOG_BYTES_MAX: usize = 2 << 20;
 /// [`BACKLOG_BYTES_MIN`]. With many bodies, a few bytes of each are enough to fill the lanes.
 const BACKLOG_BYTES_ALL: usize = 32 << 20;
 
-/// Every body may have this many unhashed bytes: enough for a lane, and as many again that arrive
-/// meanwhile.
+/// Every body may have this many unhashed bytes: [`RIPE_BYTES`] that a lane is hashing, and the
+/// same amount that arrives meanwhile.
 const BACKLOG_BYTES_MIN: usize = 2 * RIPE_BYTES;
 
 /// If at most this many bytes wait when a body ends, they are hashed inline, which is cheaper than
@@ -58,7 +58,8 @@ const LAST_BYTES: usize = 64 << 10;
 
 /// The target number of lanes for each processor, over all workers. A worker's throughput grows
 /// with its lanes, up to 6 GB/s with 16. If a worker has few lanes, more workers are needed to keep
-/// up with the network. If it has many, a smaller number of workers keeps the lanes fuller.
+/// up with the network. If a worker has many lanes, a smaller number of workers keeps the lanes
+/// fuller.
 const LANES_A_PROCESSOR: usize = 2;
 
 /// Each body gets its own worker while there are at least this many processors for each body.

@@ -2,9 +2,10 @@
 //! another site may use a bucket.
 //!
 //! A bucket's rules list origins, methods and headers (S3 user guide, "Using cross-origin resource
-//! sharing"). They are stored as JSON in the bucket's record, and they alone determine the CORS
-//! headers. They grant no permissions: requests are authorized separately, and the browser only
-//! learns whether the script may see the response.
+//! sharing"). They are stored as JSON in the bucket's record, and determine the CORS headers. A
+//! bucket without rules uses the gateway's default origins, if there are any. The rules grant no
+//! permissions: requests are authorized separately, and the browser only learns whether the script
+//! may see the response.
 //!
 //! This file defines the rules and validates new ones as S3 does. `answer` evaluates them.
 
@@ -51,7 +52,9 @@ pub(crate) struct CorsRule {
     /// How long browsers may cache the response to a preflight request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age_seconds: Option<u32>,
-    /// Whether browsers must leave out cookies and client certificates, also for a named origin.
+    /// Whether responses omit `Access-Control-Allow-Credentials`, so that scripts cannot use
+    /// cookies or client certificates. If this is false, the header is omitted only for the origin
+    /// `*`.
     #[serde(skip)]
     pub forbids_credentials: bool,
 }

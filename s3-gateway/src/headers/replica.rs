@@ -144,8 +144,9 @@ fn parsed<T>(
 pub(crate) fn etag(headers: &HeaderMap) -> S3Result<Option<String>> {
     let Some(value) = headers.get(ETAG) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
-    // MinIO does not decrypt the ETag of an empty object. Its clients see the last 32 digits with
-    // SSE-KMS, and the MD5 of the body with SSE-S3.
+    // When MinIO replicates an empty encrypted object, it sends the ETag without decrypting it. The
+    // ETag that MinIO's clients see is the last 32 digits of that value with SSE-KMS, and the MD5
+    // of the body with SSE-S3.
     if text.len() == ENCRYPTED_ETAG_BYTES
         && headers.contains_key(STATUS)
         && text.bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -22,7 +22,7 @@ pub(crate) struct RequiredAction {
     pub(crate) key: String,
     /// The `s3:prefix` of a hypothetical listing (see [`Self::list`]).
     pub(crate) prefix: Option<String>,
-    /// The ETag on which a bulk delete makes the deletion of this key conditional.
+    /// In a bulk delete, the ETag that this key's object must have in order to be deleted.
     pub(crate) if_match: Option<String>,
     /// The version that the request names, in the spelling that responses use.
     pub(crate) version: Option<String>,
@@ -36,7 +36,8 @@ impl RequiredAction {
 
     /// An action on a version of an object, or on the current one if `version` is empty.
     pub(crate) fn on_version(action: &'static str, bucket: &str, key: &str, version: &str) -> Self {
-        // A policy that denies an ID must not be avoidable by spelling it differently.
+        // Normalize the version ID, so that a client cannot avoid a policy that denies an ID by
+        // spelling that ID differently.
         let spelled =
             || version.parse().map_or_else(|_| version.to_owned(), |id: VersionId| id.to_string());
         let version = (!version.is_empty()).then(spelled);

@@ -210,7 +210,8 @@ impl RequestAuthorizer {
                 self.tell(&list, true, &listing.why);
                 return Err(absence);
             }
-            // A caller who is refused anyway gets the same error as for an existing object.
+            // The caller may not list, so the read is refused. A verdict that is a refusal already
+            // stays unchanged, so that its error is the same as for an existing object.
             if verdict.is_allowed() {
                 verdict = AccessVerdict::new(Effect::Unmentioned, DecisionReason::Nothing);
             }

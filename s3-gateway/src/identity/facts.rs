@@ -42,7 +42,8 @@ pub(crate) struct RequestFacts {
     pub(crate) is_internal: bool,
     /// The time of the request, in seconds since 1970.
     now: i64,
-    /// The cluster's region. It may differ from the region in the signature, which can be any.
+    /// The cluster's region. It may differ from the region in the signature, because signatures for
+    /// any region are accepted.
     region: Arc<str>,
     signature: SignatureFacts,
     /// The name of the operation, which is known once the request is routed.
@@ -157,8 +158,9 @@ impl RequestFacts {
         Self { operation: name.into(), lifetime, ..self.clone() }
     }
 
-    /// A hypothetical request, for `adminctl policy explain`. It has no headers. It keeps this
-    /// request's TLS status and, unless `client` is given, its client address.
+    /// A hypothetical request, for `adminctl policy explain` and for finding the prefixes that a
+    /// user may list. It has no headers. It keeps this request's TLS status and, unless `client` is
+    /// given, its client address.
     pub(crate) fn simulated(&self, uri: Uri, client: Option<IpAddr>, is_signed: bool) -> Self {
         Self {
             uri,
@@ -293,8 +295,8 @@ impl ConditionFacts for RequestFacts {
 #[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
     pub(crate) principal: Principal<'a>,
-    /// The account name; empty if anonymous. Each user is a separate account, also as a bucket's
-    /// owner (`s3:ResourceAccount`).
+    /// The account name; empty if anonymous. Each user is a separate account. Likewise, a bucket's
+    /// account (`s3:ResourceAccount`) is the name of its owner.
     account: &'a str,
     /// The user's creation time, which distinguishes them from a later user of the same name.
     pub(crate) made_micros: u64,

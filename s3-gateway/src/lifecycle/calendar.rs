@@ -39,7 +39,8 @@ impl Calendar {
         let has_jumped = self.seen > 0 && now > self.seen.saturating_add(SILENT_DAYS * day);
         let closed_until = match self.closed_until {
             _ if has_jumped => now + day,
-            // The clock was set back after the pause began, by more than any skew between nodes.
+            // End the pause, because the clock was set back after the pause began, by more than any
+            // skew between nodes.
             until if until > now + 2 * day => 0,
             until => until,
         };

@@ -41,8 +41,8 @@ pub(super) struct ExpiryPlanner<'s> {
 /// The key whose versions are being listed.
 struct KeyProgress {
     current: ListedVersion,
-    /// The last noncurrent version seen. It is undecided until the next row shows whether it is
-    /// the oldest.
+    /// The last noncurrent version seen. The decision about this version waits until the next row
+    /// of the listing shows whether it is the key's oldest.
     last: Option<ListedVersion>,
     /// The number of versions newer than `last`.
     newer: usize,

@@ -2,7 +2,8 @@
 //!
 //! That site signs with the pair's *link key*. The site may only read and replicate, and only in
 //! standby buckets of its *term*, the number that increases when the primary changes. No policy
-//! applies to it, because policies are among the things that it copies.
+//! applies to the other site, because that site also copies the policies, and a copied policy must
+//! not block replication.
 
 use std::time::Duration;
 
