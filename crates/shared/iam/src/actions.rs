@@ -220,8 +220,8 @@ pub(crate) fn matching_actions(text: &str) -> impl Iterator<Item = &'static Acti
     })
 }
 
-/// Whether [`matching_actions`] has to compare a text with many actions: it has a wildcard before
-/// its end.
+/// Whether [`matching_actions`] has to compare a text with many actions. That is the case if the
+/// text has any wildcard other than one final `*`.
 pub(crate) fn needs_search(text: &str) -> bool {
     text.strip_suffix('*').unwrap_or(text).contains(['*', '?'])
 }

@@ -16,8 +16,9 @@ use std::{
 /// Steps that every decision has. Ten ordinary policies need less than a thousand.
 const DECISION_STEPS_FREE: usize = 32 << 10;
 
-/// The most steps of one decision. The largest identity policy, with a resource in every line and
-/// a key of 1,024 bytes, fits unless most of its patterns have to search the whole key.
+/// The most steps of one decision. This is enough to check an object key of 1,024 bytes against the
+/// largest identity policy, with a resource in every line, unless most of the patterns have to
+/// search the whole key.
 pub const DECISION_STEPS_MAX: usize = 2 << 20;
 
 /// Steps that the decisions of one request share, on top of their own allowances.

@@ -69,8 +69,8 @@ const TEXTS: [(&str, &str); 6] = [
   ]
 }"#,
     ),
-    // For tenants, who share a cluster and must not see each other's buckets. Requests without a
-    // bucket count as root's resources, so the condition excludes them.
+    // For tenants, who share a cluster and must not see each other's buckets. For a request without
+    // a bucket, `s3:ResourceAccount` is root, so the condition does not match such a request.
     (
         "ownbuckets",
         r#"{

@@ -20,7 +20,8 @@ pub(crate) struct PolicyContext<'a> {
 }
 
 impl PolicyContext<'_> {
-    /// The values of a condition key; `None` also when the decision has run out of steps.
+    /// The values of a condition key; `None` if the request has none, or if the decision has run
+    /// out of steps.
     pub fn values(&self, key: &str) -> Option<Vec<String>> {
         if self.meter.exceeds(LOOKUP_STEPS) {
             return None;

@@ -49,7 +49,8 @@ pub struct Policies<'a> {
 pub struct PolicyDecision {
     /// Whether the request is allowed.
     pub effect: Effect,
-    /// The policy that decided. `None` if root needed no Allow, or if no policy allows the request.
+    /// The policy that decided. `None` if root needed no Allow, if the action is unknown, or if no
+    /// identity or bucket policy allows the request. A limit that lacks an Allow is named here.
     pub by: Option<Reason>,
 }
 
@@ -137,8 +138,9 @@ fn evaluate(
         }
     }
     // In a MinIO policy, an Allow of `s3:GetObject` extends to versions, but in an AWS policy a
-    // Deny of that action does not. If an AWS policy denies the general action, an Allow of that
-    // action must not be the reason to allow the request's own action.
+    // Deny of that action does not. A user with both could therefore get around the Deny by naming
+    // a version. So if an AWS policy denies the general action, the request needs an Allow of its
+    // own action, such as `s3:GetObjectVersion`.
     if identity.iter().any(|named| named.policy.dialect() == Dialect::Minio)
         && let Some(general) = query.with_minio_action()
     {

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct BackupView {
     /// The seconds until its time limit; `None` once the limit has passed.
     pub seconds_left: Option<u64>,
-    /// The seconds until held writes continue by themselves; `None` unless writes are held.
+    /// If the backup has paused client writes, the seconds until they resume without a command;
+    /// otherwise `None`.
     pub hold_seconds_left: Option<u64>,
     /// Why `adminctl backup finish` will not accept the copies; empty if there is no reason so far.
     pub refusal: String,

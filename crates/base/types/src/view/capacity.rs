@@ -123,7 +123,8 @@ impl ClusterView {
                 by_set.entry(drive.set).or_default().push((drive.space(), partner));
             }
         }
-        // A drive that is being healed or rebuilt will get as much as the fullest one has.
+        // Use the set's fullest drive, because a drive that is being healed or rebuilt will store
+        // as much once it has caught up.
         let stored_in = |set: &SetView| {
             let used = by_set.get(&set.set).into_iter().flatten().map(|(it, _)| it.used_bytes);
             used.max().unwrap_or_default().saturating_mul(set.quorum().data().into())

@@ -16,8 +16,8 @@ pub struct ImportMarkView {
     pub started_micros: u64,
     /// Whether the import has ended, so that clients can write.
     pub is_finished: bool,
-    /// Whether the import was finished for this bucket alone, so that the import of user accounts
-    /// from the source has not ended yet.
+    /// Whether the import of the source's user accounts is still unfinished. That is the case if
+    /// the operator has finished the import only for this bucket.
     pub has_pending_users: bool,
     /// The server and the bucket that were copied.
     pub identity: ImportSourceIdentity,

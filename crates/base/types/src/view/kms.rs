@@ -39,7 +39,7 @@ pub struct InactiveKeyView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyUsageView {
-    /// The bucket; empty if no bucket was left.
+    /// The bucket; empty if there was no further bucket to examine.
     pub bucket: String,
     /// Object versions that are encrypted with the key.
     pub versions: u64,

@@ -47,8 +47,8 @@ pub enum NodeQuery {
     /// Its list of [`DestinationView`](super::DestinationView)s, after it has read the replication
     /// destinations again.
     Destinations,
-    /// `true`, after it has started to send its share of the changes that the repair of a
-    /// replication destination has queued.
+    /// The reply is `true`. The repair of a replication destination has queued changes, and this
+    /// query makes the node start to send its share of them.
     SendRepairs,
     /// Its list of [`NodeWorkerView`](super::NodeWorkerView)s. Nodes request this from each other.
     Workers,

@@ -40,7 +40,8 @@ pub struct PoolStatus {
     pub share_now: f64,
     /// Its share of the keys when the move has finished, from 0 to 1.
     pub share_goal: f64,
-    /// For a retired pool, the versions that were compared while it was emptied.
+    /// For a retired pool, the number of object versions that were compared with their copies while
+    /// the pool was emptied.
     pub compared_versions: u64,
     /// Its erasure sets that an operator has declared lost.
     pub lost_sets: Vec<u32>,

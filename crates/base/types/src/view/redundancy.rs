@@ -34,7 +34,8 @@ pub struct RedundancyView {
     /// The URLs of the nodes that must stay online, because some versions that already lack shards
     /// would be unreadable without them.
     pub needed_nodes: Vec<String>,
-    /// The drives with corrupt shards. They do not count until their scrub has finished.
+    /// The drives with corrupt shards. Their shards do not count towards the redundancy until their
+    /// scrub has finished.
     pub suspect_drives: Vec<String>,
     /// The online drives that lack shards, so that the affected versions survive fewer failures.
     pub unhealed_drives: Vec<String>,
@@ -64,10 +65,12 @@ pub struct ComparisonView {
     pub shards_sampled: u64,
     /// Those of them that were corrupt.
     pub shards_corrupt: u64,
-    /// The time since which the drives' scrubs have verified every byte; 0 if they have not yet.
+    /// The drives' scrubs have verified every byte at this time or later; 0 if they have not
+    /// verified every byte yet.
     pub scrubbed_since: u64,
-    /// The fewest spare shards of any entry after healing, at most the set's parity. It is negative
-    /// if an entry cannot be read. Shards on drives that the comparison left out do not count.
+    /// The fewest spare shards of any entry after healing, at most the set's parity. *Spare* shards
+    /// are those beyond the number that a read needs. The value is negative if an entry cannot be
+    /// read. Shards on drives that the comparison left out do not count.
     pub spare_shards: i32,
     /// The same before healing.
     pub spare_shards_found: i32,

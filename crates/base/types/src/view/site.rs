@@ -82,8 +82,8 @@ pub struct SiteView {
     /// Whether a switch is still comparing the sites. The role is then shown as draining, although
     /// clients can write.
     pub is_comparing: bool,
-    /// The mirrors and bucket destinations that get no changes, because only the read-only site has
-    /// them. During a switch, those that are about to stop.
+    /// The mirrors and bucket destinations that get no changes, because they are configured only at
+    /// the read-only site. During a switch, this lists the destinations that are about to stop.
     pub stopped_destinations: Vec<String>,
 }
 

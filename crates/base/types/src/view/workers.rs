@@ -18,7 +18,8 @@ pub struct NodeWorkerView {
     pub waiting_seconds: Option<u64>,
     /// The reason for that wait; empty if it does not wait.
     pub waiting_for: String,
-    /// When a round last succeeded since it became active, in microseconds since the Unix epoch.
+    /// When a round last succeeded, in microseconds since the Unix epoch; `None` if no round has
+    /// succeeded since the worker became active.
     pub last_success_micros: Option<u64>,
     /// The error of the last round that failed, even if later ones succeeded.
     pub last_error: String,

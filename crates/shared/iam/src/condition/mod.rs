@@ -65,8 +65,9 @@ impl Condition {
         if !is_misread {
             return is_met;
         }
-        // In these cases, MinIO's value of the key is not the true one. Evaluate the condition with
-        // the true value too, and use the stricter of the two outcomes.
+        // In these cases, MinIO's value of the key is not the true one: it has an empty string for
+        // an absent version ID, and the request's tags for those of the stored object. Evaluate the
+        // condition with the true value too, and use the stricter of the two outcomes.
         let found = PolicyContext { dialect: Dialect::Aws, ..context }.values(&self.key);
         let is_truly_met = self.is_met_by(found, context, denies);
         if denies { is_met || is_truly_met } else { is_met && is_truly_met }

@@ -14,7 +14,7 @@ pub(crate) struct Operator {
     pub if_exists: bool,
 }
 
-/// How many of a request's values must pass, in AWS's dialect. `Condition::is_met` has MinIO's
+/// How many of a request's values must pass, in AWS's dialect. `Condition::is_met_by` has MinIO's
 /// differences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SetQualifier {

@@ -93,7 +93,8 @@ impl<'a> DirectoryCaller<'a> {
     }
 
     /// Returns this caller with the policies and claims from the token of its OpenID session, if
-    /// they differ from the user's record. Both callers must then be allowed to make the request.
+    /// they differ from the user's record. The request must then be allowed both for `self` and for
+    /// the returned caller.
     #[must_use]
     pub fn by_own_token(&self, session: Option<&'a Session>) -> Option<Self> {
         let session = session.filter(|session| session.parent.is_openid())?;
@@ -109,7 +110,8 @@ impl<'a> DirectoryCaller<'a> {
     }
 
     /// Whether the caller may create and change their own access keys. Credentials that expire or
-    /// have a limiting policy may not, because they could create a key without that limit.
+    /// have a limiting policy may not, because they could create a key without that limit. The
+    /// exception is an external user's session without a limiting policy, although it expires.
     #[must_use]
     pub const fn may_change_keys(&self) -> bool {
         // A session is the only way for an external user to sign in.
@@ -310,7 +312,8 @@ impl Directory {
                     IdentityPolicies { external: Some((name, user)), ..self.no_rights() };
                 match parent.is_ldap() {
                     // Keys that were imported from MinIO have no ID of their owner's LDAP entry
-                    // until an LDAP server confirms that owner.
+                    // until an LDAP server confirms that owner. Until then, they work even if the
+                    // node has no LDAP settings.
                     true => (self.has_ldap() || user.id.is_empty()).then_some(policies),
                     false => policies.under_settings(&user.claims),
                 }

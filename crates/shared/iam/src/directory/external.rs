@@ -64,7 +64,8 @@ pub struct ExternalUser {
     pub is_active: bool,
     /// The policies that an OpenID provider named.
     pub(super) policies: Vec<String>,
-    /// The values of condition keys other than the groups, one in each line.
+    /// The values of each condition key other than the groups. Line breaks separate several values
+    /// of one key.
     pub(super) claims: BTreeMap<String, String>,
     pub(super) groups: Vec<Arc<ExternalGroup>>,
     /// See [`LdapUser::id`]. An OpenID user's name is their ID.
@@ -82,7 +83,8 @@ impl ExternalUser {
     #[must_use]
     pub fn of_openid(policies: &[String], claims: &BTreeMap<String, String>) -> Self {
         let mut claims = claims.clone();
-        // This claim identifies a token, and would make each sign-in rewrite the directory.
+        // This claim differs in every token, so storing it would make each sign-in rewrite the
+        // directory.
         claims.remove("jwt:jti");
         Self::new(true, policies.to_vec(), claims)
     }
@@ -241,8 +243,8 @@ pub struct ExternalUsers {
 }
 
 impl ExternalUsers {
-    /// Whether there are no external users and no LDAP policies, as the format that nodes below
-    /// cluster level 4 read requires.
+    /// Whether there are no external users and no LDAP policies. Only then can the directory be
+    /// stored in the format that nodes below cluster level 4 read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.user_policies.is_empty() && self.group_policies.is_empty()

@@ -48,8 +48,8 @@ pub const OPENID_KEY_MICROS_MAX: u64 = 90 * 86_400 * 1_000_000;
 /// How far a client's clock can be ahead before its signatures are refused.
 pub(super) const CLOCK_SKEW_MICROS: u64 = 900_000_000;
 
-/// The prefix of sessions' access keys, which stored keys must not have. Secret scanners recognise
-/// `ASIA`.
+/// The prefix of sessions' access keys, which stored keys must not have. It starts with `ASIA`, as
+/// AWS's temporary keys do, so that secret scanners recognise it.
 pub(crate) const SESSION_KEY_PREFIX: &str = "ASIAHF";
 
 /// AWS's name for the owner of an account. It is reserved because a user with this name would be

@@ -271,10 +271,10 @@ impl Directory {
         Arc::make_mut(&mut self.external).put(name, newest, 0);
     }
 
-    /// Prepares the primary site's directory to replace `local` at a standby. If an OpenID user
-    /// signed in at the standby with a token that is newer than the primary's and grants something
-    /// else, that user has no policies until their next sign-in. The standby keeps its sign-in log,
-    /// which may get entries meanwhile.
+    /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user may
+    /// have signed in at the standby with a newer token than the primary has recorded. If the two
+    /// tokens differ in their policies or claims, the user has no policies until their next
+    /// sign-in. The standby keeps its sign-in log, which may get entries meanwhile.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
         self.log = local.log;
@@ -315,8 +315,9 @@ impl Directory {
         Ok(changed)
     }
 
-    /// As [`Self::change_as`], for one of many changes to a copy. Its cost does not grow with the
-    /// directory, because the caller runs [`Self::check_size`] once at the end.
+    /// As [`Self::change_as`], for one of many changes to a copy. It skips the size check, which
+    /// would measure the whole directory for each change. The caller runs [`Self::check_size`] once
+    /// at the end.
     ///
     /// # Errors
     /// Why the change was refused.

@@ -102,7 +102,8 @@ impl Directory {
         in_use.collect()
     }
 
-    /// Each owner with revoked sessions, and the time before which those were issued.
+    /// Each owner with revoked sessions, and a time. The owner's sessions that were issued before
+    /// that time are revoked.
     pub fn session_revocations(&self) -> impl Iterator<Item = (&Parent, u64)> {
         self.sessions_since.iter().map(|(parent, micros)| (parent, *micros))
     }
@@ -118,7 +119,7 @@ impl Directory {
         self.groups.iter().map(|(name, group)| (&**name, &**group))
     }
 
-    /// All policies, also those that are built in.
+    /// All policies, including the built-in ones.
     pub fn policies(&self) -> impl Iterator<Item = (&str, &NamedPolicy)> {
         sorted(self.policies.iter().map(|(name, policy)| (&**name, policy))).into_iter()
     }

@@ -48,7 +48,8 @@ pub struct SourceLdap {
     pub spellings: BTreeMap<String, String>,
 }
 
-/// The dialects of the policies in an export of Holdfast. Those that are not listed have AWS's.
+/// The dialects of the policies in an export of Holdfast. A policy that is not listed has AWS's
+/// dialect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Dialects {

@@ -19,7 +19,8 @@ type LocalNames = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {
     /// Checks the `result` of an import. Returns whether the files have changed, so that the import
-    /// must be undone and repeated. `users` are those who are the same on both sides.
+    /// must be undone and repeated. `users` are the users that were imported, or that already
+    /// existed here with the same secret key.
     pub(in crate::directory::export_import) fn withhold_for_lost_denials(
         &mut self,
         result: &Directory,

@@ -1,8 +1,9 @@
 //! Rewrites an archive so that it grants nothing that its source refused.
 //!
-//! MinIO stores and exports entries that it does not honour. The result depends on the archive and
-//! not on earlier imports, so a repeated import finds no difference. The rules follow `policyDBGet`
-//! and `IsAllowedServiceAccount` in minio/minio.
+//! MinIO stores and exports entries that it does not honour. Rewriting the same archive again gives
+//! the same result, so a repeated import finds no difference. Only the keys of SSO users also
+//! depend on this cluster: on their owners' sign-ins and their stored expiry times. The rules
+//! follow `policyDBGet` and `IsAllowedServiceAccount` in minio/minio.
 
 mod denials;
 mod ldap;
