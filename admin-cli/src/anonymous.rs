@@ -20,8 +20,8 @@ pub(crate) struct AnonymousArgs {
     path: String,
 }
 
-/// Reads a policy from standard input, and returns the edited policy. In both, an empty string
-/// means that the bucket has no policy.
+/// Reads a policy from standard input, and returns the edited policy. In the input and the output,
+/// an empty string means that the bucket has no policy.
 pub(crate) fn run(args: &AnonymousArgs) -> Result<String, String> {
     let mut policy = read_policy().map_err(|error| format!("read the bucket policy: {error}"))?;
     let (bucket, prefix) = args.path.split_once('/').unwrap_or((&args.path, ""));

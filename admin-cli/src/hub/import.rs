@@ -109,9 +109,9 @@ async fn select_files(
     Ok((CommitList { on_demand, imported: on_demand, ..CommitList::new(files) }, selected))
 }
 
-/// Returns the repository that clients already get under `name` through an alias or another letter
-/// case, if it is a copy of the same model. A new repository called `name` would hide the files of
-/// that copy.
+/// Clients may already get another repository under `name`, through an alias or a different letter
+/// case. Returns that repository if it has the commit that is being imported. A new repository
+/// called `name` would hide the files of the existing one.
 async fn follow_alias(
     bucket: &HubBucket,
     name: &Repository,

@@ -199,8 +199,8 @@ async fn remove_confirmed(
     })
 }
 
-/// Deletes the hashes that removed commits have left of their files, and returns whether there were
-/// any.
+/// Deletes the fingerprints of removed commits, and returns whether there were any. A fingerprint
+/// is a hash of a commit's files, which keeps its ID from being reused for other files.
 async fn forget(bucket: &HubBucket, target: &RevisionTarget) -> Result<bool, CallError> {
     let commit = target.revision.as_deref();
     if !commit.is_none_or(is_commit) {

@@ -105,7 +105,8 @@ impl FileUpload<'_> {
         match self.bucket.check_content(&self.key, self.file).await {
             Ok(ObjectContent::Intact(etag)) => Ok(Some(etag)),
             Err(error) if error.is_transient() => Err(error),
-            // An object that can never be read, as after the loss of its key, is replaced.
+            // The object is replaced if it differs, is missing, or fails with an error that is not
+            // transient, as after the loss of its key.
             _ => Ok(None),
         }
     }

@@ -21,7 +21,8 @@ pub(super) enum KeyStep<'a> {
 ///
 /// The source's listing decides the order, because modification times can be equal or even run
 /// backwards. A version's order is its modification time, raised if necessary to one microsecond
-/// after the order of the previous version.
+/// after the order of the previous version. The exception is a version ID that Holdfast generated,
+/// which fixes the order.
 pub(super) fn steps<'a>(
     source: &'a [SourceVersion],
     stored: &'a [ImportedVersion],

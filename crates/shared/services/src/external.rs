@@ -64,8 +64,8 @@ impl Users {
         let directory = self.newest().await?;
         let known = directory.external().of_client(name, user.client());
         let is_same = known.is_some_and(|known| known.grants_same(&user));
-        // A token from a clock that is ahead is always recorded, so that ending the user's sessions
-        // revokes it too.
+        // A token whose issue time is in the future is recorded even if it changes no permissions,
+        // so that ending the user's sessions revokes it too.
         let is_ahead = !is_workload && user.token_micros > self.clock.wall_micros();
         // A record that expires too early is rewritten, and then also gets the token's time.
         let is_kept = directory.external().sessions_end_micros(name) >= keep_micros;
@@ -162,7 +162,7 @@ impl Users {
         for _ in 0..ATTEMPTS_MAX {
             let Some(number) = sign_in_log::slot(&directory) else { break };
             // The log's document is read first, so that a write based on an outdated directory
-            // cannot replace a page that a newer one needs.
+            // cannot replace a page of the log that a newer directory needs.
             let slot = self.log.read(number).await?;
             directory = self.document.read(self).await?.content;
             if sign_in_log::slot(&directory) == Some(number) {

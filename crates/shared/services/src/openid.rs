@@ -99,7 +99,7 @@ pub trait LoginProvider: Send + Sync + 'static {
     fn label(&self) -> Option<&str>;
 
     /// The URL that ends the user's session at the provider, with `parameters` and the client id.
-    /// `None` if the provider has no such page.
+    /// `None` if the provider has no such page, or the settings do not ask for a sign-out there.
     ///
     /// # Errors
     /// Why the provider cannot be used.

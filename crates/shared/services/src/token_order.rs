@@ -21,7 +21,8 @@ use sha2::{Digest as _, Sha256};
 static NAMES: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..=u8::MAX).map(|byte| format!("sign-ins-{byte:02x}")).collect());
 
-/// The most grants that are recorded for one issue time. Tokens with further ones rank as older.
+/// The most grants that are recorded for one issue time. Beyond this limit, a token with yet
+/// another grant ranks as older.
 const GRANTS_MAX: usize = 16;
 
 /// The newest tokens, keyed by the hash of a user's name and client.

@@ -186,9 +186,9 @@ impl Users {
         Ok(self.change_and_confirm(revocation, change).await?.0)
     }
 
-    /// As [`Self::change`], for a change that `revocation` describes. If that has an action, a
-    /// read-only site accepts it too. Also returns the URLs of the other site, if the change
-    /// removes permissions and that site has not confirmed it (INV-SITE-10).
+    /// As [`Self::change`], for a change that `revocation` describes. If `revocation` has an
+    /// action, a read-only site accepts the change too. Also returns the URLs of the other site, if
+    /// the change removes permissions and that site has not confirmed it (INV-SITE-10).
     ///
     /// # Errors
     /// As [`Self::change`].

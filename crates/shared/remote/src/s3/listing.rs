@@ -37,7 +37,8 @@ pub trait PagedLister {
         marker: PageMarker,
     ) -> Result<ListedPage<Self::Row>, CallError>;
 
-    /// The marker for the keys after `key`, if the end of a listing is to be confirmed with it.
+    /// The marker for the keys after `key`. When a listing claims to have ended, the cursor
+    /// requests one more page with this marker to confirm the end. `None` skips that check.
     fn marker_after(&self, _key: &str) -> Option<PageMarker> {
         None
     }

@@ -7,7 +7,8 @@ use std::sync::{
 
 use super::S3Endpoint;
 
-/// An endpoint that has failed gets one request in this time, until one succeeds.
+/// An endpoint that has failed is avoided for this long, and then gets one trial request. This
+/// repeats until a request succeeds.
 const AVOID_MICROS: u64 = 30_000_000;
 
 /// Round robin over the endpoints that work.

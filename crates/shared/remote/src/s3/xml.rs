@@ -109,7 +109,8 @@ impl XmlElement {
     }
 }
 
-/// The root element, if it has this name. Anything else must not be taken for an empty list.
+/// The root element, if it has this name. Any other document is an error, so that it is not
+/// mistaken for an empty list.
 pub fn expect_root(xml: &[u8], name: &str) -> Result<XmlElement, CallError> {
     let root = XmlElement::parse(xml)?;
     if root.name == name {

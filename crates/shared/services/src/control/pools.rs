@@ -13,7 +13,8 @@ use holdfast_types::{
 /// A command that changes where objects are stored. It replaces the command in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PoolCommand {
-    /// Adds the pool that these volume arguments name, with this parity or that of its nodes.
+    /// Adds the pool that these volume arguments name. If no parity is given, the pool gets the
+    /// parity that its nodes are configured with.
     Add(Vec<String>, Option<u8>),
     /// Replaces a pool by a new one that has these volumes, or this parity. The volumes include
     /// those of the old pool. If the only argument is a pool's index, that pool keeps its volumes.

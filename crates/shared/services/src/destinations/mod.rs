@@ -70,9 +70,9 @@ pub struct RemoteDestination {
     pub deletes: bool,
     /// Whether the source accepts SSE-C writes without replicating them, instead of refusing them.
     pub excludes_sse_c: bool,
-    /// The ID of the remote cluster, if that is Holdfast.
+    /// The ID of the remote cluster, if the destination is a Holdfast cluster.
     pub remote_cluster: String,
-    /// The ID of the remote bucket, if that is Holdfast's.
+    /// The ID of the remote bucket, if the destination is a Holdfast cluster.
     pub remote_bucket_id: String,
     /// When it was added, in microseconds since the Unix epoch.
     pub created_micros: u64,

@@ -66,8 +66,8 @@ impl DestinationRegistry {
         self.opened.read().get(id).cloned()
     }
 
-    /// Whether this node must wait before it sends to the other site, if that is the destination
-    /// (INV-SITE-7).
+    /// Whether `destination` is the other site, and this node must still wait before it sends
+    /// changes there (INV-SITE-7).
     #[must_use]
     pub fn is_held(&self, destination: &RemoteDestination) -> bool {
         destination.kind == super::DestinationKind::Site && self.users.site.holds_sender()

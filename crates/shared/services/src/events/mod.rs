@@ -33,7 +33,8 @@ use crate::settings_cache::SettingsCache;
 /// A listener that falls behind by more events than this is disconnected.
 const BACKLOG_MAX: usize = 8192;
 
-/// The name of the event that marks an overrun. The gateway then ends the listener's response.
+/// The name of the event that marks a listener as having fallen too far behind. The gateway then
+/// ends the listener's response.
 pub const OVERRUN: &str = "overrun";
 
 /// What S3 reports for an object that was stored without a content type.

@@ -1,5 +1,5 @@
-//! The credentials with which a revocation was made at a read-only site. That site's users may
-//! have been outdated, so the primary checks them again (INV-SITE-10).
+//! The credentials with which a revocation was made at a read-only site. That site's users may have
+//! been outdated, so the primary checks the credentials again (INV-SITE-10).
 
 use std::{cell::Cell, collections::BTreeSet};
 

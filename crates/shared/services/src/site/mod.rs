@@ -101,8 +101,8 @@ impl SiteDocument {
         self.holds_clients.load(Ordering::Acquire)
     }
 
-    /// Whether the other site has yet to confirm that this one was not restored to an earlier
-    /// state.
+    /// Whether the sender must wait. It waits until the other site has confirmed that this site was
+    /// not restored to an earlier state.
     #[must_use]
     pub fn holds_sender(&self) -> bool {
         self.holds_sender.load(Ordering::Acquire)

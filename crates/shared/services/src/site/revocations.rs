@@ -85,7 +85,8 @@ pub enum RevocationOutcome {
     InEffect,
     /// The revocation has now been applied to them.
     Applied,
-    /// Its author had lost the credentials or the permission, at a site that did not know that.
+    /// Its author had already lost the credentials or the permission at the primary. The read-only
+    /// site did not know that when it accepted the revocation.
     Unauthorized,
     /// It could not be applied, because the user directory is full.
     Failed,
@@ -125,7 +126,8 @@ impl RevocationLog {
         Ok(self.document.read().await?.entries.clone())
     }
 
-    /// Logs a revocation, and returns the entry. Returns `None` if there is no other site.
+    /// Logs a revocation, and returns the entry. Returns `None` if there is no other site. A site
+    /// that this cluster has left still counts, until [`Self::dismiss`] drops its entries.
     pub(crate) async fn add(
         &self,
         site: &SiteState,
@@ -350,7 +352,8 @@ impl fmt::Display for RevocationAction {
     }
 }
 
-/// Whether a user is disabled or removed. An LDAP or OpenID user needs no record to sign in.
+/// Whether a user is disabled or removed. An LDAP or OpenID user can sign in without a record, so a
+/// missing record does not count as a removal.
 fn is_locked_out(directory: &Directory, name: &str) -> bool {
     match directory.parent(name) {
         Parent::Federated(name) => directory.external().is_disabled(&name),

@@ -137,8 +137,8 @@ impl SiteState {
         self.awaits_users = role == ClusterRole::Standby && self.has_outdated_users();
         self.refuses_primary &= role == ClusterRole::Standby;
         self.needs_rejoin &= role == ClusterRole::Standby;
-        // A rejoin starts with the flag set, and clears it later if it has to leave a version in
-        // place.
+        // A rejoin starts with `is_exact_copy` set, and clears it later if it has to leave a
+        // version in place.
         self.is_exact_copy = match role {
             ClusterRole::Rejoining => Some(true),
             ClusterRole::Standby => self.is_exact_copy,
@@ -214,7 +214,7 @@ impl SiteState {
         self.needs_resync |= may_have_more;
     }
 
-    /// Whether this cluster has left a pair with that one.
+    /// Whether this cluster has left a pair with `cluster`.
     #[must_use]
     pub fn was_paired_with(&self, cluster: &str) -> bool {
         self.last_messages.contains_key(cluster)
