@@ -76,12 +76,13 @@ pub struct AdminConfig {
     /// The admin requests without a ticket (see `replay_guard`) that were already received, here or
     /// by a peer.
     pub seen_admin_requests: Arc<SeenAdminRequests>,
-    /// The other nodes, which are notified of such requests first.
+    /// The other nodes. They are notified of a request without a ticket before it is carried out.
     pub replay_peers: Vec<Arc<dyn ReplayPeer>>,
 }
 
 impl AdminConfig {
-    /// The administration of a gateway that knows nothing about drives or other nodes.
+    /// A configuration with only the store and the gateway's settings. It has no access to drives
+    /// or other nodes.
     #[must_use]
     pub fn new(store: Arc<dyn ObjectStore>, gateway: &GatewayConfig) -> Self {
         Self {

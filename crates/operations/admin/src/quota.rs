@@ -41,7 +41,7 @@ pub(crate) async fn set_quota(admin: &Admin, bucket: &str, bytes: u64) -> AdminR
     Ok(admin.store.configure(bucket, &change).await?)
 }
 
-/// Refuses a quota while older nodes would keep the setting, but not enforce it.
+/// Refuses a quota if the cluster level still allows older nodes, which would not enforce it.
 pub(crate) async fn check_level(admin: &Admin, bytes: u64) -> AdminResult<()> {
     if bytes > 0 {
         admin.store.require_level(ClusterLevel::VERSIONS, "a bucket quota").await?;

@@ -8,9 +8,9 @@
 //! - A request without a ticket is remembered by its signature for as long as that is valid. The
 //!   other nodes are notified before it is carried out, and it is rejected if any node has seen it.
 //!
-//! A node forgets the signatures when it restarts, and may reach no node that knows them. It
-//! therefore also rejects a request without a ticket that was signed before its process started, is
-//! addressed to another node, or is dated in the future.
+//! A node forgets the signatures when it restarts, and the nodes that still know them may be
+//! unreachable. A node therefore also rejects a request without a ticket that was signed before its
+//! process started, is addressed to another node, or is dated in the future.
 
 use std::{
     collections::HashMap,

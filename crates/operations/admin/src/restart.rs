@@ -1,7 +1,7 @@
 //! Restarts or stops the processes of all nodes.
 //!
-//! If writes can continue without any one node, the nodes restart one at a time, each when the
-//! previous one serves requests again. Otherwise all restart at once, which causes one short
+//! If no single node is needed for writes, the nodes restart one at a time. Each waits until the
+//! previous node serves requests again. Otherwise all restart at once, which causes one short
 //! outage. The node that got the request restarts last, so that it can report on all the others.
 //!
 //! ```text
@@ -91,8 +91,8 @@ impl Nodes {
         outcomes
     }
 
-    /// Restarts a node once the cluster can do without it. Returns whether it came back in time, or
-    /// true for this node.
+    /// Restarts a node once the cluster can do without it. Returns whether it came back in time. If
+    /// `is_here`, the node is this process, so this returns true without waiting.
     async fn restart_one(&self, node: &str, is_here: bool) -> Result<bool, String> {
         let mut why = "the state of the cluster is unknown";
         let spared = async {
@@ -106,7 +106,8 @@ impl Nodes {
         let state = || async { process(self.reports.ask(node, &NodeQuery::Process).await).await.1 };
         let before = state().await?;
         let sent = self.send_process_command(node.to_owned(), ProcessCommand::Restart).await.1;
-        // A node can exit before its reply is sent. It has refused only if the same process runs.
+        // A node can exit before its reply is sent. An error therefore counts as a refusal only if
+        // the old process is still running.
         if let Err(why) = sent
             && state().await.is_ok_and(|now| now.began_at == before.began_at)
         {

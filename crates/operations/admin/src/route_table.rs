@@ -159,7 +159,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "set/recover", Action("admin:Decommission"), Checked =>
         cluster::recover_set(admin, request).await?;
 
-    // The keys that a command would give up.
+    // Previews of the objects, events and changes that a destructive command would give up.
     GET "set/losses", Action("admin:Decommission"), Repeatable =>
         json(&losses::of_set(admin, request).await?);
     GET "kms/losses", Action("admin:KMSRestore"), Repeatable =>

@@ -39,9 +39,9 @@ pub(super) fn drives(view: &ClusterView, wanted: impl Fn(&DriveView) -> bool) ->
 
 /// The space that `info` reports for each drive, by pool.
 ///
-/// `mc admin info` adds up the space of each set's drives, but leaves out as many of the last
-/// drives as the first pool has parity shards. That sum is a pool's usable space only if each
-/// counted drive reports an equal part of it.
+/// `mc admin info` adds up the space of each set's drives, but skips the last m drives, where m is
+/// the parity of the first pool. Each pool's usable space is therefore divided equally among the
+/// drives that `mc` counts, so that its sum is correct.
 fn usable_per_drive(view: &ClusterView) -> BTreeMap<u32, DriveSpace> {
     let parity = u32::from(parities(view).first().copied().unwrap_or_default());
     let of_pool = |pool: u32| {

@@ -1,6 +1,6 @@
 //! `mc admin kms key`: `/minio/kms/v1/...`, and `/minio/admin/v3/kms/...` for older clients.
 //!
-//! Only the first of these APIs supports policies for single keys. Its routes pass the caller's
+//! Only `/minio/kms/v1` supports policies that name individual keys. Its routes pass the caller's
 //! permissions as `by_key`.
 
 use holdfast_engine_api::StoreError;

@@ -46,7 +46,8 @@ pub(crate) async fn change(
     let command = match call {
         PoolCall::Decommission => {
             let name = request.required("pool")?;
-            // The daemon also knows a pool by other spellings of its argument.
+            // Pass an unknown name on, because the daemon also recognizes other spellings of a
+            // pool's volume argument.
             let index = find(&view, name).map(|found| found.pool.index.to_string());
             Some(PoolCommand::Decommission(index.unwrap_or_else(|_| name.to_owned())))
         }
@@ -111,7 +112,8 @@ fn first_and_last(cluster: &ClusterView, pool: u32) -> String {
     }
 }
 
-/// The pool with this argument or index. A later pool may reuse the argument of a retired one.
+/// The pool with this volume argument or index. The newest match is returned, because a later pool
+/// may reuse the argument of a retired pool.
 fn find<'a>(view: &'a PoolsView, name: &str) -> AdminResult<&'a PoolStatus> {
     let is_named = |one: &&PoolStatus| one.argument == name || one.pool.index.to_string() == name;
     view.pools.iter().rev().find(is_named).ok_or_else(|| {

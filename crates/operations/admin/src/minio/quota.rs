@@ -37,7 +37,7 @@ pub(crate) async fn set(
     Ok(ResponseForm::Done)
 }
 
-/// The document of a quota, or of none.
+/// A bucket's quota in MinIO's format. A size of 0 means that the bucket has no quota.
 pub(crate) fn document(quota: Option<u64>) -> Value {
     let bytes = quota.unwrap_or(0);
     let mut document = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0 });

@@ -115,7 +115,8 @@ pub(crate) async fn resync_status(
     Ok(json!({ "target": targets }))
 }
 
-/// `replication/mrf` and `replication/diff`: a line for each waiting change.
+/// `replication/mrf` and `replication/diff`: a line for each waiting change, up to
+/// [`BACKLOG_CHANGES_MAX`] for each destination.
 pub(crate) async fn backlog(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -131,8 +132,8 @@ pub(crate) async fn backlog(
     Ok(response::typed("application/x-ndjson", AdminBody::whole(lines)))
 }
 
-/// One line of [`backlog`]. It has the fields of both calls, because clients ignore those of the
-/// other call.
+/// One line of [`backlog`]. It has the fields of both `replication/mrf` and `replication/diff`,
+/// because clients ignore the fields that they do not expect.
 fn backlog_entry(change: &VersionChange, arn: &str, node: &str) -> Value {
     let (field, target_field) = match change.kind {
         ChangeKind::Removed => ("dStatus", "drStatus"),

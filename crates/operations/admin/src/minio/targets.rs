@@ -68,7 +68,8 @@ pub(super) async fn set(admin: &Admin, line: &str) -> AdminResult<()> {
     events::change(admin, &name, Some(&changes)).await.map(drop)
 }
 
-/// Carries out one line of `reset`: it removes the keys that follow the name, or else the target.
+/// Carries out one line of `reset`: it removes the settings that are listed after the target's
+/// name. If the line lists none, it removes the whole target.
 pub(super) async fn reset(admin: &Admin, line: &str) -> AdminResult<()> {
     let mut words = line.split_whitespace();
     let name = parse_subsystem(words.next().unwrap_or_default()).map_err(wrong)?;

@@ -1,9 +1,9 @@
 //! Finds and withdraws the access that remains from *omitted* fields: those that a provisioning
 //! file once had and no longer has.
 //!
-//! A grant counts only while the cluster has the file's value: an account with another secret key,
-//! or a bucket with another policy, has been taken over by hand. Nothing with a Deny is ever
-//! withdrawn, because that could widen access.
+//! A grant is reported only while the cluster still has the value from the file. If an account has
+//! another secret key, or a bucket another policy, an administrator has taken it over. A policy or
+//! group membership with a Deny is never withdrawn, because that could widen access.
 
 use holdfast_engine_api::StoreError;
 use holdfast_iam::{
@@ -45,7 +45,7 @@ impl OmittedGrant {
         }
     }
 
-    /// The change that withdraws it; `None` if it stays.
+    /// The change that withdraws this grant; `None` if the grant has a Deny and is therefore kept.
     pub(super) fn difference(&self) -> Option<Difference> {
         let action = format!("remove {}", self.object).trim_end().to_owned();
         let difference = Difference { subject: self.subject.clone(), action, old: None, new: None };
@@ -121,8 +121,8 @@ fn of_bucket(entry: &OmittedEntry<'_>, texts: &StoredSettings) -> Option<Omitted
     })
 }
 
-/// Finds the omitted grants of users, groups and access keys. An account comes after the
-/// memberships and keys that its removal would also end.
+/// Finds the omitted grants of users, groups and access keys. A user comes after their memberships
+/// and access keys, because removing the user removes those too.
 fn of_identities(omitted: &OmittedFields, directory: &Directory) -> Vec<OmittedGrant> {
     let mut grants = Vec::new();
     for entry in omitted.entries() {

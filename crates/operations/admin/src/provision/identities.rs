@@ -60,7 +60,8 @@ struct IdentityEditor<'d> {
     subject: Located<String>,
     differences: Vec<Difference>,
     removes_permissions: bool,
-    /// False while all changes are revocations, which must work even in a full directory.
+    /// Whether the directory's size limit must be checked. It is not checked for revocations, or
+    /// for policies that do not grow, because those changes must work even in a full directory.
     needs_space: bool,
 }
 

@@ -134,8 +134,9 @@ impl ProvisionLedger<'_> {
         };
         let keys = self.0.users.users.keys().await?;
         let Some((json, is_current)) = keys.open_value(DOCUMENT, &sealed) else {
-            // This fails if the cluster secret is wrong. Only a cluster without users can change
-            // its secret without a rotation.
+            // The ledger was encrypted with another cluster secret. If the cluster has users,
+            // reading them fails too, and reports that the secret is wrong. A cluster without users
+            // may change its secret without a rotation, so it continues without the history.
             self.0.users.directory().await?;
             tracing::warn!(
                 "the cluster secret has changed, so the record of provisioning files is lost"

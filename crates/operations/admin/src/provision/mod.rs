@@ -219,9 +219,9 @@ async fn log_kept(admin: &Admin, manifest: &Manifest) {
     }
 }
 
-/// Returns the differences between the cluster and the current file, if a start could not
-/// distinguish the file's edits from an administrator's changes. They are reported until none is
-/// left, or `adminctl apply` has run.
+/// Returns the edits of the file that may have been skipped at startup. A node skips edits when it
+/// cannot distinguish them from an administrator's changes. All differences between the cluster and
+/// the file are then reported, until none is left or `adminctl apply` has run.
 ///
 /// # Errors
 /// When the cluster is unavailable.

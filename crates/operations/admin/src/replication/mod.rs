@@ -113,8 +113,8 @@ pub(crate) fn unusable(why: impl Into<String>) -> AdminError {
     invalid("InvalidDestination", why)
 }
 
-/// Whether every change has been sent. Unlike a count of the backlog, this misses no record that is
-/// being moved.
+/// Whether every change has been sent. A count of the backlog is not used, because it can miss a
+/// record that is being moved within the feed.
 async fn is_drained(admin: &Admin, id: &str) -> AdminResult<bool> {
     let now = admin.clock.wall_micros();
     Ok(changes(admin)?.delivered_before(id).await? >= now)

@@ -137,8 +137,8 @@ impl EndpointProbe {
         Ok(identity)
     }
 
-    /// An empty multipart upload proves that the key may write, and shows whether the address leads
-    /// back to the source bucket.
+    /// Starts and aborts a multipart upload, which proves that the access key may write. If the
+    /// upload appears in the source bucket, the destination's address leads back to that bucket.
     async fn check_mirror(&self, admin: &Admin) -> Result<RemoteIdentity, String> {
         let list = self.list_call().query("list-type", "2");
         self.send(list).await?.document("ListBucketResult", "s3:ListBucket")?;

@@ -177,7 +177,8 @@ fn add_counters(sum: &mut DestinationView, part: DestinationView, measured_micro
     sum.sent += part.sent;
     sum.sent_bytes += part.sent_bytes;
     sum.failed += part.failed;
-    // A node keeps its failures even if another node has sent the change since.
+    // A node remembers a failure even after another node has sent the change. Its error is
+    // therefore shown only while changes are waiting.
     if sum.error.is_empty() && sum.waiting > 0 {
         sum.error = part.error;
     }

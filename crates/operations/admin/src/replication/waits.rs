@@ -14,8 +14,8 @@ use super::{
 };
 use crate::operations::Admin;
 
-/// The destinations for which something waits. The feed is not scanned for a destination that
-/// works.
+/// The destinations that hold up changes or the expiry of versions, each with the cause. The feed
+/// is searched for failing writes only if a node has reported a failure.
 pub(crate) async fn list(admin: &Admin) -> AdminResult<Vec<DestinationWaitView>> {
     admin.destinations.refresh().await?;
     let destinations = admin.destinations.all();

@@ -30,7 +30,8 @@ pub fn one<T: Serialize + 'static>(
 pub struct Secrets(Vec<String>);
 
 impl Secrets {
-    /// Sorts the secrets by descending length, because one may contain another.
+    /// Sorts the secrets by descending length. One secret may contain another, so the longer one
+    /// must be redacted first.
     #[must_use]
     pub fn new(mut secrets: Vec<String>) -> Self {
         secrets.retain(|secret| !secret.is_empty());

@@ -1,5 +1,6 @@
-//! The routes `*/losses`, which name what a command would give up, and change nothing
-//! (INV-ACCEPT-3). Each returns a [`LossPage`], whose `next` is the `marker` of the next request.
+//! The routes `*/losses`, which list the data that a destructive command would give up, and change
+//! nothing (INV-ACCEPT-3). Each returns a [`LossPage`], whose `next` is the `marker` of the next
+//! request.
 
 use bytes::Bytes;
 use holdfast_engine::LossScope;
@@ -29,8 +30,8 @@ use crate::{
 };
 
 /// Lists the versions in the erasure set `set` that a command would give up. `scope` names a
-/// [`LossScope`]. For `needing`, `drives` is a drive's ID, and for `accepted` a list of
-/// `ID:MICROS`.
+/// [`LossScope`]. With `scope=needing`, the parameter `drives` is one drive's ID. With
+/// `scope=accepted`, it is a comma-separated list of `ID:MICROS`.
 pub(crate) async fn of_set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
     let wrong = |name: &str| invalid("InvalidArgument", format!("{name} is not valid"));
     let finder = admin.view()?.losses().ok_or_else(|| not_implemented("this admin API path"))?;

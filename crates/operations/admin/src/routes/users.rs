@@ -225,8 +225,8 @@ async fn set_policy(
     Ok(DirectoryTransaction::in_dialect(Change::PutPolicy { policy, text }, dialect))
 }
 
-/// Returns the given secret key or, if that is empty, a generated one with the view that shows it
-/// to the caller.
+/// Returns the given secret key. If it is empty, generates a secret key, and also returns a view
+/// that reveals the new key to the caller.
 fn secret_of(users: &UserAdmin, user: &str, asked: SecretText) -> (Secret, Option<CreatedKeyView>) {
     if !asked.0.is_empty() {
         return (Secret::new(asked.0), None);

@@ -45,7 +45,8 @@ const RUNS_MAX: usize = 8;
 /// The most results that wait for the client. The job pauses while the queue is full.
 const ITEMS_MAX: usize = 1000;
 
-/// A client that has not polled for this long is dropped, and the job continues without it.
+/// A client that has not polled for this long is dropped if its queue is full, or when another run
+/// starts. The job continues without the client.
 const IDLE_MICROS_MAX: u64 = 600_000_000;
 
 /// A message from the job to its client.
@@ -107,8 +108,8 @@ impl Settings {
     }
 }
 
-/// Whether a request does more than poll or start a dry run. A forced dry run counts, because it
-/// may stop a run that heals.
+/// Whether a request does more than poll or start a dry run. A dry run with `forceStart` or
+/// `forceStop` does more, because it may stop a run that heals.
 pub(crate) fn has_effect(request: &AdminRequest<'_>, body: &[u8]) -> bool {
     let is_forced = request.is_true("forceStop") || request.is_true("forceStart");
     request.value("clientToken").is_empty()

@@ -83,7 +83,7 @@ impl HealWork {
     ) -> Result<Vec<Value>, StoreError> {
         let before = self.locate_all(bucket, names.clone()).await?;
         let is_dry = run.job.argument(DRY_RUN) == "true";
-        // Heal every version, because `locate` shows neither delete markers nor all parts.
+        // Also heal versions that look intact: `locate` omits delete markers and some parts.
         let mut failures = self.heal_all(bucket, if is_dry { Vec::new() } else { names }).await?;
         let short = before.iter().filter(|(_, object)| !is_whole(object));
         let short: Vec<VersionName> = short.map(|(name, _)| name.clone()).collect();

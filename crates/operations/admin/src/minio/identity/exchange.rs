@@ -61,7 +61,8 @@ fn report(imported: Vec<ImportedEntry>) -> Value {
         let (became, entry) = match outcome {
             EntryOutcome::Added | EntryOutcome::Updated => ("added", entry),
             EntryOutcome::Removed => ("removed", entry),
-            // The entry is listed already, and clients have no place for advice. The log has it.
+            // This is advice about an entry that is already listed. Clients cannot show advice, so
+            // it appears only in the log.
             EntryOutcome::Narrowed(_) => continue,
             EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) => ("skipped", entry),
             EntryOutcome::Failed(why) | EntryOutcome::Withheld(why) => {

@@ -1,4 +1,5 @@
-//! The listings of `mc idp ldap`. Its changes use the handlers for local users.
+//! The listings of `mc idp ldap`. Its subcommands that change something use the handlers for local
+//! users.
 
 use holdfast_iam::directory::{DistinguishedName, ExternalUsers, LdapPolicies};
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// The policies of the named users and groups, and the users and groups that have the named
-/// policies. Without any name, those of all policies.
+/// policies. If the request names nothing, lists the users and groups of every attached policy.
 pub(crate) async fn entities(
     admin: &Admin,
     request: &AdminRequest<'_>,

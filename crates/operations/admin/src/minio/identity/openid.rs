@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use super::{ResponseForm, keys};
 use crate::{operations::Admin, users::UserAdmin};
 
-/// The keys of the named users, of all, or of the caller. A user belongs to an issuer and not to
-/// one of its clients, so issuers take the place of MinIO's configurations.
+/// The keys of the named users, of all, or of the caller. MinIO groups the users by provider
+/// configuration. Here they are grouped by issuer, because a user has the same identity in all
+/// configurations that share an issuer.
 pub(crate) async fn list_keys(
     admin: &Admin,
     request: &AdminRequest<'_>,

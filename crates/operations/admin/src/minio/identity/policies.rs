@@ -107,8 +107,8 @@ pub(crate) async fn attach(
         false => (Change::Detach { holder, policies }, "policiesDetached"),
     };
     let policies = match admin.users.authorize_and_apply(request, change.into()).await {
-        // Return success instead of this error, because clients that get the error report that they
-        // detached policies that were never attached.
+        // None of the policies was attached. Return an empty list instead of the error, because a
+        // client that gets the error claims to have detached them.
         Err(error) if !attaches && error.code() == ALREADY_APPLIED => Vec::new(),
         changed => changed?.policies,
     };
