@@ -33,7 +33,7 @@ pub(crate) struct LossOptions {
 }
 
 impl LossOptions {
-    /// The options of a command that has its own flag for the confirmation.
+    /// Options that skip the prompt, for a command that is confirmed by a flag of its own.
     pub(crate) const fn confirmed(dry_run: bool) -> Self {
         Self { dry_run, yes: true, no_list: false }
     }

@@ -48,8 +48,8 @@ impl RecordedImport {
     }
 }
 
-/// Whether the cut-over has happened: a `finish` without `--bucket` has ended this import,
-/// including that of the users.
+/// Whether the cut-over has happened: a `finish` without `--bucket` has ended this import, and with
+/// it the import of the users.
 pub(super) const fn is_cut_over(mark: &ImportMarkView) -> bool {
     mark.is_finished && !mark.has_pending_users
 }

@@ -13,7 +13,7 @@ const NEXT_STEP: &str = "the copy was left as it is, and may be the only one. Ch
                          to keep the copy, use `finish --force`";
 
 /// Fails if the `marks` of earlier passes have deployment IDs, and `deployment_id` is not among
-/// them.
+/// them. An unknown `deployment_id` passes.
 pub(super) fn check_server(
     marks: &[ImportMarkView],
     deployment_id: Option<&str>,

@@ -22,7 +22,9 @@ pub(super) fn is_conclusive(source: &SourceBucket<'_>, listed: &KeyOnBothSides) 
 }
 
 /// The source's versions of a key, newest first. `listed` are those in the bucket's listing. A
-/// version of `stored` is left out only if both listings lack it and HEAD does not find it.
+/// version of `stored` is left out only if both listings lack it and HEAD does not find it. If the
+/// copy's ID is a hash of the source's ID, HEAD can find the version only while it is the current
+/// one.
 pub(super) async fn find_versions(
     source: &SourceBucket<'_>,
     key: &str,

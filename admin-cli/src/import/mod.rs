@@ -173,7 +173,8 @@ pub(crate) async fn run(
     Ok((job.report.close(json)?, is_clean))
 }
 
-/// Whether the source argument is a directory, or is in the form in which marks record one.
+/// Whether the source argument is a directory, given as a path or with the `salvage:` prefix that
+/// marks use.
 fn is_salvage(source: &str) -> bool {
     source.starts_with(SALVAGE_SCHEME)
         || (!source.contains("://")
@@ -445,7 +446,7 @@ impl ImportJob<'_> {
     }
 
     /// Restarts the import of a bucket that is marked with another source. Fails unless that import
-    /// is unfinished and has copied nothing.
+    /// is unfinished and has copied nothing. Also fails if this source lacks the bucket.
     async fn take_over(
         &self,
         source: &ImportSource,

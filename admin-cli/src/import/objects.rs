@@ -130,8 +130,8 @@ impl<'a> ObjectPass<'a> {
         self.failures_in_a_row.set(failures);
         let Err(error) = outcome else { return Ok(()) };
         if failures >= FAILURES_IN_A_ROW_MAX {
-            // If the source still serves a listing, it has only lost these objects. The pass must
-            // then continue with the remaining objects.
+            // If the source still serves a listing, it is not down, and only these objects are
+            // unreadable. The pass must then continue with the remaining objects.
             if !error.is_from(ServerRole::Source) {
                 return Err(error);
             }

@@ -8,8 +8,9 @@ use super::source::SourceVersion;
 /// Sorts the rows of one key newest first.
 ///
 /// Versions and delete markers each keep their listed order, because times can be equal or run
-/// backwards. The two lists are merged by time, but if exactly one row has `IsLatest`, it comes
-/// first whatever its time.
+/// backwards. The exception is a listing that is clearly oldest first, which is reversed. The two
+/// lists are merged by time, but if exactly one row has `IsLatest`, it comes first whatever its
+/// time.
 pub(super) fn newest_first(mut listed: Vec<SourceVersion>) -> Vec<SourceVersion> {
     if listed.len() < 2 {
         return listed;

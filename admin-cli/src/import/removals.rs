@@ -56,8 +56,8 @@ impl<'a> PendingRemovals<'a> {
         self.by_key.borrow().contains_key(key)
     }
 
-    /// Notes the versions of a key that requests for that key (see `lookup`) have not found at the
-    /// source.
+    /// Queues the copies in `gone` for removal. The caller has found that the source lacks these
+    /// versions of `key` (see `lookup`).
     pub(super) async fn add(&self, key: &str, gone: Vec<ImportedVersion>) -> Result<(), CallError> {
         if gone.is_empty() || self.has_key(key) {
             return Ok(());

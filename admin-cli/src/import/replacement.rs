@@ -12,8 +12,8 @@ pub(super) fn is_overwritten(stored: &ImportedVersion, placed: PlacedVersion<'_>
         && stored.details.legal_hold != Some(true)
 }
 
-/// Fails if `stored` may be better than what the source can deliver. Returns true if the source's
-/// bytes were read and match their ETag.
+/// Fails if replacing `stored` could lose data, for example because the source's version is older,
+/// unreadable or corrupt. Returns true if the source's bytes were read and match their ETag.
 pub(super) async fn check_replacement(
     transfer: &BodyTransfer<'_>,
     stored: &ImportedVersion,

@@ -38,8 +38,8 @@ pub(super) enum PassMode {
     Verify,
 }
 
-/// What a problem or warning is about. `bucket` is empty if it is about users, and `key` is empty
-/// if it is about a bucket's settings.
+/// What a problem or warning is about. `bucket` is empty if it is about users or the whole import,
+/// and `key` is empty if it is about a bucket or its settings.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FindingSubject<'a> {
     pub(super) bucket: &'a str,

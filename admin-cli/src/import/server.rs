@@ -32,9 +32,9 @@ pub(super) struct ImportSource {
     access: SourceAccess,
     pub(super) is_minio: bool,
     pub(super) is_seaweedfs: bool,
-    /// Whether the source is read from this machine's files, or MinIO with an access key that may
-    /// read everything. For other access keys, MinIO leaves tags out of its listings and locks out
-    /// of its headers, without an error.
+    /// Whether the source is known to show all tags and locks. That is true for this machine's
+    /// files, and for MinIO with an access key that may read everything. For other access keys,
+    /// MinIO leaves tags out of its listings and locks out of its headers, without an error.
     pub(super) shows_all_details: bool,
     /// The source's identity and buckets when the command began.
     pub(super) catalog: SourceCatalog,

@@ -178,8 +178,8 @@ impl SettingsPass<'_> {
     }
 
     /// Sets `IgnorePublicAcls` at the destination. MinIO accepts `public-read` on uploads and
-    /// ignores it, so applications may send it for objects that must stay private. This is not a
-    /// setting of the source, so it is not counted as one.
+    /// ignores it, so applications may send it for objects that must stay private. The source has
+    /// no such setting, so the report does not count this as a changed setting.
     async fn ignore_public_acls(&self, root: &str) -> Result<(), CallError> {
         const SWITCH: &str = "IgnorePublicAcls";
         let stored = self.of_destination(PUBLIC_ACCESS_BLOCK).await?;
@@ -259,7 +259,8 @@ impl SettingsPass<'_> {
         true
     }
 
-    /// Whether the destination has the target of a notification rule. Reports it if not.
+    /// Returns false, and reports the rule, if Holdfast has no such kind of target or the
+    /// destination is known to lack the rule's target.
     fn can_notify(&self, rule: &XmlElement) -> bool {
         let Some(target) = target_of(rule) else {
             let message = format!(

@@ -243,7 +243,8 @@ impl<'a> SourceBucket<'a> {
         call.optional("versionId", if self.has_versions() { source_id } else { "" })
     }
 
-    /// A request that fails with 412 if the version `null` was replaced since it was listed.
+    /// A request with `If-Match`, which fails with 412 if the version `null` was replaced since it
+    /// was listed. The header is left out if there is no ETag, or if `omits_condition` says so.
     pub(super) fn call_for(&self, method: Method, version: &SourceVersion) -> S3Call {
         let call = self.call(method, &version.key, &version.source_id);
         match version.etag.as_str() {

@@ -60,7 +60,8 @@ impl UsersPass<'_> {
             Some(_) => Value::Null,
             None => self.source.minio_info("info").await?,
         };
-        // Start with a dry run, because a real import takes some seconds to reach every node.
+        // Start with a dry run, so that the real import can be skipped if nothing differs. A real
+        // import takes some seconds to reach every node.
         let tried = self.send(archive.clone(), &info, true).await?;
         if self.report.mode != PassMode::Run || self.is_finished || !tried.iter().any(is_change) {
             return Ok(tried);

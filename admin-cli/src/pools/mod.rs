@@ -206,7 +206,7 @@ async fn accept_loss(
     json: bool,
 ) -> Result<String, ClientError> {
     let mut losses = LossList::new(options, json);
-    // If this request fails, `add_sets` below fails too, and reports the failure.
+    // A failure of this request is ignored. The list then has only the keys that `add_sets` finds.
     if let Ok(view) = client.view::<PoolsView>("/_admin/v1/pools").await {
         let blockers = view.progress.blockers.into_iter();
         let unreadable = blockers.filter(|it| !it.key.is_empty() && !it.lacks_space);

@@ -129,7 +129,8 @@ impl SalvageRun {
             && self.selection.as_ref().is_some_and(|it| key.starts_with(&it.prefix))
     }
 
-    /// For a key that this run does not list, whether the run shows that the key was deleted.
+    /// Whether this run cancels what older runs say about a key that it does not list. It does so
+    /// if its selection includes the key, or if it has moved the key's file to `replaced`.
     pub(super) fn overrules(&self, bucket: &str, key: &str) -> bool {
         let replaced = format!("{}/replaced/{bucket}/{key}", self.path.display());
         self.selects(bucket, key) || fs::metadata(replaced).is_ok_and(|it| it.is_file())
