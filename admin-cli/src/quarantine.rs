@@ -1,5 +1,6 @@
-//! `adminctl quarantine`: the object versions that cannot be restored. Each node has its own list,
-//! so all nodes are queried, and a restore request is sent to each node that lists the version.
+//! `adminctl quarantine`: lists the quarantined object versions, and retries their restoration.
+//! Each node has its own list, so all nodes are queried, and a restore request is sent to each node
+//! that lists the version.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -83,8 +83,9 @@ impl NodeSettings {
         self.layers.iter().find_map(|layer| first(layer, &VOLUMES))
     }
 
-    /// Fills in a missing user or password. If one of the two was given, the other comes only from
-    /// Holdfast's variable in the environment or its `_FILE` form, never from another pair.
+    /// Fills in a missing user or password. If only one of the two was given, the other is taken
+    /// from `HOLDFAST_ROOT_USER` or `HOLDFAST_ROOT_PASSWORD` in the environment, or from their
+    /// `_FILE` forms. MinIO's variables and the service's files are not used in that case.
     pub(crate) fn complete_credentials(&self, given: [Option<String>; 2]) -> [Option<String>; 2] {
         let given = given.map(|key| key.filter(|key| !key.is_empty()));
         let pair = |layer, names: [&[&str]; 2]| names.map(|names| self.secret(layer, names));

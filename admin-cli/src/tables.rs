@@ -145,7 +145,8 @@ pub(crate) fn heal(nodes: &[HealView]) -> String {
     format!("{rebuilds}\n{workers}\n{}\n{}", reencoding(nodes), text.join("\n"))
 }
 
-/// The objects of each set that wait to be re-encoded. Every node of a set counts all of them.
+/// The objects of each set that wait to be re-encoded. Every node of a set reports the count for
+/// the whole set, so the table shows the highest count and not the sum.
 fn reencoding(nodes: &[HealView]) -> String {
     let mut reports: Vec<_> = nodes.iter().flat_map(|node| &node.reencoding).collect();
     reports.sort_by_key(|report| report.set);
@@ -246,8 +247,8 @@ pub(crate) fn failures(drives: Option<u32>, nodes: Option<u32>) -> String {
     }
 }
 
-/// Formats, as [`failures`] does, the failures that a set survives before its object version with
-/// the least redundancy becomes unreadable.
+/// Formats how many more drives and nodes of a set can fail while all its object versions stay
+/// readable. The format is that of [`failures`].
 fn read_failures(set: &SetView) -> String {
     let known = failures(set.read_failures_left, set.read_node_failures_left);
     match set.read_failures_left {

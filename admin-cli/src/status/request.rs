@@ -21,7 +21,7 @@ pub(super) async fn explain(
     let query: Vec<(&str, &str)> = id.map(|id| ("id", id.trim())).into_iter().collect();
     let found: Vec<serde_json::Value> =
         documents(&client.get("/_admin/v1/nodes/requests", &query).await?)?;
-    // An unreachable node has a document with an error instead of a request.
+    // For an unreachable node, the response has an error document instead of requests.
     let requests = found.into_iter().filter(|found| found["request_id"].is_string());
     let requests = requests.map(serde_json::from_value).collect::<Result<Vec<RequestView>, _>>()?;
     match (id, &requests[..]) {
@@ -77,7 +77,8 @@ fn list(requests: &[RequestView]) -> String {
         return "no client requests in the last 15 minutes".to_owned();
     }
     let mut shown: Vec<&RequestView> = requests.iter().collect();
-    // Server errors come first. Within each group, sort by the time without waits for the client.
+    // Server errors come first. Within each group, the slowest request is first. Time spent waiting
+    // for the client does not count.
     shown.sort_by_key(|one| (one.status < 500, std::cmp::Reverse(one.own_micros())));
     let mut rows = table(&["REQUEST", "STATUS", "TOOK", "OPERATION", "PATH", "MOST OF THE TIME"]);
     for request in shown.into_iter().take(ROWS_MAX) {

@@ -218,9 +218,9 @@ impl Explain {
     /// Decides whether `--user` names the user to evaluate or the signing user, and returns the
     /// name if it is the signing user's.
     ///
-    /// `--user` names the signing user if `--for` or `--anonymous` is given, or if `alone` is set,
-    /// which means that no other user name was given to go with the password. Scripts may rely on
-    /// this rule.
+    /// `--user` names the signing user if `--for` or `--anonymous` is given, or if `alone` is set.
+    /// `alone` means that no signing user is known, or that the command line has a password but no
+    /// other signing user. Scripts may rely on this rule.
     pub(crate) fn resolve_user_option(&mut self, alone: bool) -> Option<String> {
         let user = self.named.take()?;
         if alone || self.anonymous || self.whom.is_some() {

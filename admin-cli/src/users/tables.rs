@@ -58,9 +58,10 @@ pub(super) fn policies(policies: &[PolicyView]) -> String {
     rows.to_string()
 }
 
-/// Rewrites JSON so that it has no characters that adminctl escapes for the terminal, because those
-/// escapes are not valid JSON. Raw tabs and carriage returns can only be white space between
-/// tokens, and all other such characters can only be inside strings.
+/// Prepares JSON for the terminal. adminctl escapes unprintable characters in its output, but its
+/// escapes are not valid JSON, so this function replaces those characters first. Raw tabs and
+/// carriage returns can only be white space between tokens, and become spaces or are dropped. The
+/// other characters can only be inside strings, and become JSON escapes.
 pub(super) fn printable_json(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     for character in json.chars() {

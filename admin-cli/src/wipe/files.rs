@@ -37,7 +37,8 @@ pub(super) struct DirectoryInventory {
     pub(super) others: Vec<PathBuf>,
 }
 
-/// The subdirectories of a volume in which the drives of widened pools are.
+/// The `pool@N` subdirectories of a volume. Each has a drive of a pool that `adminctl pool widen`
+/// has created.
 pub(super) fn pool_directories(volume: &str) -> Vec<String> {
     let entries = fs::read_dir(volume).into_iter().flatten().flatten();
     let entries = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

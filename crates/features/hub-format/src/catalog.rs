@@ -139,7 +139,8 @@ impl RepoCatalog {
         }
     }
 
-    /// Reads the tags and lists. A user may be allowed to list more than they can read.
+    /// Reads the tags and the commits' lists of files. `AccessDenied` is not an error here, because
+    /// a user may be allowed to list objects that they cannot read.
     async fn finish(mut self, store: &dyn HubStore) -> Result<Vec<RevisionSummary>, CallError> {
         let repository = &self.repository.clone();
         let repo = RepoStore { store, repository };
@@ -152,7 +153,9 @@ impl RepoCatalog {
         }
         for (commit, listed) in std::mem::take(&mut self.list_etags) {
             match repo.read(&repository.commit_key(&commit)).await {
-                // A newer list can name files that were written after the listing.
+                // Compare only if the commit's list is unchanged since the bucket was listed. A
+                // newer list can name files that were written later, and they would seem to be
+                // missing.
                 Ok(Some((etag, json))) if etag == listed => match CommitList::parse(&json) {
                     Ok(list) => self.compare(&commit, list),
                     Err(why) => {

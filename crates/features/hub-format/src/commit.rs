@@ -131,8 +131,9 @@ pub struct CommitList {
     /// Whether pull-through fetches the files that are not stored.
     #[serde(default)]
     pub on_demand: bool,
-    /// Whether it is kept without a tag, because it was imported by its ID, or was fetched by its
-    /// ID below cluster level 6.
+    /// Whether a prune keeps the commit even if it has no tag. This is set if an import named the
+    /// commit by its ID. Below cluster level 6, it is also set if pull-through was asked for the
+    /// ID.
     #[serde(default)]
     pub pinned: bool,
     /// Whether an import has stored files of this `on_demand` commit, in which case none of the
@@ -196,8 +197,9 @@ impl CommitList {
         Ok(list)
     }
 
-    /// The stored form. It has version 2, which needs [`SHARING_LEVEL`], only if a reader of
-    /// version 1 would look for a file in the wrong place.
+    /// The stored form. A list that is `on_demand` or has shared files gets version 2, which needs
+    /// [`SHARING_LEVEL`], because a reader of version 1 would look for its files in the wrong
+    /// place. Other lists get version 1.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let document = VersionedList { version: self.version(), list: self };
@@ -223,7 +225,8 @@ impl CommitList {
         self.pinned || (self.created.is_none() && self.fingerprint() != commit)
     }
 
-    /// The keys at which its files are, and those to which they may be fetched or copied.
+    /// Two keys for each file: its listed location, and its key in the commit's own directory, to
+    /// which it may be fetched or copied. The two differ only for a shared file.
     pub(crate) fn keys(
         &self,
         repository: &Repository,

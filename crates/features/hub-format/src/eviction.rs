@@ -47,7 +47,8 @@ impl FetchedFiles<'_> {
             let owner = Repository::split_key(key).map(|(_, commit, _)| commit.to_owned());
             users.extend(owner.map(|commit| (key.clone(), vec![commit])));
         }
-        // Holds are read first, because a writer releases its hold last.
+        // Holds are read before tags and lists. A writer releases its hold only after it has stored
+        // its list and tag, so one of these reads sees the writer's commit.
         let mut kept = BTreeSet::new();
         for (commit, keys) in
             read_holds(repo, self.now_seconds.saturating_sub(HOLD_SECONDS)).await?

@@ -1,5 +1,5 @@
-//! Finds out which files of a commit are stored now. A fetch does not change the commit's list, so
-//! only the objects themselves show which files have been fetched.
+//! Finds out which files of a commit are stored now. A fetch usually does not change the commit's
+//! list, so only the objects themselves show which files have been fetched.
 //!
 //! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
 //! files from another hub, the *upstream*.

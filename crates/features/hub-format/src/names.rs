@@ -175,7 +175,8 @@ impl fmt::Display for Repository {
 
 impl From<Repository> for String {
     fn from(repository: Repository) -> Self {
-        // A model without this prefix could be taken for a dataset, as in `datasets/name`.
+        // Models get the prefix of their kind too. Otherwise, a model of an organization called
+        // `datasets` would be parsed as a dataset.
         format!("{}/{repository}", repository.kind.plural())
     }
 }

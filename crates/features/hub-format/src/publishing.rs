@@ -11,7 +11,8 @@ use crate::{
     CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, RepoStore, store::contended,
 };
 
-/// How many moves of a tag a replica can be behind, and still find a complete commit.
+/// The most earlier commits in a tag's history (see [`HISTORY_HEADER`]). A replica whose files lag
+/// by up to this many moves of the tag still finds a complete commit there.
 const EARLIER_COMMITS_MAX: usize = 15;
 
 impl<'a> RepoStore<'a> {

@@ -120,7 +120,7 @@ impl<'a> HubListing<'a> {
         self
     }
 
-    /// Lists subdirectories, as paths that end with `/`, instead of their objects.
+    /// Lists only one directory level. Each subdirectory is one entry, whose path ends with `/`.
     #[must_use]
     pub fn shallow(mut self) -> Self {
         self.0.lister.is_shallow = true;

@@ -3,8 +3,9 @@
 //! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
 //! the files that a writer needs from being deleted.
 //!
-//! Tags are deleted first, then lists, then files, so a killed command leaves no commit without
-//! its files. Holds are read before lists and tags, because a writer releases its hold last.
+//! Tags are deleted first, then lists, then files, so a killed command leaves no commit without its
+//! files. Holds are read before lists and tags. A writer releases its hold only after it has stored
+//! its list and tag, so one of these reads sees the writer's commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -173,11 +174,12 @@ async fn select_pruned(
         )));
     }
     // A restore, replication or an older adminctl writes files before their list, without a hold.
+    // Files that have no list are therefore kept for at least as long as a hold lasts.
     let age_seconds = rules.age_seconds.max(HOLD_SECONDS);
     let is_abandoned = |directory: &str, written: u64| {
         let is_old = rules.now_seconds.saturating_sub(written) >= age_seconds;
-        // Earlier releases stored a running fetch in pieces. A replica or a backup can still have
-        // those after the fetch has ended, and no node knows of them.
+        // Earlier releases stored a running fetch in pieces. A replica or a restored backup can
+        // still have the pieces after the fetch has ended, and no node would clean them up.
         is_old && (directory == PIECES || (is_commit(directory) && !known.contains(directory)))
     };
     let files = find_files(repo, &commits, &is_abandoned).await?;
@@ -185,8 +187,8 @@ async fn select_pruned(
     Ok((RemovalReport { revisions: commits, ..report }, keys))
 }
 
-/// The sizes, by key, of the files of `commits`, and of those that `also` selects by their
-/// directory and time.
+/// Returns the key and size of each file of `commits`. Other files are included if `also` returns
+/// true for their directory and modification time.
 async fn find_files(
     repo: RepoStore<'_>,
     commits: &[String],
@@ -238,7 +240,8 @@ async fn named_keys(
             && let Some(list) = repo.read_list(&commit).await?
         {
             named.extend(list.keys(repo.repository, &commit));
-            // A published list never gains a key, so the keys in its holds are not needed.
+            // A published list never gains a key, so it already names every file that the commit
+            // can use. The commit's holds can therefore be ignored.
             holds.remove(&commit);
         }
     }
@@ -295,7 +298,8 @@ async fn finish_removal(
     Ok(())
 }
 
-/// Waits for all requests of a batch, so that none is in flight after an error.
+/// Deletes the objects in batches. It waits for all requests of a batch, so that none is in flight
+/// after an error.
 async fn delete_all(lock: &SweepLock<'_>, mut keys: Vec<String>) -> Result<(), CallError> {
     let repo = lock.repo;
     while !keys.is_empty() {
@@ -303,7 +307,8 @@ async fn delete_all(lock: &SweepLock<'_>, mut keys: Vec<String>) -> Result<(), C
         if lock.retry_if_refused().await? {
             let named = named_keys(repo, &[], 0).await?;
             keys.retain(|key| !named.contains(key));
-            // Each deletion may free the space that a writer needs to start.
+            // The bucket was too full for the lock. Any deletion may free enough space for a writer
+            // to start, so delete one object and then check again.
             batch_size = 1;
         }
         let batch = keys.split_off(keys.len().saturating_sub(batch_size));

@@ -14,7 +14,8 @@ use crate::{
     CommitFile, CommitList, HubListing, HubObject, HubReader, Repository, is_commit, is_revision,
 };
 
-/// A conditional write fails only when another one succeeds, so this many writers can compete.
+/// The most attempts to update a list. An attempt is repeated only if another writer's update has
+/// succeeded, so this many concurrent writers can all finish.
 const ATTEMPTS_MAX: usize = 200;
 
 /// The shortest commit ID that huggingface.co accepts.

@@ -16,9 +16,9 @@ pub struct HubStatus {
     pub allowed: BTreeSet<String>,
     /// Running and recent fetches.
     pub fetches: Vec<FetchView>,
-    /// Running and recent pulls, also those that prepare the move of a tag.
+    /// Running and recent pulls, including those that fetch a new commit before a tag moves to it.
     pub pulls: Vec<PullView>,
-    /// The requested tags that cannot follow upstream.
+    /// The tags that clients have requested and that could not be updated from the upstream hub.
     pub stale_tags: Vec<StaleTagView>,
     /// The nodes whose work is missing here, because they did not respond.
     pub silent_nodes: Vec<String>,

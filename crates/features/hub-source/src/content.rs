@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 const PART_BYTES: u64 = 16 << 20;
 
-/// The step in which bytes are hashed if nobody needs them as parts.
+/// The number of bytes that [`HashingReader::finish`] reads and hashes at a time.
 const HASHED_BYTES: u64 = 1 << 20;
 
 /// The bytes of a file.

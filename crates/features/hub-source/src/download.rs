@@ -35,7 +35,8 @@ pub struct UpstreamFile {
     source: UpstreamCommit,
     path: String,
     size: u64,
-    /// Where the hub has redirected to. Only requests to the hub count against its rate limit.
+    /// The URL that the hub has redirected to. Later ranges are requested there directly, because
+    /// only requests to the hub count against its rate limit.
     location: Mutex<Option<Url>>,
     has_ranges: OnceLock<bool>,
     /// The unread rest of a response that contains the whole file. The next range is read from it.
@@ -133,8 +134,9 @@ impl UpstreamFile {
         Ok(OpenBody { body: response.body, pending: Bytes::new(), offset, is_whole })
     }
 
-    /// Refuses a response with another range or length, such as a proxy's error page. Clients get
-    /// ranges before any hash has been checked.
+    /// Refuses a response with another range or length, such as a proxy's error page. The file's
+    /// hash would show the error too late, because pull-through passes bytes to clients as they
+    /// arrive.
     fn check(&self, response: &HttpResponse, offset: u64) -> Result<(), CallError> {
         let size = self.size;
         let sent = if response.status == StatusCode::PARTIAL_CONTENT {

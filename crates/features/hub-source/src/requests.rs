@@ -42,7 +42,8 @@ pub struct UpstreamHub {
     /// The most retries of a request. The pauses between them start at one second and double,
     /// unless the hub asks for a different pause.
     pub retries_max: u32,
-    /// Whether to wait out rate limits and failures to connect, instead of returning them.
+    /// Whether to accept pauses of more than `SHORT_PAUSE_SECONDS` between retries, as for a rate
+    /// limit, and to retry a file's first request if it cannot connect.
     pub is_patient: bool,
     /// Reports each retry.
     pub note: fn(&str),

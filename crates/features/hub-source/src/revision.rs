@@ -164,7 +164,8 @@ fn parse_file(entry: &Value) -> Option<CommitFile> {
     file.has_valid_hashes().then_some(file)
 }
 
-/// Only the query of the next page is used, because mirrors pass on links to huggingface.co.
+/// The query of the next page's URL, from the `Link` header. The rest of that URL is ignored,
+/// because mirrors return links that still point to huggingface.co.
 fn next_query(headers: &HeaderMap) -> Option<String> {
     let lines = headers.get_all(header::LINK).iter().filter_map(|line| line.to_str().ok());
     let mut links = lines.flat_map(|line| line.split('<')).filter_map(|it| it.split_once('>'));

@@ -176,13 +176,13 @@ impl ServedBucket {
         }
     }
 
-    /// Deletes the objects below `prefix` with all their versions. One that Object Lock protects
-    /// gets a delete marker instead.
+    /// Deletes the objects below `prefix` with all their versions, except delete markers. A version
+    /// that Object Lock protects is kept, and is hidden by a delete marker if it is current.
     pub(crate) async fn erase(&self, prefix: &str) -> Result<(), CallError> {
         let mut versions = Vec::new();
         let scanned = self.scan(prefix, |it| versions.push(it)).await;
         scanned.map_err(|error| CallError::Invalid(error.to_string()))?;
-        // The oldest is first, so that none becomes current again.
+        // Delete the oldest version first, so that no old version becomes current again.
         for listed in versions.into_iter().rev().filter(|it| !it.is_delete_marker) {
             let key = String::from_utf8_lossy(&listed.object.key);
             match self.delete_version(&key, listed.object.version, None).await {
@@ -246,8 +246,8 @@ impl ServedBucket {
         }
     }
 
-    /// Whether the cluster may still have nodes that find a fetched file only in its commit's list,
-    /// and that record no use.
+    /// Whether the cluster may still have nodes of an earlier release. Such nodes find a fetched
+    /// file only if its commit's list has the file's ETag, and do not record when commits are used.
     pub(crate) async fn has_older_nodes(&self) -> bool {
         self.store().require_level(ClusterLevel::GROWTH, "pull-through").await.is_err()
     }

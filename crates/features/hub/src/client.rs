@@ -52,8 +52,9 @@ impl HubClient {
         if is_valid {
             return Ok(client);
         }
-        // The gateway refuses a request without the secret key. That puts the attempt in the audit
-        // log, and shows whether the lookup above failed only because of an outage.
+        // The token is not valid, so this request is signed with an empty secret key and the
+        // gateway refuses it. Sending it puts the attempt in the audit log, and its error shows
+        // whether the lookup above failed only because of an outage.
         Err(match client.get("", &[]).await {
             Err(error) if error.is_transient() => error.into(),
             _ if has_expired => HubError::bad_token("the token has expired"),

@@ -34,9 +34,9 @@ pub(crate) async fn serve(
     let client = access.client;
     let mut response = match snapshot.list.files.get(path) {
         None => HubError::no_entry(path).into_response(),
-        // Clients download and resume from the URL to which their *probe*, the request for the
-        // file's size, is redirected. That URL must name the commit, because a tag or a directory
-        // can change in between.
+        // A client first sends a *probe*, a request for the file's size. It then downloads and
+        // resumes from the URL that the probe was redirected to. That URL must name the commit,
+        // because a tag or a directory can change between the requests.
         Some(_) if is_probe(client) && !is_commit(revision) => {
             let repository = access.repository.url_path();
             let pinned = format!("{ROOT}{repository}/resolve/{}/{path}", snapshot.commit);
@@ -103,7 +103,8 @@ async fn read(
     Err(HubError::unavailable(format!("{listed_key} has just changed; try again")))
 }
 
-/// Reads a file of a commit that pull-through completes. `None` if it is not stored now.
+/// Reads a file of a commit whose files are fetched on demand. `None` if the file is not stored
+/// now.
 async fn read_fetched(
     access: &RepoAccess<'_>,
     snapshot: &RepoSnapshot,

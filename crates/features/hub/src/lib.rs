@@ -1,7 +1,9 @@
 //! The model hub: the reading half of Hugging Face's HTTP API, served from one bucket.
 //!
-//! Never decides about access. Each request becomes S3 requests of the token's access key, which
-//! pass through the gateway with the client's address. Only pull-through writes, as the hub itself.
+//! The gateway, not this crate, evaluates a client's permissions. Each request becomes S3 requests
+//! of the token's access key, which pass through the gateway with the client's address. The only
+//! writer is *pull-through*, which fetches missing files from another hub and stores them under
+//! this hub's own identity.
 //!
 //! Clients cache by commit for ever, so one commit must never show two contents. Every read of a
 //! file is therefore conditional on the ETag of an object that was verified to have that content.

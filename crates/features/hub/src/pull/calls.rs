@@ -35,7 +35,7 @@ pub(super) enum OwnerCall {
     Renew(SpaceClaim),
     /// Ends the claim with this name.
     Release(String),
-    /// Records uses, as in the document `hub-uses`.
+    /// Records when commits were last used. The map has the form of `UseRecord::used_at`.
     Used(BTreeMap<String, u64>),
     /// The uses of a repository's commits.
     Uses(Repository),
