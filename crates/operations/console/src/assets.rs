@@ -91,7 +91,8 @@ const FILES: &[(&str, &str)] = embed![
 static GZIPPED: LazyLock<Vec<Vec<u8>>> =
     LazyLock::new(|| FILES.iter().map(|(_, content)| gzip(content)).collect());
 
-/// One ETag for all files: browsers revalidate each file, and load all of them after an upgrade.
+/// One ETag for all files. It changes when any file does, so a browser reloads every file after an
+/// upgrade of the console.
 static ETAG: LazyLock<HeaderValue> = LazyLock::new(|| {
     let mut hash = Context::new(&SHA256);
     FILES.iter().for_each(|(_, content)| hash.update(content.as_bytes()));
@@ -102,7 +103,7 @@ static ETAG: LazyLock<HeaderValue> = LazyLock::new(|| {
 /// The response for a path, if it names a file.
 pub(crate) fn serve(path: &str, request: &HeaderMap) -> Option<ConsoleResponse> {
     let name = match path {
-        // The callback has MinIO's path, which providers may have registered already.
+        // The OpenID callback has MinIO's path, which may already be registered at the provider.
         "/" | "/oauth_callback" => "index.html",
         _ => path.strip_prefix('/')?,
     };

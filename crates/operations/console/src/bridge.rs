@@ -39,9 +39,9 @@ const PASSED: [&str; 7] = [
     "x-holdfast-policy-rules",
 ];
 
-/// The admin requests that act on the node that receives them, by the start of their paths. The
-/// other node sees this node's address, so the action is authorized here first, with the browser's
-/// address.
+/// The admin requests that can be forwarded to another node, each as a path prefix and its policy
+/// action. The other node sees this node's address instead of the browser's. A policy may depend on
+/// the client's address, so the action is authorized here first.
 const NODE_ROUTES: [(&str, Option<&str>); 5] = [
     ("/_admin/v1/ticket", None),
     ("/_admin/v1/heal", Some("admin:Heal")),

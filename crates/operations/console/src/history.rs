@@ -104,8 +104,9 @@ async fn first_document(node: NodeReport) -> Option<CountersView> {
     serde_json::from_slice(&document).ok()
 }
 
-/// The rates between two readings; `None` if no node is in both. A node that restarted between them
-/// is left out, and so are admin requests, which the console itself makes all the time.
+/// The rates between two readings; `None` if no node is in both. A node whose uptime went down has
+/// restarted, and is left out. Admin requests are left out too, because the console itself makes
+/// them all the time.
 fn sample_between(
     previous: &HashMap<String, CountersView>,
     current: &HashMap<String, CountersView>,

@@ -59,7 +59,7 @@ pub(crate) async fn list_revisions(client: &UserClient, parts: &Parts) -> Consol
 }
 
 /// Adds or removes a tag, or removes a revision. The change continues if the browser disconnects,
-/// because an abandoned lock would delay other writers.
+/// because it may hold the repository's lock, and abandoning that lock would delay other writers.
 pub(crate) async fn change_revision(client: UserClient, form: HubChangeForm) -> ConsoleResult {
     let task = tokio::spawn(async move { apply(&client, form).await });
     task.await.map_err(|why| ConsoleError::unavailable(format!("change the revision: {why}")))?

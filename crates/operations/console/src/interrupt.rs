@@ -13,9 +13,9 @@ use crate::message::{ConsoleBody, ConsoleBodyError};
 
 struct InterruptibleBody {
     body: ConsoleBody,
-    /// The task that waits for the event; `None` once the event has occurred. The wait needs its
-    /// own task because it may hold a lock, and a body is not polled while its client reads
-    /// nothing.
+    /// The task that waits for the event; `None` once the event has occurred. A body is not polled
+    /// while its client reads nothing. The wait may hold a lock, so it runs in its own task, where
+    /// a stalled client cannot keep that lock from being released.
     event: Option<JoinHandle<()>>,
 }
 

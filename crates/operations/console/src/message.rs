@@ -105,8 +105,9 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap, is_page: bool) {
         ("cache-control", if is_page { "no-cache" } else { "no-store" }),
         ("x-content-type-options", "nosniff"),
         ("referrer-policy", "same-origin"),
-        // Browsers count an HTML object on the S3 port as the same site as the console, so its
-        // requests carry the cookie. This header keeps it from loading the responses.
+        // Browsers treat a page that is served from a bucket as the same site as the console, so
+        // that page's requests carry the cookie. This header keeps the page from loading the
+        // responses.
         ("cross-origin-resource-policy", "same-origin"),
     ];
     for (name, value) in all {

@@ -131,7 +131,8 @@ impl OpenIdFlow {
         session: &ProviderSession,
     ) -> ConsoleResult<Option<String>> {
         let Ok(provider) = self.provider(&session.provider) else { return Ok(None) };
-        // Some providers accept a client's redirect URIs here without a second registration.
+        // Reuse the sign-in's redirect URI, because some providers accept it for sign-out without a
+        // separate registration.
         let mut parameters = vec![("post_logout_redirect_uri", session.redirect_uri.as_str())];
         parameters.extend(session.id_token.as_deref().map(|token| ("id_token_hint", token)));
         provider.sign_out_url(&parameters).await.map_err(|why| {

@@ -75,9 +75,9 @@ impl BrowserSession {
         BrowserSessionId { began_micros: self.began_micros, account }
     }
 
-    /// The name under which this session's sign-out is recorded. Temporary credentials are new at
-    /// each sign-in, so their user's name is used. Users may choose that name, so it gets a NUL
-    /// prefix, which keeps it from equalling an access key.
+    /// The name under which this session's sign-out is recorded. This is the access key, except for
+    /// temporary credentials. Those are new at each sign-in, so the user's name is used instead.
+    /// Users may choose their name, so it gets a NUL prefix and cannot equal someone's access key.
     fn owner(&self) -> String {
         match self.keys.token {
             Some(_) => format!("\0{}", self.user),
@@ -152,8 +152,9 @@ impl BrowserSessions {
         Ok(())
     }
 
-    /// Stores the tokens in the cluster. If that fails, they stay in the cookie if they fit, which
-    /// works unless a proxy rejects its length.
+    /// Stores the tokens in the cluster. If that fails, the ID token is dropped and the session
+    /// token stays in the cookie, although a proxy may reject so long a cookie. Fails if the
+    /// session token does not fit.
     async fn store_tokens(&self, session: &mut BrowserSession) -> ConsoleResult<()> {
         let tokens: LongTokens = (session.keys.token.clone(), session.openid.clone());
         let encrypted = self.cookie.encrypt(&tokens, &*self.config.random);

@@ -1,7 +1,8 @@
 //! The sessions that were signed out, in a document that all nodes read.
 //!
 //! A node reuses its copy of the document for the duration [`FRESH`], and a sign-out waits that
-//! long before it responds, so a copied cookie is useless everywhere from then on.
+//! long before it responds, so from then on every node that can read the document rejects a copied
+//! cookie.
 //!
 //! Operators need the console most when the cluster has lost its quorum, and the document cannot be
 //! read. A node then uses its last copy if its previous attempt to read the document was within
@@ -46,8 +47,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// so that a slow cluster is not mistaken for one without a quorum.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most sign-outs that are listed for one user. With one more, the oldest of those sessions
-/// leaves the list, and all of that user's sessions that began up to then count as ended.
+/// The most sign-outs that are listed for one user. A further sign-out removes the oldest session
+/// from the list. All of that user's sessions that began no later than the removed one then count
+/// as ended.
 const PER_USER_MAX: usize = 32;
 
 /// Ended sessions by user. A session is known by the microsecond at which it began.
@@ -169,7 +171,8 @@ impl SignOuts {
         local
     }
 
-    /// Ends a session. When this returns `Ok`, no node accepts it.
+    /// Ends a session. When this returns `Ok`, every node that can read the document rejects the
+    /// session.
     pub(crate) async fn add(&self, user: &str, began: u64) -> ConsoleResult<()> {
         let now = self.config.clock.wall_micros();
         self.local.lock().await.ended.add(user, began, now);

@@ -2,7 +2,8 @@
 //!
 //! A token lists the user's groups, and nginx by default accepts only 4 KiB of response headers.
 //! Users are spread over several documents, so that a sign-in rewrites little. An entry never
-//! changes, so any copy that has it will do. Expired entries are dropped at the next write.
+//! changes, so it can be read from an outdated copy of its document. Expired entries are dropped at
+//! the next write.
 
 use std::sync::{Arc, LazyLock};
 

@@ -44,7 +44,8 @@ impl ZipEncoder {
             .last_modified_time(zip_time(modified).unwrap_or_default())
             .unix_permissions(if slash.is_empty() { 0o644 } else { 0o755 })
             .large_file(size >= ZIP64_BYTES_THR);
-        // In a stream, `add_directory` announces a data descriptor and does not write it.
+        // Directories use `start_file` too. In a stream, `add_directory` announces a data
+        // descriptor but does not write it.
         let mut started = self.writer.start_file(&name, options);
         for _ in 0..self.files {
             let Err(ZipError::InvalidArchive(_)) = started else { break };

@@ -16,7 +16,8 @@ pub fn find_backup(nodes: &[NodeConditionView]) -> Vec<Problem> {
     backup.into_iter().chain(paused).collect()
 }
 
-/// Only a person knows whether this cluster is a copy, and whether the original still runs.
+/// The fix is left to a person, because the cluster cannot know whether it was restored from a
+/// backup, or whether the original cluster still runs.
 fn fix_for_pause(pause: ReplicationPause) -> Fix {
     let fix = Fix::external(pause.cure());
     match pause {
@@ -27,7 +28,8 @@ fn fix_for_pause(pause: ReplicationPause) -> Fix {
 
 fn unfinished(backup: &BackupView, pause: Option<ReplicationPause>) -> Problem {
     let cure = match pause {
-        // Finishing the backup on a copy would let that copy replicate.
+        // This cluster may have been restored from the backup. Finishing the backup here would then
+        // let it replicate to the original cluster's destinations.
         Some(pause @ ReplicationPause::UnfinishedBackup) => fix_for_pause(pause),
         _ if !backup.refusal.is_empty() => Fix::command("backup finish").explained(ENDS),
         // Only the backup's own script knows when the last copy has been taken.

@@ -12,7 +12,7 @@ use crate::{Area, Fix, Problem, problem};
 const FAULT_SECONDS_MIN: u64 = 10;
 
 /// A pin (a warm request whose data stays cached) is reported once it has been incomplete for this
-/// long. The time is enough to fetch a terabyte.
+/// long. That is enough time to fetch a terabyte. A pin that has failed is reported at once.
 const INCOMPLETE_SECONDS_MIN: u64 = 3_600;
 
 /// What the gateways should cache, and what they have.

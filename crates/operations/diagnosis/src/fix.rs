@@ -24,8 +24,8 @@ pub(crate) enum RemedyKind {
 #[derive(Serialize, PartialEq, Eq, Debug)]
 pub(crate) struct Remedy {
     pub(crate) kind: RemedyKind,
-    /// The program and its arguments. If the kind is not `Command`, this is the last resort if the
-    /// cause cannot be repaired.
+    /// The program and its arguments. For kinds other than `Command`, this command is the last
+    /// resort, to be run only if the cause cannot be repaired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) command: Vec<String>,
     /// Another command that ends the problem, if the operator has to choose between two outcomes.

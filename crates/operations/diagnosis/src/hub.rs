@@ -6,8 +6,8 @@ use holdfast_hub_format::HubStatus;
 
 use crate::{Area, Fix, Problem, problem};
 
-/// A stale tag is reported after this long. Shorter outages and rate limits of the upstream hub are
-/// usual, and clients get the stored commit meanwhile.
+/// A stale tag is reported after this long, or at once if its update was refused. Shorter outages
+/// and rate limits of the upstream hub are usual, and clients get the stored commit meanwhile.
 const STALE_SECONDS_MIN: u64 = 600;
 
 pub(crate) fn find(status: &HubStatus) -> Vec<Problem> {

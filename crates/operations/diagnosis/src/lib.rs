@@ -1,6 +1,6 @@
 //! The problems of a cluster, each with its fix, for `adminctl status` and the web console.
 //!
-//! Works on the reports of the admin API, also those of older releases, and does no I/O.
+//! Works on the reports of the admin API, including those of older releases, and does no I/O.
 
 mod background;
 mod backup;

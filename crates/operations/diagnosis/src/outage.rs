@@ -84,8 +84,9 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     Some(critical(Area::Drives, what, fix.explained(explanation)))
 }
 
-/// The fix for a stopped set whose nodes are all reachable. The last resort is the command that the
-/// node has chosen in the set's advice, which contains only numbers and IDs.
+/// The fix for a stopped set whose nodes are all reachable. The command of last resort is taken
+/// from the advice that the node wrote for the set. That is safe because its arguments are only
+/// numbers and IDs.
 fn fix_for_set(set: &SetView) -> Fix {
     let SetView { pool, set: index, cure, .. } = set;
     if let Some((_, arguments)) = cure.split_once("adminctl set recover ") {

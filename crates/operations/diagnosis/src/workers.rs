@@ -9,8 +9,8 @@ use crate::{Area, Fix, Problem, Severity, problem};
 /// A failing worker is reported after this long. Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
 
-/// A wait is reported after this long. It is less than five minutes, so that a wait shows within
-/// that time even though a worker notices it only after a pass over its work.
+/// A wait is reported after this long. A wait should show within five minutes. This value is lower,
+/// because a worker notices that it is waiting only after a pass over its work.
 const WAITING_SECONDS_MIN: u64 = 240;
 
 /// One problem for each worker, however many nodes have it.
@@ -84,7 +84,9 @@ pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> O
     Some(problem(Area::Repair, what, fix))
 }
 
-/// Whether a problem is about drives, a destination, or work that an operator has paused.
+/// Whether a problem may be the reason why background work waits. That applies to failures of
+/// drives, repairs, event targets and destinations, and to problems in [`Area::Other`] that have a
+/// command, such as paused jobs.
 fn can_hold_up_work(problem: &Problem) -> bool {
     match problem.area {
         Area::Drives | Area::Repair | Area::Events | Area::Replication => {

@@ -116,8 +116,9 @@ fn single(name: &'static str, why: &'static str, finding: Finding) -> Check {
 }
 
 /// Adjusts a check whose facts come from the hardware file, written `ago` seconds ago. An old file
-/// cannot give a pass. The command that rewrites the file is appended if the file is old or the
-/// check has a cure, because the check sees a fix only after the file has been rewritten.
+/// cannot give a pass. The command that rewrites the file is added to the cure if the file is old.
+/// It is also added after any other cure, because the check sees a fix only once the file has been
+/// rewritten.
 fn with_hardware_file_age(mut check: Check, ago: Option<u64>) -> Check {
     let Some(ago) = ago else { return check };
     let (is_old, hours) = (ago > ROOT_READ_AGO_MAX, (ago / 3_600) as usize);

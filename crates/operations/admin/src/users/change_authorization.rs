@@ -7,7 +7,8 @@
 //! Restricted credentials, which expire or have a limiting policy, cannot make a change that may
 //! grant permissions, whatever the user's policies allow. Otherwise they could create a key, user
 //! or policy without the restriction. SSO and LDAP users have no password here, so their temporary
-//! credentials count as unrestricted unless they have a session policy.
+//! credentials count as unrestricted unless they have a session policy. Every access key of an SSO
+//! user expires, so expiry alone does not stop such a key from granting permissions.
 
 use holdfast_engine_api::settings::BucketSettings;
 use holdfast_iam::{
@@ -99,8 +100,8 @@ const fn only_revokes(change: &Change) -> bool {
     )
 }
 
-/// Authorizes each change. Adds preconditions for the facts that this relied on, such as the owner
-/// of an access key.
+/// Authorizes each change. Adds preconditions to the transaction, such as the owner of an access
+/// key, because the directory may change before the transaction is applied.
 pub(super) async fn check_order(
     permissions: &Permissions,
     directory: &Directory,
@@ -138,9 +139,10 @@ pub(super) async fn check_order(
     Ok(order)
 }
 
-/// The precondition for an OpenID user who creates or edits their own key. All keys of that user
-/// get their permissions from one record. A session from an OpenID client with fewer permissions
-/// must not obtain a key that has the permissions of another client.
+/// The precondition for an OpenID user who creates or edits their own key. A *client* is an
+/// application registered at the provider, and each client may give the user different permissions.
+/// All keys of a user share the permissions of one client. A session from another client must
+/// therefore not obtain a key, because the key could have more permissions than the session.
 fn same_client(
     permissions: &Permissions,
     directory: &Directory,
@@ -232,8 +234,8 @@ pub(crate) async fn check_keys_of(
         return Err(refused(why));
     }
     // A workload (an automated job that signs in with an OpenID token) needs an explicit permission
-    // to change its own keys, because a key would outlive the job, and a public provider issues
-    // tokens to anyone.
+    // to change its own keys. A key would outlive the job, and a public provider issues tokens to
+    // anyone.
     let is_workload = matches!(permissions.caller(), Caller::Session(session)
         if session.claims.contains_key(WebClaims::WORKLOAD_CLAIM));
     if touch == KeyAccessKind::Change && is_workload {

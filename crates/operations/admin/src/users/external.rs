@@ -98,8 +98,9 @@ impl UserLookup<'_> {
         }
     }
 
-    /// The owner of a new access key, and the user record to store if that owner is an LDAP or
-    /// OpenID user.
+    /// The owner of a new access key, and the user record to store with the key. There is a record
+    /// if an OpenID session creates its own key, or if the owner is an LDAP user other than the
+    /// caller.
     pub(super) async fn key_owner(
         &self,
         name: &str,

@@ -2,7 +2,8 @@
 //!
 //! The *directory* is the cluster document with all users, groups, policies and access keys.
 //!
-//! [`UserAdmin`] has the operations that both APIs call. Provisioning changes users, too.
+//! [`UserAdmin`] has the operations that both APIs call. Provisioning edits the directory without
+//! those operations.
 //!
 //! | module | holds |
 //! |---|---|
@@ -101,7 +102,8 @@ pub(crate) struct AppliedChanges {
 }
 
 impl UserAdmin {
-    /// The newest directory, so that administrators see on every node what they changed on another.
+    /// The newest directory. A cached copy could lack a change that an administrator has just made
+    /// on another node.
     pub(crate) async fn directory(&self) -> AdminResult<Arc<Directory>> {
         self.users.newest().await.map_err(AdminError::from)
     }

@@ -22,8 +22,8 @@ pub(crate) struct SourceReport {
     pub(crate) normalises_dns: Option<bool>,
 }
 
-/// Determines how the source used LDAP. If `report` does not say, any sign of LDAP counts: a DN in
-/// the archive, or an LDAP server in this cluster's settings.
+/// Determines how the source used LDAP. If `report` does not say whether it did, this is guessed
+/// from the DNs and users in the archive, and from whether this cluster has an LDAP server.
 pub(super) async fn detect_source_ldap(
     files: &ExportFiles,
     report: SourceReport,

@@ -96,7 +96,8 @@ pub struct NetworkFacts {
     pub interfaces: Vec<Interface>,
     /// The nodes, in the order of the volumes.
     pub peers: Vec<Peer>,
-    /// How firewalld treats the node's port; `None` when it is not running.
+    /// How firewalld treats the node's port; `None` if firewalld is not running, or if this machine
+    /// is not one of the nodes.
     #[serde(default)]
     pub firewalld: Option<Known<Vec<FirewallZone>>>,
 }

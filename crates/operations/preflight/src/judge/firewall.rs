@@ -9,7 +9,8 @@ use crate::{
 
 const NAME: &str = "firewalld";
 
-/// `None` on a machine where firewalld is not running.
+/// Checks that the node's port is open. Returns `None` if firewalld is not running, or if this
+/// machine is not one of the nodes.
 pub(super) fn open_port(network: &NetworkFacts) -> Option<Check> {
     let why = "firewalld rejects connections from nodes and clients unless the port is opened";
     let zones = match network.firewalld.as_ref()? {

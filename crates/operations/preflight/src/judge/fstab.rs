@@ -100,8 +100,8 @@ pub(super) fn planned(directory: &InspectedDirectory, new: &NewLabels) -> Findin
     }
 }
 
-/// The commands that make fstab mount a directory's file system by label. They first set a label if
-/// it has none.
+/// The commands that make fstab mount a directory's file system by label. If the file system has no
+/// label, they set one first.
 fn cure(directory: &InspectedDirectory, new: &NewLabels) -> String {
     let path = &directory.path;
     let Some((mount, label)) = directory.mount.as_ref().zip(directory.label.as_ref()) else {
