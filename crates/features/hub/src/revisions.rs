@@ -48,7 +48,8 @@ const NAME_DIGITS: usize = 8;
 #[derive(PartialEq, Eq)]
 pub(crate) struct RepoSnapshot {
     pub(crate) commit: String,
-    /// The start of the keys of the files that no other commit holds.
+    /// The key prefix of the revision's own directory. Files that it shares from another commit are
+    /// in that commit's directory instead.
     pub(crate) prefix: String,
     pub(crate) list: CommitList,
     /// The ETag of the stored list; `None` for a plain directory.
@@ -67,7 +68,8 @@ impl RepoSnapshot {
 pub(crate) struct SnapshotCache {
     /// The snapshots by the key of the commit's list, even if no list is stored under that key.
     commits: RwLock<FifoCache<String, Arc<RepoSnapshot>>>,
-    /// By a directory's prefix: its last commit, and until when that may be reused.
+    /// For each plain directory, by prefix: the commit ID of its last listing, and the monotonic
+    /// time until which that listing may be reused.
     directories: RwLock<FifoCache<String, (String, u64)>>,
 }
 
@@ -107,7 +109,8 @@ impl RepoAccess<'_> {
         match found {
             Ok(Some(snapshot)) => return Ok(snapshot),
             Err(error) if !error.is_no_repository() => return Err(error),
-            // A caller who may not list can still know the repository by its tag.
+            // A denied listing also gives `RepoNotFound`. Continue, because the caller may still be
+            // able to read the tag `main`, and then gets `RevisionNotFound` below.
             _ => {}
         }
         if is_commit_prefix(revision)

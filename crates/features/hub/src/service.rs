@@ -183,8 +183,8 @@ impl RepoRequest<'_> {
         }
     }
 
-    /// Tries the repository's other names, and then upstream. The caller's permissions are those
-    /// for the repository that `route` ends up with.
+    /// Tries the repository's other names, and then upstream. It changes `route` to the repository
+    /// that it finds, and the caller's permissions are checked against that repository.
     async fn find_elsewhere(
         &self,
         route: &mut RepoRoute,

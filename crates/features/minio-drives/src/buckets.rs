@@ -40,8 +40,8 @@ impl MinioBucketSettings {
 }
 
 impl MinioDrives {
-    /// The name of every bucket, and whether half of the drives of some set have it. A bucket on
-    /// fewer drives was deleted while the drives that still have it were offline.
+    /// The name of every bucket, and whether at least half of the drives of some set have it. A
+    /// bucket on fewer drives was deleted while the drives that still have it were offline.
     ///
     /// # Errors
     /// If a drive cannot be listed.
@@ -91,7 +91,8 @@ fn bucket_names(drive: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// A time is an extension with eight bytes of seconds and four of nanoseconds.
+/// Converts a time to nanoseconds since 1970. MinIO stores it as a MessagePack extension with eight
+/// bytes of seconds and four of nanoseconds.
 fn nanos_of(time: &ValueRef<'_>) -> Option<u64> {
     let ValueRef::Ext(5, bytes) = time else { return None };
     let (seconds, nanos) = bytes.split_first_chunk()?;

@@ -32,7 +32,8 @@ pub struct MinioFingerprint {
 }
 
 impl MinioFingerprint {
-    /// Reads all metadata of a bucket. A version that is unreadable counts with its name.
+    /// Reads all metadata of a bucket. Of an unreadable version, only the key and version ID are
+    /// hashed.
     #[must_use]
     pub fn of_bucket(drives: &MinioDrives, bucket: &str) -> Self {
         let mut hasher = Xxh3::new();

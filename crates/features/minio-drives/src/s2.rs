@@ -1,5 +1,6 @@
-//! Splits an S2 stream into its chunks, which `minlz` decompresses. Its own reader allocates the
-//! size that a chunk claims before checking it, and recurses for every chunk that it skips.
+//! Splits an S2 stream into its chunks, which `minlz` decompresses. That crate's stream reader is
+//! not used, because it allocates the size that a chunk claims before checking it, and recurses for
+//! every chunk that it skips.
 
 use std::io::{self, Cursor, Read};
 
@@ -12,7 +13,8 @@ const UNCOMPRESSED: u8 = 1;
 /// The stream's identifier, padding and the index have types from this one upward.
 const SKIPPABLE: u8 = 0x80;
 
-/// The caller must know the size, because reading beyond the last chunk is an error.
+/// Decompresses an S2 stream. The caller must know the decompressed size, because reading beyond
+/// the last chunk is an error.
 pub(crate) struct S2Reader<R> {
     stream: R,
     plain: Cursor<Vec<u8>>,

@@ -206,7 +206,8 @@ fn read_metadata(directory: &Path, slot: usize) -> Result<Vec<XlVersion>, MinioE
     }
 }
 
-/// `errors` are those of the drives whose metadata is unreadable.
+/// Fails unless `have` drives are enough to read a version. `errors` has the errors of the drives
+/// whose metadata is unreadable.
 fn check_quorum(
     set: &MinioSet,
     identity: &XlIdentity,

@@ -1,7 +1,8 @@
 //! Lists the keys of a bucket on all drives, in the order of S3.
 //!
 //! A directory `a` can be both the object `a` and the parent of `a/b`, and `a-b` sorts between the
-//! two. So each directory is sorted twice: as the object `a`, and as the subtree `a/`.
+//! two. Each directory therefore has two entries in the sort order: the object `a`, and the subtree
+//! `a/`.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! Parses `xl.meta`, one drive's list of the versions of a key. Pure.
+//! Parses `xl.meta`, one drive's list of the versions of a key. This module does no I/O.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 

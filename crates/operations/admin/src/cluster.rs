@@ -31,7 +31,8 @@ pub enum AdminAction {
     DriveOnline(DriveId),
     /// Moves a drive's files aside, and creates a new drive in its directory.
     DriveReplace(DriveId),
-    /// Tries at once to restore a version in this node's quarantine, named as in its row there.
+    /// Tries at once to restore a version in this node's quarantine. The argument is the `register`
+    /// field of the version's `QuarantineRow`.
     QuarantineRestore(String),
     /// Gives up permanently lost drives of a set that has lost more than it can tolerate.
     SetRecover {
@@ -83,7 +84,8 @@ pub trait AdminView: Send + Sync + 'static {
         ScrubView::default()
     }
 
-    /// The versions for which this node has found too few intact shards on all drives together.
+    /// The versions for which this node has found too few intact shards on all drives together, and
+    /// the reverted writes that may have been acknowledged.
     async fn quarantine(&self) -> QuarantineView {
         QuarantineView::default()
     }

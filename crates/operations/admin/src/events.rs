@@ -14,7 +14,8 @@ use http::StatusCode;
 
 use crate::operations::Admin;
 
-/// The time limit of a test: longer than that of a connection, and shorter than that of a delivery.
+/// The time limit for a test event. It is longer than the timeout for connecting to a target, and
+/// shorter than the timeout for a normal delivery.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns every target with the counters of all nodes added up. Targets that are not configured

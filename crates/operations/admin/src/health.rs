@@ -44,7 +44,7 @@ pub struct ClusterHealth {
 
 #[derive(Default)]
 struct ClusterViewCache {
-    /// The last view, and when it arrived.
+    /// The last view, and the time at which a check took it from its task.
     last: Option<(u64, Arc<ClusterView>)>,
     /// When the last wait for a view ended.
     asked_at: Option<u64>,

@@ -30,7 +30,8 @@ use crate::{leading_slash, operations::Admin};
 /// The setting with an [`ImportSourceIdentity`] as JSON.
 const IDENTITY: &str = "import-identity";
 
-/// The setting that marks a bucket whose import finished before that of the users.
+/// The setting that marks a bucket whose import finished while the source's users were not yet
+/// imported.
 const PENDING_USERS: &str = "import-pending-users";
 
 /// The setting with a hash of the source's bucket as it was when the import was finished.

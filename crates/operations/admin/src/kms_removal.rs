@@ -93,8 +93,8 @@ pub(crate) async fn reset_key_ring(
     )))
 }
 
-/// Fails if `node` may be able to open the key ring that this node cannot open with its own root
-/// keys, `own_roots`.
+/// Fails if `node` may still be able to open the key ring, in which case the root key is not lost.
+/// `own_roots` has the IDs of the local node's root keys, none of which opens the ring.
 fn check_lost_on(
     node: &NodeKmsView,
     view: &KmsView,

@@ -33,8 +33,8 @@ pub(crate) async fn set(admin: &Admin, bucket: &str, drops: bool) -> Result<(), 
     confirm(admin, bucket).await
 }
 
-/// Turns a new setting off again unless the bucket still has no key with a leading slash. A client
-/// may have written one before the setting took effect.
+/// Checks the keys again after the setting was turned on, and turns it off if the check fails. A
+/// client may have written a key with a leading slash before the setting took effect.
 pub(crate) async fn confirm(admin: &Admin, bucket: &str) -> Result<(), StoreError> {
     let checked = check_keys(admin, bucket).await;
     if checked.is_err() {

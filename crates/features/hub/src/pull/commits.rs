@@ -36,9 +36,10 @@ pub(super) async fn resolve(
     if is_fixed { hub.commit_lookups.run(key, Box::pin(work)).await } else { work.await }
 }
 
-/// Fails unless the repository that upstream reports is allowed too. A gated or private one is
-/// fetched only under upstream's name, because a writer could otherwise evade a policy by
-/// marking another spelling or an old name as fetched.
+/// Fails unless the repository is also allowed under upstream's own name for it, which differs
+/// after a rename. A gated or private repository is fetched only under that name. Otherwise a
+/// writer of the bucket could evade a policy on that name, by creating the `.upstream` marker under
+/// another spelling or an old name.
 pub(super) async fn check_allowed(
     hub: &HubNode,
     stored_as: &Repository,

@@ -33,8 +33,8 @@ pub(super) struct UseRecord {
     pub(super) used_at: BTreeMap<String, u64>,
     /// Uses before this time may be missing.
     pub(super) known_since: u64,
-    /// The *term* (the number of the period in which one site is the primary) when `known_since`
-    /// was set; 0 until all nodes record uses.
+    /// The site's term when `known_since` was last reset. A *term* numbers a period in which one
+    /// site is the primary. This is 0 until all nodes run a release that records uses.
     pub(super) term: u64,
 }
 

@@ -20,8 +20,9 @@ use super::{
 };
 use crate::response::{HubChunks, HubError, HubResult};
 
-/// The number of bytes at the end of a file that no client gets before the hash has matched. A
-/// smaller file is held back whole, so that a failure can still be reported with an HTTP status.
+/// The number of bytes at the end of a file that [`serve_file`] holds back until the hash has
+/// matched. A smaller file is held back whole, so that a failure can still be reported with an HTTP
+/// status.
 const TAIL_BYTES: u64 = 64 << 10;
 
 /// The pause before a file is fetched again after a lasting failure (see `is_wasted`). It outlasts
@@ -47,7 +48,8 @@ pub(super) async fn serve_file(
     started(reader::read_fetch(hub, fetch, left, stop, Some(FIRST_ADVANCE))).await
 }
 
-/// Serves a range from a running fetch if that has it, and otherwise from upstream.
+/// Serves a small range: from the file's running fetch if those bytes have arrived, and otherwise
+/// from upstream.
 pub(super) async fn peek(
     hub: &Arc<HubNode>,
     request: FileRequest,
@@ -72,8 +74,8 @@ pub(super) async fn peek(
     if has(range.start) && has(range.end - 1) {
         return started(reader::read_fetch(hub, fetch, range, size, None)).await;
     }
-    // If upstream ignores ranges, the fetch reads one long response, which this request must not
-    // take.
+    // If upstream ignores ranges, the fetch reads all parts from one long response. This request
+    // then opens the file separately, so that it does not consume that response.
     let file = match fetch.upstream.has_ranges() {
         Some(false) => open_upstream(hub, &request).await?,
         _ => fetch.upstream.clone(),

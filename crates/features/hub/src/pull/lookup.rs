@@ -67,7 +67,8 @@ async fn look_up(
     }
 }
 
-/// Lets a tag follow upstream if its check is due. If the check fails, the tag keeps its commit.
+/// Checks whether upstream has moved a tag and, if so, starts to move the stored tag too. A recent
+/// check is not repeated. If the check fails, the tag keeps its commit.
 pub(crate) async fn recheck_tag(
     hub: &Arc<HubNode>,
     client: &HubClient,

@@ -11,8 +11,9 @@
 //! ```
 //!
 //! Owners keep their state in memory. Two owners at once, as during a partition, only repeat work,
-//! because every write is conditional. The end of a file is read only from the finished object,
-//! which exists once its hash has matched, so no download of wrong bytes completes.
+//! because every write is conditional. A download gets the end of a file only from the finished
+//! object, which exists once its hash has matched. A download from a fetch with a wrong hash
+//! therefore does not complete. Reads of small ranges do not wait for the hash (see `fetch::peek`).
 //!
 //! | module | holds |
 //! |---|---|

@@ -131,7 +131,8 @@ impl FileFetch {
         }
     }
 
-    /// Whether the byte at this offset waits for other bytes, and not only for upstream.
+    /// Whether the byte at this offset is queued behind other work: the fetch is admitted but has
+    /// not started the byte's part, or earlier bytes of that part are still to arrive.
     pub(super) fn is_queued(&self, offset: u64) -> bool {
         let index = (offset / self.part_bytes) as usize;
         let progress = self.progress.borrow();

@@ -51,7 +51,8 @@ struct CommitPull<'a> {
     tag: Option<StoredTag>,
     /// The paths that must be in the commit's own directory, for `s3://` readers.
     selected: BTreeSet<String>,
-    /// The paths that the tag needs. They may be shared with other commits.
+    /// The paths that must be stored before the tag moves to this commit. They may be shared with
+    /// other commits.
     needed: BTreeSet<String>,
 }
 
@@ -80,7 +81,8 @@ async fn has_commit(hub: &HubNode, repository: &Repository, revision: &str) -> H
     Ok(is_commit(revision) && hub.bucket.describe(&key).await?.is_some())
 }
 
-/// Starts a pull unless it is running. With `moved_to`, it only lets a tag follow upstream.
+/// Starts a pull unless it is running. `moved_to` is the commit to which upstream has moved the
+/// tag. If it is given, the pull fetches only the files that the tag needs, and then moves the tag.
 pub(super) fn start_pull(
     hub: &Arc<HubNode>,
     repository: Repository,
@@ -234,7 +236,8 @@ impl CommitPull<'_> {
             if failures >= limit || !error.is_transient() {
                 return Err(error);
             }
-            // Nothing is selected when a tag follows upstream.
+            // An empty selection means that this pull only moves a tag. Report that tag as stale
+            // while the file is retried.
             if self.selected.is_empty() {
                 tags::note_tag(
                     self.hub,

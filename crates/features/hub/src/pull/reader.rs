@@ -35,8 +35,8 @@ struct FetchReader {
     left: Range<u64>,
     /// The offset from which the reader waits for the end of the fetch.
     stop: u64,
-    /// The wait before the next advance. `None` for a reader that gets none, such as the one that
-    /// hashes, which must see only the fetched bytes.
+    /// The wait before the next advance. `None` if the reader gets no advances. The reader that
+    /// computes the hash gets none, because it must see exactly the bytes that are stored.
     advance_after: Option<Duration>,
     chunks: HubChunks,
 }

@@ -54,7 +54,7 @@ struct FetchedVersion {
     is_latest: bool,
     /// The time of the file's last use, since 1970. The fetch counts as the first use.
     used_micros: u64,
-    /// The prefix of the files of the commit that has used it last.
+    /// The key prefix of the most recently used commit that has this file.
     used_by: String,
     /// Whether a fetch or a pull needs it for now.
     is_busy: bool,
@@ -111,7 +111,8 @@ pub(super) async fn with_space<T>(
     let renewing = async {
         loop {
             sleep(RENEWAL_PAUSE).await;
-            // Without its claim, a fetch only risks exceeding the limit.
+            // A failed renewal is ignored. At worst, the claim expires and the bucket exceeds its
+            // limit.
             let _ = hub.ask::<()>(OwnerCall::Renew(claim.clone())).await;
         }
     };
@@ -211,7 +212,8 @@ async fn make_room(hub: &HubNode, claim: &SpaceClaim) -> HubResult<bool> {
     for (repository, _) in scan.fetched.values() {
         excess = excess.saturating_sub(evict(hub, repository, &scan, &victims).await?);
     }
-    // A victim that was pinned meanwhile has stayed. The caller asks again.
+    // Some excess remains if a chosen file was pinned meanwhile, and so was not deleted. The caller
+    // then asks again.
     Ok(excess == 0)
 }
 
@@ -336,7 +338,8 @@ async fn evict(
     let delete = |key: String| -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
             for victim in &by_key[&key] {
-                // Without versioning, another object can have taken the same version ID.
+                // Without versioning, an overwrite reuses the `null` version ID. The ETag condition
+                // keeps such a new object from being deleted.
                 let is_replaceable = victim.version.is_null() && victim.is_latest;
                 let etag = is_replaceable.then_some(victim.etag.as_str());
                 hub.bucket.delete_version(&key, victim.version, etag).await?;

@@ -42,7 +42,8 @@ const LOOKUP_WAIT: Duration = Duration::from_secs(50);
 /// within the 10 seconds that clients wait.
 const RECHECK_WAIT: Duration = Duration::from_secs(3);
 
-/// If a drive is slower to report its free space, a fetch begins without knowing that.
+/// If the drives take longer than this to report their free space, a fetch skips the check for
+/// space on them.
 const DRIVE_SPACE_WAIT: Duration = Duration::from_secs(2);
 
 const RECHECK_SECONDS: u64 = 600;
@@ -52,8 +53,8 @@ const MISS_SECONDS: u64 = 60;
 const BURST_SECONDS: u64 = 2;
 
 /// If a request to upstream takes this long to fail, the node declines new work for
-/// [`OFFLINE_MICROS`], so that the next node gets it. Clients would time out during another
-/// failure.
+/// [`OFFLINE_MICROS`], so that the next node gets it. Otherwise clients would time out while this
+/// node's next attempt fails just as slowly.
 const SLOW_FAILURE_MICROS: u64 = 5_000_000;
 const OFFLINE_MICROS: u64 = 120_000_000;
 
@@ -81,11 +82,11 @@ pub struct HubConfig {
     pub pull: Option<PullConfig>,
     /// This node's URL, or a gateway's name.
     pub node: String,
-    /// Whether it has no drives.
+    /// Whether this process is a gateway, which has no drives.
     pub is_gateway: bool,
     /// The storage nodes.
     pub peers: Box<dyn HubPeers>,
-    /// For the free space of the drives.
+    /// Returns a view of the cluster, from which fetches learn the drives' free space.
     pub view_cluster: ViewCluster,
     /// A secret of the whole cluster, which signs the calls between processes.
     pub secret: Vec<u8>,
@@ -103,7 +104,8 @@ pub struct PullConfig {
     pub settings: PullSettings,
     /// The upstream's token.
     pub token: Option<String>,
-    /// Must have a guard, because upstream's redirects are followed.
+    /// Must have an address guard (`Connector::with_guard`), because upstream's redirects are
+    /// followed.
     pub connector: Connector,
 }
 

@@ -49,7 +49,8 @@ pub(crate) struct WantedFile<'a> {
     pub(crate) range: Option<Range<u64>>,
 }
 
-/// Reads from the file's owner, from the next owner if that one fails, and then the stored file.
+/// Reads a file from its owner, or from the next owner after a failure. Once the file is stored,
+/// the rest is read from the stored object.
 struct ClientReader {
     hub: Arc<HubNode>,
     client: HubClient,
@@ -129,7 +130,8 @@ impl ClientReader {
         Ok(None)
     }
 
-    /// The stored file is read as the client, which puts the download in the audit log.
+    /// Opens the remaining range, from the stored file or else from the owner. The stored file is
+    /// read with the client's identity, which puts the download in the audit log.
     async fn reopen(&mut self) -> HubResult<HubChunks> {
         let key = self.request.key();
         let chunks = match self.stored_etag(&key).await? {

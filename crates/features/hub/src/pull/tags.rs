@@ -19,7 +19,7 @@ pub(crate) struct StoredTag {
     pub(crate) target: HubTag,
     /// The commit that clients get.
     pub(crate) served: String,
-    /// False for a replica none of whose commits has all its files here.
+    /// False if the tag is a replica, and no commit in its history has all its files here yet.
     pub(crate) has_arrived: bool,
     pub(super) etag: String,
 }

@@ -83,7 +83,8 @@ impl FileTransfer<'_> {
         let outcome = space::with_space(self.hub, claim, &waiting, storing).await;
         let stored_elsewhere = if outcome.is_err() { self.find_intact().await } else { None };
         let upload = self.fetch.progress.borrow().upload.filter(|_| outcome.is_err());
-        // After other failures, the next fetch continues the upload.
+        // Abort the upload if another writer has stored the file, or if the failure would recur.
+        // Otherwise keep the upload, so that the next fetch can continue it.
         if let Some(upload) = upload
             && (stored_elsewhere.is_some() || outcome.as_ref().is_err_and(is_wasted))
             && let Err(error) = self.bucket.abort_upload(&self.key, &upload.to_string()).await
@@ -109,8 +110,9 @@ impl FileTransfer<'_> {
         is_intact.then_some(etag)
     }
 
-    /// Records an `etag` in the commit's list of files, for an object that would not be found
-    /// otherwise.
+    /// Finishes a fetch. An `etag` is recorded in the commit's list of files, which is needed if
+    /// the object lacks `VERIFIED_HEADER` or older nodes must find it. If the commit was removed
+    /// meanwhile, this fails, and deletes the object unless another commit uses it.
     async fn publish(&self, etag: Option<&str>) -> HubResult<()> {
         let FileRequest { repository, commit, path, .. } = self.request;
         let repo = self.bucket.repository(repository);

@@ -11,7 +11,8 @@ use holdfast_hub_format::{CommitUses, Repository};
 use super::{calls::OwnerCall, documents::UseRecord, state::HubNode};
 use crate::response::HubResult;
 
-/// Uses are sent at once, but the same commits again only after a pause.
+/// How often the sender looks for new uses. If all of them are of commits in its last batch, it
+/// waits until `REPEAT_MICROS` after that batch.
 const SEND_TICK: Duration = Duration::from_millis(50);
 const REPEAT_MICROS: u64 = 2_000_000;
 

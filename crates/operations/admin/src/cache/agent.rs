@@ -74,7 +74,8 @@ impl CacheAgent {
         agent
     }
 
-    /// Waits briefly until the gateway is listed, so that no `cache warm` overlooks a ready one.
+    /// Waits briefly until the gateway is listed, so that no `cache warm` overlooks a gateway that
+    /// already reports itself as ready.
     pub async fn wait_until_listed(&self) {
         let _ = tokio::time::timeout(CHANGE_TIMEOUT, self.joined.cancelled()).await;
     }
@@ -107,8 +108,9 @@ impl CacheAgent {
     async fn join(&self, plan: &CachePlan) -> Result<u32, StoreError> {
         let now = self.documents.now_seconds();
         let mut gone = self.documents.reports(plan).await?;
-        // At its start, a gateway replaces its predecessor. If that is in fact another running
-        // gateway of the same name, the other one joins again, and then both are listed.
+        // A starting gateway frees any slot with its own name, which is usually left from its
+        // previous run. If the slot belongs to another running gateway of the same name, that
+        // gateway joins again, and then both are listed.
         let is_new = !self.joined.is_cancelled();
         gone.retain(|report| {
             now.abs_diff(report.written_seconds) >= GONE_SECONDS

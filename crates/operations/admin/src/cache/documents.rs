@@ -29,8 +29,9 @@ pub(super) const REPORT_SECONDS: u64 = 5;
 /// [`REPORT_SECONDS`] plus the skew of clocks that the cluster tolerates.
 pub(super) const SILENT_SECONDS: u64 = 30;
 
-/// A gateway is dropped from the list after this long without a report. A gateway that is still
-/// running by then cannot serve requests, and joins again once it can.
+/// A gateway is dropped from the list after this long without a report. If such a gateway is still
+/// running, it cannot reach the cluster and so cannot serve requests either. It joins again once it
+/// reaches the cluster.
 pub(super) const GONE_SECONDS: u64 = 300;
 
 /// A request without a pin ends after this long, so that new gateways do not fetch old models.

@@ -78,8 +78,9 @@ fn obstacle(gateway: &GatewayCacheView) -> Option<String> {
     }
 }
 
-/// Stores a request. A pin of the same target stays, and keeps its place. Any other request for it
-/// is replaced by one at the end, because gateways that start later follow the plan's order.
+/// Stores a request. If the target is already pinned, it stays pinned and keeps its position in the
+/// plan. An unpinned request for the same target is removed, and the new one is appended. The
+/// position matters because gateways that start later fetch in the plan's order.
 pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Value> {
     let target = parse_target(request)?;
     let name = target.to_string();

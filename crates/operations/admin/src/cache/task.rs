@@ -4,8 +4,9 @@
 //!
 //! Each *pass* finds the request's keys and their stored bodies, which change with overwrites and
 //! moves. A body is verified on the disk or fetched once. Later passes only look it up in the
-//! cache's index. Without a pin, they fetch nothing, and only report what is still cached. A task's
-//! *turn* is the time during which later requests wait for it.
+//! cache's index. Once a request without a pin is complete, its passes fetch nothing more, and only
+//! report what is still cached. A task's *turn* is the time during which later requests wait for
+//! it.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -49,7 +50,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// to more than a node's restart.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// A pin whose keys cannot be listed lasts at least this long, and at least for the cache's expiry.
+/// If a pin's keys cannot be listed, its data is unpinned after this time or after the cache's
+/// expiry time, whichever is longer.
 const UNLISTED_PIN_MIN: Duration = Duration::from_secs(3_600);
 
 /// What the tasks of a gateway share.
@@ -191,7 +193,8 @@ impl WarmTask {
         let found = self.find_bodies().await;
         self.pause = (self.since(began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
         let gap = found.inspect_err(|_| {
-            // Otherwise the data of deleted objects could stay forever.
+            // Unpin the data if listing has failed for a long time. Otherwise the data of deleted
+            // objects could stay forever.
             if self.since(self.listed_micros) > cache.expiry().max(UNLISTED_PIN_MIN) {
                 cache.retain_pins(|pin| pin != name);
             }
@@ -218,7 +221,8 @@ impl WarmTask {
         }
         if !is_complete {
             let filled = self.fill().await;
-            // An object that stays unreadable must not have the others fetched again and again.
+            // Repeated failures use up the fills too. Otherwise one unreadable object would make
+            // the task fetch the other objects again whenever they are evicted.
             if filled.is_ok() || self.failures >= ATTEMPTS_MAX {
                 self.fills_left = self.fills_left.saturating_sub(1);
             }
@@ -261,7 +265,8 @@ impl WarmTask {
                 Err(StoreError::NoSuchKey { .. }) if target.revision.is_none() => {}
                 Err(error) => {
                     unread = Some(describe(&key, &error));
-                    // Unless it is known to be deleted, it stays pinned.
+                    // Keep the key's previous bodies, so that they stay pinned, unless the object
+                    // is known to be deleted.
                     let is_unknown = !matches!(error, StoreError::NoSuchKey { .. });
                     objects.extend(self.objects.remove_entry(&key).filter(|_| is_unknown));
                 }
