@@ -139,7 +139,8 @@ impl Computer {
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
     }
 
-    /// Resolves the symbolic links in a path. The result is relative to the machine's root.
+    /// Resolves the symbolic links in a path. The result is an absolute path as the inspected
+    /// machine sees it, without the `root` directory in front.
     #[must_use]
     pub fn real(&self, path: &str) -> Option<String> {
         let root = fs::canonicalize(&self.root).ok()?;

@@ -9,8 +9,8 @@
 //! mount point (`/mnt/holdfast3`). Steps that are already done are skipped, and the label records
 //! the place, so an interrupted run resumes with the same places.
 //!
-//! A disk that contains anything else is used only if it is named both as a device and with
-//! `--erase`.
+//! A disk that is neither blank nor already formatted with such a label is used only if it is named
+//! both as a device and with `--erase`.
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 
 use std::io;
 
-/// The longest text of a single fact that is printed.
+/// The most characters that [`first_line`] returns.
 const CHARS_MAX: usize = 400;
 
 /// Escapes control characters and invisible formatting characters, such as bidirectional overrides,

@@ -2,8 +2,8 @@
 //!
 //! A *manifest* here is a parsed provisioning file.
 //!
-//! If a release computed other hashes, it would apply unchanged fields again. A test therefore pins
-//! the hashes.
+//! The hashes must stay the same between releases. Otherwise unchanged fields would look edited
+//! after an upgrade, and be applied again. A test therefore pins the hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

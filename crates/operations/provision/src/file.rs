@@ -1,7 +1,8 @@
 //! The top level of a provisioning file, and its users, groups and access keys.
 //!
-//! In these entries, a field without a value is an error. It may be a password that YAML took for
-//! a comment, or a list whose last member was removed and must not keep its access unnoticed.
+//! In these entries, a field without a value is an error. It may be a password that starts with
+//! `#`, which YAML reads as a comment. It may also be a list whose last member was removed, and
+//! ignoring the field would let that member keep their access.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -64,7 +65,7 @@ fn digest<'a>(text: &str, secrets: impl Iterator<Item = &'a SecretText>) -> Secr
     SecretText(hex::encode(&hash.finalize()[..16]))
 }
 
-/// Reads a list whose entries differ in the field `key`.
+/// Reads the top-level list `name`. Fails if two entries have the same value in the field `key`.
 fn section<T>(
     root: &FileValue,
     name: &str,

@@ -56,8 +56,8 @@ pub struct ProvisionHistory {
     current: Option<FileVersion>,
     /// The fields that were applied at startup.
     startup: FileEntries,
-    /// The fields from `adminctl apply`. They are separate, because the unchanged startup file
-    /// would otherwise look changed, and undo them.
+    /// The fields from `adminctl apply`. They are kept apart from `startup`. Otherwise an unchanged
+    /// startup file would differ from the record, and the next start would undo the manual changes.
     manual: FileEntries,
     /// The content hash of the file that each node last started with.
     nodes: BTreeMap<String, String>,
@@ -134,7 +134,8 @@ impl ProvisionHistory {
     }
 
     /// Records an `adminctl apply` of the file `name`. A file without a name, as from standard
-    /// input, makes no field count as omitted.
+    /// input, does not replace an earlier file, so the fields that it lacks do not count as
+    /// omitted.
     pub fn record_manual(&mut self, name: Option<&str>, manifest: &Manifest) {
         let entries = fields::entries(manifest);
         // A copy of the startup file is recorded under the startup file's name. Otherwise, fields
@@ -153,8 +154,8 @@ impl ProvisionHistory {
         }
     }
 
-    /// Records an import, after which the next startup file is applied as if for the first time to
-    /// everything that exists.
+    /// Records that an import has replaced users and settings. The next startup file is then
+    /// applied to the existing entries as if no file had set their fields before.
     pub fn record_import(&mut self, manifest: &Manifest) {
         self.is_complete = Some(self.is_complete());
         self.is_imported = true;
@@ -211,7 +212,8 @@ impl ProvisionHistory {
             Some(old) if self.is_current(file) || self.had_current(file) => {
                 self.omitted.rename(&old, &file.name);
             }
-            // The other name is that of another node's or site's file, which keeps its fields.
+            // The old name belongs to the file of another node or site, so its fields are not
+            // transferred to this file.
             Some(_) => {}
             None => self.omitted.record(&file.name, &self.startup, [&self.startup, &self.manual]),
         }
@@ -261,15 +263,16 @@ pub struct EntryEdits<'a> {
 }
 
 impl EntryEdits<'_> {
-    /// Whether no applied file had the entry, so that it cannot have been removed since.
+    /// Whether it is certain that no applied file had the entry. If the cluster lacks such an
+    /// entry, creating it cannot undo an administrator's removal of a provisioned entry.
     #[must_use]
     pub const fn is_new(&self) -> bool {
         self.is_complete && !self.is_known && !self.is_returning
     }
 
-    /// Whether applying a field is allowed to grant access. It is not if the field was omitted and
-    /// is now back in the file: its value stayed in the cluster, so any difference is an
-    /// administrator's change.
+    /// Whether applying a field is allowed to grant access. It is not allowed if the record is
+    /// incomplete, or if the field was omitted and is now back in the file. An omitted field keeps
+    /// its value in the cluster, so any difference is an administrator's change.
     fn may_grant(&self, field: &str) -> bool {
         self.is_complete && (!self.is_returning || value(self.startup, field).is_some())
     }

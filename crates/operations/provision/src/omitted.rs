@@ -2,8 +2,8 @@
 //! the cluster, so an operator must be told about the ones that grant access.
 //!
 //! A cluster can be provisioned by several files, which are distinguished by their paths. A field
-//! belongs to the file that applied it last. A file in another directory is a version of the same
-//! file if it has the same name and a common entry, as in another checkout of a repository.
+//! belongs to the file that applied it last. Two paths count as the same file if they have the same
+//! file name and at least one entry in common, as happens with two checkouts of a repository.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -4,8 +4,9 @@
 const ENCLOSING: [(&str, &str); 6] =
     [("${", "}"), ("$(", ")"), ("{{", "}}"), ("<%", "%>"), ("<path:", ">"), ("((", "))")];
 
-/// Whether a secret key is a placeholder. A password can look like `$name`, so that form counts
-/// only as `$UPPER_CASE`, or as `$snake_case` in the file itself.
+/// Whether a secret key is a placeholder. A real password can look like `$name`, so that form
+/// counts only in two cases: as `$UPPER_CASE`, and as `$snake_case` if the secret is written in the
+/// provisioning file itself (`is_inline`).
 pub(crate) fn is_placeholder(secret: &str, is_inline: bool) -> bool {
     let enclosed = |(open, close): (&str, &str)| secret.strip_prefix(open)?.strip_suffix(close);
     let has_reference = |open: &str, close: &[char]| {

@@ -55,7 +55,8 @@ fn read_statement(entry: &FileValue) -> Parsed<Value> {
     Ok(statement)
 }
 
-/// MinIO's chart has a list of operators, each with a JSON object that lacks its braces.
+/// Reads `conditions` in the form of MinIO's Helm chart: a list of operators, each with the text of
+/// a JSON object without the outer braces. A YAML map is accepted in place of that text.
 fn read_conditions(conditions: &FileValue) -> Parsed<Value> {
     let mut operators: BTreeMap<&str, BTreeMap<String, Value>> = BTreeMap::new();
     for item in conditions.list()? {

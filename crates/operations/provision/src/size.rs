@@ -2,8 +2,9 @@
 
 use holdfast_types::amount::parse_bytes;
 
-/// Reads a size that may have a fraction or a Kubernetes unit, such as `1.5TiB` or `500Gi`.
-/// Part of a byte is rounded up, because zero often means no limit.
+/// Reads a size that may have a fraction or a Kubernetes unit, such as `1.5TiB` or `500Gi`. The
+/// result is rounded up to whole bytes, so that a tiny size does not become zero, which often means
+/// no limit.
 ///
 /// # Errors
 /// Why the text is not a size.

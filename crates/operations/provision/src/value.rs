@@ -93,7 +93,8 @@ impl FileValue {
         let Some((name, value)) = unknown.min_by_key(|(_, value)| value.line) else {
             return Ok(());
         };
-        // Without a space after its colon, a secret is part of the field's name.
+        // YAML reads `secretKey:VALUE`, without a space, as one field name. Show only the start of
+        // such a name, so that the error does not reveal the secret.
         Err(value.error(match name.split_once([':', '=', ' ']) {
             Some((start, _)) => format!("expected a colon and a space after {start:?}"),
             None => format!("unknown field {name:?}; the fields here are {}", known.join(", ")),

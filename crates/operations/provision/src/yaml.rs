@@ -10,7 +10,8 @@ use crate::value::{FileValue, LineError, Parsed, ValueContent};
 /// conditions. It limits the stack of all recursive readers.
 const DEPTH_MAX: usize = 32;
 
-/// The memory for copies of anchored values, which nested aliases multiply.
+/// The most memory for copies of anchored values. Nested aliases could otherwise expand a small
+/// file exponentially.
 const COPIED_BYTES_MAX: usize = 20 << 20;
 
 /// Reads a text with one document.

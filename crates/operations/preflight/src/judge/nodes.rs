@@ -20,8 +20,8 @@ use crate::{
 mod drives;
 mod packets;
 
-/// A link that is this much slower than the median slows every object that crosses it. Healthy
-/// links differ by a few percent.
+/// The check warns if a link is more than this much slower than the median, because such a link
+/// slows every object that crosses it. Healthy links differ by a few percent.
 const SLOWER_PERCENT_MAX: u64 = 50;
 
 /// The latency within a data centre is a fraction of this. A link whose latency exceeds both this
@@ -208,8 +208,9 @@ fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
 }
 
 /// The mismatches of secrets and settings that at least half of the nodes report, or all mismatches
-/// if none is that common. A node with a wrong secret reports every other node, and the filter
-/// hides those reports.
+/// if none is that common. A node with a wrong secret reports every other node as different, while
+/// all the others report only that node. Keeping the common reports therefore names the node that
+/// is wrong.
 fn common_mismatches(nodes: &[NodeFacts]) -> impl Iterator<Item = String> {
     let mut said: BTreeMap<&str, usize> = BTreeMap::new();
     nodes.iter().flat_map(|node| &node.unlike).for_each(|text| *said.entry(text).or_default() += 1);

@@ -1,5 +1,5 @@
-//! Determines whether full-size packets reach the other nodes, for machines that could not test it
-//! because a node lacks the privileges for `ping`. The bandwidth measurement between nodes also
+//! Determines whether full-size packets reach the other nodes. The usual test needs `ping`, for
+//! which a node's process may lack the privileges. The bandwidth measurement between nodes also
 //! sends full-size packets, so its result is used instead.
 
 use crate::{
