@@ -270,7 +270,8 @@ impl Verification {
                 let (suspect, _) = self.known.get(&operation)?;
                 tracing::warn!(drive = %core.id(), %operation, rot = error.to_string(), "a shard \
                      is corrupt and is now treated as missing");
-                let (register, location) = (suspect.register.clone(), suspect.location.clone());
+                let register = suspect.register.clone();
+                let location = suspect.location.clone();
                 return Some(LostShard { register, operation, location });
             }
             Ok(()) => Ok(DriveReply::Accepted(ShardStatus::Present)),
