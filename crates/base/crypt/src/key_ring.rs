@@ -205,7 +205,8 @@ impl RingDocument {
 }
 
 impl RingKey {
-    /// Its active versions, the oldest first.
+    /// Its active versions, in the order in which they were added. An imported version can be older
+    /// than those before it.
     pub fn active(&self) -> impl DoubleEndedIterator<Item = &WrappedVersion> {
         self.versions.iter().filter(|version| version.state.is_active())
     }

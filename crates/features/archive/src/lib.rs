@@ -204,8 +204,8 @@ mod tests {
         assert_eq!(read(&archive.repeat(ENDS_MAX + 1)), Err("it contains other archives"));
     }
 
-    /// The limit is the unpacked size of the files, even for a highly compressed or truncated
-    /// archive.
+    /// The limit is the unpacked size of the files, even for a highly compressed archive. In a
+    /// truncated archive, only the sizes that remain in the central directory count.
     #[test]
     fn archives_count_with_their_files() {
         let archive = write(&files(&[("a", &"0".repeat(1 << 20)), ("b", "00000")]));

@@ -19,9 +19,9 @@ impl CommitList {
         others.chain([commit.to_owned()]).collect()
     }
 
-    /// Adds the locations of fetched files, and clears those of files that pull-through would fetch
-    /// again because they are gone. `objects` maps keys to objects, as [`RepoStore::list_by_key`]
-    /// returns them.
+    /// Adds the locations of fetched files to an `on_demand` list. If a file's object is gone and
+    /// the commit was not imported, clears the file's location, because pull-through would fetch
+    /// the file again. `objects` maps keys to objects, as [`RepoStore::list_by_key`] returns them.
     pub fn add_fetched(
         &mut self,
         repository: &Repository,

@@ -5,7 +5,8 @@ use super::ClusterView;
 
 impl ClusterView {
     /// The sets that cannot serve writes, or reads if `is_read` is true. If `without` names a node,
-    /// the result also has the sets that would stop without its drives. A gateway has no drives.
+    /// the result also has the sets that would stop without its drives. If `without` names a
+    /// gateway, it has no effect, because a gateway has no drives.
     #[must_use]
     pub fn stopped_sets(&self, is_read: bool, without: Option<&str>) -> Vec<u32> {
         // The only node of a cluster may have a different URL now than when its drives were

@@ -18,7 +18,7 @@
 //! | had a drive, at a known path of its file system | only at the same path, as after a wipe |
 //! | had a drive, at an unknown path | only if that file system has another drive of the node |
 //! | is lent, and there is no cluster yet | only in the cases below |
-//! | existed already among other empty drive paths, and there is no cluster yet | no |
+//! | exists, shares a file system with other empty drive paths, and there is no cluster yet | no |
 //! | any other | yes |
 //!
 //! A lent directory may be a mount point whose disk is missing on the host. Three kinds of lent
@@ -80,7 +80,7 @@ pub struct DirectoryRules {
     pub allows_system: bool,
     /// Whether the node is the whole cluster.
     pub is_single: bool,
-    /// Whether empty directories in a drive's root request buckets
+    /// Whether an empty directory in a drive's root is treated as a request to create a bucket
     /// ([`crate::drives::bucket_directories`]).
     pub takes_buckets: bool,
 }
@@ -171,7 +171,7 @@ impl MachineEnvironment {
 /// The facts about one directory that is meant to hold a drive.
 #[derive(Clone, Debug)]
 pub(crate) struct DrivePath<'a> {
-    /// The path in the volumes.
+    /// The directory's path, as the volumes setting lists it.
     pub path: &'a str,
     /// The mount and disk that it is on.
     pub ground: &'a DirectoryLocation,

@@ -187,6 +187,8 @@ impl Policy {
     }
 
     /// The first Deny that applies to the request if `denies` is set, otherwise the first Allow.
+    /// The result is meaningless if the query's step meter is exhausted, which the caller must
+    /// check.
     pub(crate) fn find(&self, query: &ResolvedQuery<'_>, denies: bool) -> Option<&Statement> {
         if query.meter.exceeds(1 + 2 * self.statements.len()) {
             return None;

@@ -55,7 +55,7 @@ impl ConditionFacts for PastRequest {
 }
 
 impl RevocationCredential {
-    /// The credentials of a caller; `None` for those that are not in the directory, such as root's.
+    /// The credentials of a caller; `None` for root, the other site and anonymous callers.
     #[must_use]
     pub fn of(caller: &Caller, directory: &Directory, now_micros: u64) -> Option<Box<Self>> {
         let known = caller.look_up_in(directory, now_micros);
@@ -86,7 +86,9 @@ impl RevocationCredential {
 
     /// Whether `directory` would have allowed the request at the time `micros`. `target` is the
     /// owner of the keys or sessions that it concerned. If the policies have changed, they must
-    /// allow it without conditions, because the request's address and headers are not known.
+    /// allow it without conditions, because the request's address and headers are not known. A
+    /// request about the owner's own keys or sessions needs no Allow, unless a policy limits the
+    /// access key.
     pub(super) fn allows(
         &self,
         directory: &Directory,

@@ -181,8 +181,8 @@ impl Buckets {
         self.live(name).await
     }
 
-    /// As [`Self::newest`], but checks the registry at most once a second. Between checks, or if
-    /// the registry cannot be read, this falls back to [`Self::live`].
+    /// As [`Self::newest`], but trusts a finished check of a cached bucket for one second. Between
+    /// checks, or if the registry cannot be read, this falls back to [`Self::live`].
     pub(crate) async fn recent(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let now = self.sets.now_micros();
         if self.remembered.checked_at(name).is_none_or(|at| now.abs_diff(at) > CHECK_VALID_MICROS) {

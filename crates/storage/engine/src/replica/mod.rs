@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `null` | `null` | the order that was sent |
 //! | of Holdfast's form | that ID | that ID |
-//! | foreign | the ID of the order that was sent | that register |
+//! | foreign | a Holdfast ID, derived from the order that was sent | the derived ID |
 //!
 //! A *foreign* ID is a version ID that Holdfast did not generate. It is kept in the version's
 //! metadata. Clients see and name only that ID, so a request that names one searches the versions

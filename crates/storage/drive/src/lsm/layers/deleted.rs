@@ -1,8 +1,8 @@
 //! Skipping deleted keys in scans.
 //!
 //! An *encoded key* is a register's key without the version at its end. The *basis* of a value is
-//! the log batch that must be durable before a reply may depend on the value. A *cut* is the
-//! register at which a page ends a key's front, and leaves out the older versions.
+//! the log batch that must be durable before a reply may depend on the value. A *cut* is the last
+//! register of a key's front in a page. The page leaves out that key's older versions.
 //!
 //! Tombstones cannot be purged while a drive of the set is offline, so millions may precede the
 //! first live key. [`DeletedRanges`] caches the ranges in which a scan found only tombstones. A
@@ -13,12 +13,12 @@
 //! ranges      [-----)[------)   [-----)[-----)[---)
 //! ```
 //!
-//! A write into a range drops that range from the cache, unless it leaves a settled tombstone.
-//! Ranges are short, so the next walk has to reread only a few records.
+//! A write into a range drops that range from the cache, unless it leaves a settled tombstone of
+//! version `null`. Ranges are short, so the next walk has to reread only a few records.
 //!
-//! A *removed key* is one whose newest record in a memtable or a run says that it was deleted.
-//! Until a merge drops that record, this module counts it as a tombstone. Walks that also skip the
-//! keys whose latest version is a delete marker have a cache of their own.
+//! A *removed key* is one whose newest record in a memtable or a run has no value, for example
+//! after a purge. Until a merge drops that record, this module counts it as a tombstone. Walks that
+//! also skip the keys whose latest version is a delete marker have a cache of their own.
 
 use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 

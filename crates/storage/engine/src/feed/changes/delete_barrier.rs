@@ -49,8 +49,8 @@ use crate::{
 
 use super::{changes_in, scan_order};
 
-/// The longest wait of a delete at the barrier. After that, the delete stays in the feed's
-/// *backlog*, which `drain` sends later.
+/// A delete that has waited this long at the barrier requests no further scan. If its last scan
+/// does not let it pass, the delete stays in the feed's *backlog*, which `drain` sends later.
 const WAIT_MICROS_MAX: u64 = 5_000_000;
 
 /// The pause after a scan, as a multiple of the scan's duration. `next_scan` clamps the result.
