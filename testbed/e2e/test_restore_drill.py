@@ -115,7 +115,7 @@ def test_nodes_that_were_started_with_wrong_host_names_return_with_the_old_volum
 
 @pytest.mark.parametrize("is_from_backup", [True, False])
 def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form, folder, request, is_from_backup):
-    """Before that, it has tried to connect, because all copies were taken at once and have a quorum."""
+    """Before that, it has open connections, because all copies were taken at once and have a quorum."""
     mirror = Nodes(folder / "mirror", 1, 1)
     request.addfinalizer(lambda: mirror.stop(how=signal.SIGKILL))
     mirror.start()
@@ -125,16 +125,15 @@ def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form
     keys = {"DESTINATION_ACCESS_KEY": ROOT[0], "DESTINATION_SECRET_KEY": ROOT[1]}
     command = ["--endpoint", copy.url(0), "replicate", "mirror", "data", f"{mirror.url(0)}/data"]
     run(BIN / "adminctl", *command, env=os.environ | SECRETS | keys)
-    mirror.stop(how=signal.SIGKILL)
+    copy.s3().put_object(Bucket="data", Key="before", Body=b"x")
+    until("it should replicate", lambda: keys_of(mirror.s3()))
     if is_from_backup:
         assert copy.admin("backup", "start").returncode == 0
     copy.accept("--restored")
-    mirror.start()
-    mirror.wait_healthy()
     for number in range(6):
         copy.s3(number % 3).put_object(Bucket="data", Key=f"drill-{number}", Body=b"x")
     until("it should try", lambda: "replication is paused" in copy.admin("replicate", "status", "data").stdout)
-    assert keys_of(mirror.s3()) == []
+    assert keys_of(mirror.s3()) == ["before"]
 
 
 def test_a_drill_that_was_accepted_at_the_same_addresses_is_refused_by_its_original(form, copy_of):

@@ -84,6 +84,8 @@ struct RepairLimits {
     paused: bool,
     /// Whether `adminctl drive accept` is in progress.
     is_suspended: bool,
+    /// The number of times that this command has ended since the process started.
+    resumptions: u32,
     /// 0 means unlimited.
     bytes_per_second: u64,
     /// The monotonic time at which the rate limit allows the next bytes.
@@ -185,7 +187,13 @@ impl Throttle {
     }
 
     pub(super) fn suspend(&self, is_suspended: bool) {
-        self.bounds.lock().is_suspended = is_suspended;
+        let mut bounds = self.bounds.lock();
+        bounds.resumptions += u32::from(bounds.is_suspended && !is_suspended);
+        bounds.is_suspended = is_suspended;
+    }
+
+    pub(super) fn resumptions(&self) -> u32 {
+        self.bounds.lock().resumptions
     }
 
     /// Whether `adminctl drive accept` is in progress. Differences between drives must then not be

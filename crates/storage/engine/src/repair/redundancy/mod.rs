@@ -103,6 +103,12 @@ impl Comparisons {
         self.throttle.suspend(is_suspended);
     }
 
+    /// The number of suspensions that have ended.
+    #[must_use]
+    pub fn resumptions(&self) -> u32 {
+        self.throttle.resumptions()
+    }
+
     pub(crate) fn is_suspended(&self) -> bool {
         self.throttle.is_suspended()
     }
