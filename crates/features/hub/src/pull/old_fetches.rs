@@ -3,7 +3,7 @@
 //! Such a node keeps a *record* of each fetch in the bucket. A running record that is renewed is a
 //! *claim*: only its holder may store the file. If another node stores it at the same moment, the
 //! holder breaks off its clients' downloads. Until the cluster level is raised, a fetch therefore
-//! takes the claim for its last write.
+//! takes the claim for its last write, which is short enough to need no renewal.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::{sleep, timeout};
 
-use super::calls::FileRequest;
+use super::{calls::FileRequest, fetch::TAIL_BYTES};
 use crate::bucket::{ServedBucket, etag_of, is_lost_race, read_document, replacing};
 
 const RECORDS_PREFIX: &str = ".fetches/";
@@ -31,6 +31,9 @@ const POLL: Duration = Duration::from_millis(200);
 /// the stored file, and use that.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// The same for a file that is held back whole, whose clients get an error after 8 seconds.
+const SHORT_WAIT_MAX: Duration = Duration::from_secs(4);
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct OldFetchRecord {
@@ -38,6 +41,8 @@ struct OldFetchRecord {
     commit: String,
     path: String,
     size: u64,
+    /// The bytes that are stored in pieces, from which other nodes serve their clients.
+    fetched_bytes: u64,
     /// `running`, `stored` or `failed`.
     state: String,
     updated_at: u64,
@@ -72,6 +77,8 @@ impl OldFetchClaim {
                 match claim.record.state.as_str() {
                     "stored" if age <= CLAIM_SECONDS => return Ok(None),
                     "running" if age <= CLAIM_SECONDS => {}
+                    // Clients may have read these pieces, and only an old node can verify them.
+                    _ if claim.record.fetched_bytes > 0 => return Ok(None),
                     _ => match claim.write(bucket, "running").await {
                         Err(error) if is_lost_race(&error) => {}
                         written => return written.map(|()| Some(claim)),
@@ -80,7 +87,8 @@ impl OldFetchClaim {
                 sleep(POLL).await;
             }
         };
-        let taken = timeout(WAIT_MAX, taking).await.ok()?;
+        let wait = if request.file.size > TAIL_BYTES { WAIT_MAX } else { SHORT_WAIT_MAX };
+        let taken = timeout(wait, taking).await.ok()?;
         taken.inspect_err(|error| tracing::warn!("cannot claim {}: {error}", request.key())).ok()?
     }
 
