@@ -416,13 +416,14 @@ fn pages_are_read_together_and_lost_alone() {
 /// INV-DRIVE-FENCE. Only the temporary file may be synced again, because each try creates it anew.
 #[test]
 fn a_sync_without_space_is_final() {
-    let random = SeededRandom::new(1);
+    let segments = (0..2_000).map(|id| (id, SegmentUse::default())).collect();
+    let stored = Checkpoint { segments, ..checkpoint(1, &SeededRandom::new(1)) };
     let mut final_syncs = 0;
     for call in 0.. {
         let disk = SimDisk::new(1 << 40);
         let mut store = ManifestStore::create(shared(&disk)).unwrap();
         disk.plan(call, InjectedFault::Full);
-        let Err(ManifestError::Disk(error)) = store.store(&checkpoint(1, &random)) else { break };
+        let Err(ManifestError::Disk(error)) = store.store(&stored) else { break };
         let is_final = error.call.contains("sync") && error.path != TEMPORARY;
         assert_eq!(error.kind == DiskErrorKind::Failed, is_final, "{error}");
         final_syncs += u32::from(is_final);
