@@ -29,15 +29,20 @@ pub fn parse_config_line(line: &str) -> Result<(TargetName, TargetSettings), Str
     let mut words = line.trim().split(' ');
     let name = parse_subsystem(words.next().unwrap_or_default())?;
     let quotes = ['"', '\''];
+    let has_open_quote = |value: &str| {
+        let open = value.chars().next().filter(|first| quotes.contains(first));
+        open.is_some_and(|quote| !value[1..].trim_end().ends_with(quote))
+    };
     let mut pairs: Vec<(String, String)> = Vec::new();
     for word in words {
-        let is_quoted = pairs.last().is_some_and(|(_, value)| {
-            let open = value.chars().next().filter(|first| quotes.contains(first));
-            open.is_some_and(|quote| !value[1..].trim_end().ends_with(quote))
-        });
+        // Checking at every word would take quadratic time for a long run of spaces.
+        let is_quoted =
+            word.contains('=') && pairs.last().is_some_and(|(_, it)| has_open_quote(it));
         // Only free text may contain `word=`. Elsewhere that is a mistyped key, and is reported.
         let is_free_text = pairs.last().is_some_and(|(key, value)| {
-            let is_scheme = !value.is_empty() && value.bytes().all(|it| it.is_ascii_alphabetic());
+            // Reading backwards stops at the last space, so each word is read once.
+            let is_scheme =
+                !value.is_empty() && value.bytes().rev().all(|it| it.is_ascii_alphabetic());
             key == "comment" || (key == "auth_token" && is_scheme)
         });
         let is_key = |key: &str| {
@@ -144,6 +149,19 @@ mod tests {
                 assert_eq!(name.to_string(), "_:nats");
             }
         }
+    }
+
+    /// A parser that reads the whole value again for each word needs minutes for these lines.
+    #[test]
+    fn long_config_lines_take_linear_time() {
+        let count = 200_000;
+        let started = std::time::Instant::now();
+        for value in [format!("'{}a", " ".repeat(count)), "a".repeat(count) + &" =".repeat(count)] {
+            let line = format!("notify_webhook auth_token={value}");
+            let (_, settings) = parse_config_line(&line).expect("valid");
+            assert_eq!(settings.text("auth_token").len(), value.len());
+        }
+        assert!(started.elapsed().as_secs() < 20);
     }
 
     #[test]
