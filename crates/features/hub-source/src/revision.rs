@@ -13,6 +13,10 @@ use crate::requests::{UpstreamError, UpstreamHub};
 
 const JSON_BYTES_MAX: usize = 64 << 20;
 
+/// Ends a listing that never sends its last page. The limit on files does not end one whose pages
+/// are empty or repeat their files.
+const PAGES_MAX: usize = 10_000;
+
 /// The largest file. It limits each part of the upload, which is held in memory, to about 100 MiB.
 const FILE_BYTES_MAX: u64 = 1 << 40;
 
@@ -110,7 +114,7 @@ impl UpstreamCommit {
     /// once it has more than [`COMMIT_FILES_MAX`].
     ///
     /// # Errors
-    /// When a request fails, or an entry is malformed.
+    /// When a request fails, an entry is malformed, or the listing does not end.
     #[dyn_async]
     pub async fn list(
         &self,
@@ -124,7 +128,7 @@ impl UpstreamCommit {
         while let Some(query) = next.filter(|_| files.len() <= COMMIT_FILES_MAX) {
             url.set_query(Some(&query));
             let (page, headers) = hub.get_json(&url, false).await?;
-            let entries = page.as_array().filter(|_| seen.insert(query));
+            let entries = page.as_array().filter(|_| admit_page(&mut seen, query));
             for entry in entries.ok_or_else(|| hub.malformed(&url))? {
                 let path = entry["path"].as_str().ok_or_else(|| hub.malformed(&url))?;
                 if entry["type"] != "directory" && selects(path) {
@@ -136,6 +140,11 @@ impl UpstreamCommit {
         }
         Ok(files)
     }
+}
+
+/// Records the query of a page, and returns whether the page is new and within the limit.
+fn admit_page(seen: &mut BTreeSet<String>, query: String) -> bool {
+    seen.len() < PAGES_MAX && seen.insert(query)
 }
 
 /// The error for an entry without a valid size or hash. The hub shows the hashes of a gated
@@ -154,7 +163,7 @@ fn unusable(hub: &UpstreamHub, path: &str, entry: &Value) -> UpstreamError {
     }
 }
 
-fn parse_file(entry: &Value) -> Option<CommitFile> {
+pub(crate) fn parse_file(entry: &Value) -> Option<CommitFile> {
     let file = CommitFile {
         size: entry["size"].as_u64().filter(|size| *size <= FILE_BYTES_MAX)?,
         oid: entry["oid"].as_str()?.to_owned(),
@@ -166,9 +175,21 @@ fn parse_file(entry: &Value) -> Option<CommitFile> {
 
 /// The query of the next page's URL, from the `Link` header. The rest of that URL is ignored,
 /// because mirrors return links that still point to huggingface.co.
-fn next_query(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn next_query(headers: &HeaderMap) -> Option<String> {
     let lines = headers.get_all(header::LINK).iter().filter_map(|line| line.to_str().ok());
     let mut links = lines.flat_map(|line| line.split('<')).filter_map(|it| it.split_once('>'));
     let (url, _) = links.find(|(_, relation)| relation.replace('"', "").contains("rel=next"))?;
     Some(url.split_once('?').map_or("", |(_, query)| query).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_with_endless_new_cursors_is_refused() {
+        let mut seen = BTreeSet::new();
+        let refused = (0..=PAGES_MAX).find(|page| !admit_page(&mut seen, format!("cursor={page}")));
+        assert_eq!(refused, Some(PAGES_MAX));
+    }
 }
