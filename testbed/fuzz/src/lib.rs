@@ -10,6 +10,7 @@ mod minio_drives;
 mod remote;
 mod s3;
 mod s3_request;
+mod services;
 mod store;
 
 use std::{env, fs, path::PathBuf};
@@ -63,6 +64,10 @@ pub const REMOTE: Target = Target { parse: remote::parse, seeds: remote::seeds, 
 
 /// Messages between nodes.
 pub const FABRIC: Target = Target { parse: fabric::parse, seeds: fabric::seeds, memory_mib: 2 };
+
+/// The small parsers of the hub, the console, notifications, providers, tracing and the import.
+pub const SERVICES: Target =
+    Target { parse: services::parse, seeds: services::seeds, memory_mib: 2 };
 
 impl Target {
     /// Parses one input, and returns whether it was accepted.

@@ -10,6 +10,9 @@
 
 mod content;
 mod download;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod requests;
 mod revision;
 

@@ -215,7 +215,7 @@ impl UpstreamHub {
 }
 
 /// The seconds in `Retry-After`, or in `RateLimit: "api";r=0;t=SECONDS`.
-fn asked_pause(headers: &HeaderMap) -> Option<u64> {
+pub(crate) fn asked_pause(headers: &HeaderMap) -> Option<u64> {
     let until_reset = || header_text(headers, "ratelimit").split_once(";r=0;t=")?.1.parse().ok();
     header_text(headers, "retry-after").parse().ok().or_else(until_reset)
 }

@@ -63,7 +63,7 @@ async fn metadata(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> HubResult
 }
 
 /// Reads the plain `name: value` lines of the front matter, which is all that these fields need.
-fn parse_card(text: &str) -> ModelMetadata {
+pub(crate) fn parse_card(text: &str) -> ModelMetadata {
     let rest = text.trim_start_matches('\u{feff}').strip_prefix("---").unwrap_or_default();
     let lines = rest.lines().take_while(|line| line.trim_end() != "---");
     let fields = lines.filter_map(|line| {

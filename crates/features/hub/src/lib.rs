@@ -25,6 +25,9 @@
 mod bucket;
 mod client;
 mod download;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod info;
 mod names;
 mod pull;

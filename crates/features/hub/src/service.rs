@@ -243,7 +243,7 @@ async fn read_body(body: Incoming) -> HubResult<String> {
 }
 
 /// The Python client sends a form, and the JavaScript client sends JSON.
-fn requested_paths(body: &str) -> HubResult<Vec<String>> {
+pub(crate) fn requested_paths(body: &str) -> HubResult<Vec<String>> {
     if !body.starts_with('{') {
         return Ok(form_values(body, "paths"));
     }

@@ -14,6 +14,9 @@
 
 mod account;
 mod connection;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod lockout;
 mod queries;
 mod refresh;

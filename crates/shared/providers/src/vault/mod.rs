@@ -9,6 +9,9 @@
 //! | `vault_client` | HTTP requests to Vault, with its redirects and rate limits |
 
 mod approle;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod login_history;
 mod settings;
 mod vault_client;

@@ -198,7 +198,7 @@ pub(super) fn unavailable(message: impl Into<String>) -> RootKeyError {
 
 /// The URL that a redirect leads to. The token and any keys are sent there too, so a redirect from
 /// HTTPS to HTTP is refused.
-fn redirect_target(from: &Uri, headers: &HeaderMap) -> Result<Uri, &'static str> {
+pub(super) fn redirect_target(from: &Uri, headers: &HeaderMap) -> Result<Uri, &'static str> {
     let invalid = "without a valid Location";
     let location = headers.get(header::LOCATION).ok_or(invalid)?;
     let mut parts = Uri::try_from(location.as_bytes()).map_err(|_| invalid)?.into_parts();
@@ -219,7 +219,7 @@ fn bad_redirect(how: &str) -> VaultFailure {
 }
 
 /// Reads `Retry-After`. Vault sends seconds, but a proxy in front of it may send a date.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
     let pause = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),

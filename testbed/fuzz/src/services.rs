@@ -1,0 +1,139 @@
+//! The small parsers of the hub, the console, notifications, providers, tracing and the import.
+//! The first field is the kind of input.
+//!
+//! Some files are included by path, which saves compiling the engine and `adminctl`.
+
+#[allow(dead_code, reason = "the console uses the rest")]
+#[path = "../../../crates/operations/console/src/cookie.rs"]
+mod cookie;
+#[allow(dead_code, reason = "the import uses the rest")]
+#[path = "../../../admin-cli/src/import/details.rs"]
+mod details;
+#[path = "../../../admin-cli/src/import/encoded_words.rs"]
+mod encoded_words;
+#[allow(dead_code, reason = "the console uses the rest")]
+#[path = "../../../crates/operations/console/src/message.rs"]
+mod message;
+#[allow(dead_code, reason = "holdfast-tls uses the rest")]
+#[path = "../../../crates/base/tls/src/x509.rs"]
+mod x509;
+
+use holdfast_engine_api::meta::ObjectMeta;
+use holdfast_hub::fuzzing::{parse_model_card, parse_request};
+use holdfast_hub_source::fuzzing::parse_listing;
+use holdfast_notify::{
+    rules::{EventFilter, EventFormat, is_event_name},
+    settings::TargetSettings,
+    syntax::{config_line, parse_config_line},
+};
+use holdfast_providers::{ldap::fuzzing::parse_attribute, vault::fuzzing::parse_response};
+use holdfast_remote::OutboundGuard;
+use holdfast_trace::{Context, tracing::Span};
+use holdfast_types::{limits::USER_METADATA_BYTES_MAX, seam::SeededRandom};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use serde_json::Value;
+
+use self::{cookie::EncryptedCookie, details::SourceDetails, x509::CertificateFields};
+use crate::input::{fields, join, split, text_seeds};
+
+pub(crate) fn parse(input: &[u8]) -> bool {
+    let [kind, first, second] = fields(input);
+    let [_, a, b, c, d] = fields(input).map(String::from_utf8_lossy);
+    let json = || serde_json::from_slice::<Value>(second).unwrap_or_default();
+    match kind {
+        b"hub" => parse_request(&a, &b, c.parse().unwrap_or(0), &d),
+        b"card" => parse_model_card(&a),
+        b"upstream" => parse_listing(&parse_headers(first), &json()),
+        b"console" => parse_form(&a, &b),
+        b"cookie" => session_cookie().read::<Value>(&parse_headers(first)).is_some(),
+        b"notify" => parse_target(&a),
+        b"filter" => {
+            let filter =
+                EventFilter { events: vec![a.to_string()], prefix: b.into(), suffix: c.into() };
+            is_event_name(&a)
+                && filter.selects(EventFormat::Minio, "s3:ObjectCreated:Put", d.as_bytes())
+        }
+        b"ldap" => parse_attribute(&a, second),
+        b"vault" => parse_response(&parse_headers(first), json()),
+        b"x509" => CertificateFields::parse(first).is_some_and(|it| !it.issuer_name().is_empty()),
+        b"trace" => is_sampled(&Context::of(&parse_headers(first))),
+        b"import" => parse_details(&parse_headers(first), &b),
+        // Another site sends this in a version's record.
+        b"meta" => ObjectMeta::from_bytes(first).is_ok(),
+        _ => false,
+    }
+}
+
+/// The lines that are valid headers.
+fn parse_headers(lines: &[u8]) -> HeaderMap {
+    let headers = lines.split(|byte| *byte == b'\n').filter_map(|line| {
+        let (name, value) = split(line, b": ");
+        HeaderName::from_bytes(name).ok().zip(HeaderValue::from_bytes(value).ok())
+    });
+    headers.collect()
+}
+
+fn session_cookie() -> EncryptedCookie {
+    EncryptedCookie::new("session".to_owned(), b"secret")
+}
+
+/// Any key can be the file name of a download.
+fn parse_form(query: &str, xml: &str) -> bool {
+    let download = message::FormValues::parse(query).get("key").map(message::attachment);
+    !message::xml_text(xml, "Key").is_empty() && download.is_some()
+}
+
+/// Valid settings are shown on one line.
+fn parse_target(line: &str) -> bool {
+    let Ok((name, changes)) = parse_config_line(line) else { return false };
+    TargetSettings::default()
+        .changed(name.kind, &changes, &OutboundGuard::default())
+        .inspect(|settings| assert_eq!(config_line(&name, settings).lines().count(), 1))
+        .is_ok()
+}
+
+fn is_sampled(context: &Context) -> bool {
+    let mut has_span = false;
+    let _span = holdfast_trace::incoming(context, || {
+        has_span = true;
+        Span::none()
+    });
+    has_span
+}
+
+/// A source's headers and tags become valid headers of an upload, with the same tags.
+fn parse_details(headers: &HeaderMap, tags: &str) -> bool {
+    let mut source = SourceDetails::of_headers(headers);
+    source.details.tags = details::parse_tags(tags);
+    // Without a listing, encoded words are decoded only if the metadata is too long.
+    let padding = "x-amz-meta-padding";
+    source.details.headers.insert(padding.to_owned(), "a".repeat(USER_METADATA_BYTES_MAX));
+    encoded_words::decode_metadata(&mut source.details, None);
+    source.details.headers.remove(padding);
+    for (name, value) in source.request_headers(None) {
+        assert!(HeaderValue::from_str(&value).is_ok(), "{name}: {value:?}");
+        assert!(name != "x-amz-tagging" || details::parse_tags(&value) == source.details.tags);
+    }
+    source.details.retention.is_some()
+}
+
+/// A certificate with only the fields that the parser reads.
+fn sample_certificate() -> Vec<u8> {
+    let der = |tag: u8, content: &[u8]| [&[tag, 0x81, content.len() as u8][..], content].concat();
+    let name = der(0x30, &der(0x31, &der(0x30, b"\x06\x03\x55\x04\x03\x0c\x02CA")));
+    let validity = der(0x30, &der(0x17, b"380119031408Z").repeat(2));
+    let extensions = der(0xa3, &der(0x30, &der(0x30, b"\x06\x03\x55\x1d\x11")));
+    let signed = [der(2, &[1]), der(0x30, &[]), name.clone(), validity, name, extensions];
+    der(0x30, &der(0x30, &signed.concat()))
+}
+
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let value = session_cookie().encrypt(&"ann", &SeededRandom::new(1));
+    let (start, end) = value.split_at(9);
+    let cookies = format!("cookie: a=b; session-0={start}; session-1={end}");
+    let mut seeds = text_seeds(include_str!("../seeds/services.txt"));
+    seeds.push(join(&[b"cookie", cookies.as_bytes()]));
+    seeds.push(join(&[b"x509", &sample_certificate()]));
+    seeds.push(join(&[b"meta", &ObjectMeta::default().to_bytes()]));
+    seeds
+}
