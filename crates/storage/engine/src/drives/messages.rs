@@ -27,7 +27,7 @@ use holdfast_register::{HolderMask, Refusal};
 use holdfast_types::{DriveId, ErrorClass, SetEpoch, quorum::DRIVES_MAX};
 use tokio::time::Sleep;
 
-use crate::task::{self, ReusedTimer};
+use crate::task::{self, ReusedTimer, TaskGroup};
 
 use super::{
     SetDrives,
@@ -231,16 +231,22 @@ impl SetDrives {
 
     /// Fetches the membership from all drives after one of them has named the epoch `current`. Does
     /// nothing if this process has learned that epoch meanwhile.
-    pub(crate) async fn refresh(&self, current: SetEpoch) {
+    pub(crate) async fn refresh(self: &Arc<Self>, current: SetEpoch) {
         if self.members.epoch() >= current {
             return;
         }
-        let _alone = self.members.asking.lock().await;
-        if self.members.epoch() >= current {
-            return;
-        }
-        self.fetch_membership().await;
-        self.learn_epoch(current).await;
+        // A task takes the lock, because a coordinator stops polling the replies that it no longer
+        // needs. If one of those held the lock, the coordinator's own refresh would never end.
+        let drives = self.clone();
+        let mut refreshing = TaskGroup::default();
+        refreshing.spawn(async move {
+            let _alone = drives.members.asking.lock().await;
+            if drives.members.epoch() < current {
+                drives.fetch_membership().await;
+                drives.learn_epoch(current).await;
+            }
+        });
+        refreshing.next().await;
     }
 
     /// Queries all drives for their membership and adopts the newest. Returns their replies.
@@ -453,5 +459,24 @@ impl SentMessage {
         let waiting = self.asked.iter().enumerate();
         let waiting = waiting.filter_map(|(place, asked)| Some((place, asked.as_ref()?.slot)));
         waiting.map(|(place, slot)| (place, self.drives.silence(slot))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::SetIndex;
+
+    use super::*;
+    use crate::testing::cluster;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refresh_that_is_no_longer_polled_blocks_no_other() {
+        let (engine, _nodes) = cluster(4, 1);
+        let drives = engine.sets().at(SetIndex(0)).unwrap().drives.clone();
+        let newer = SetEpoch(drives.members.epoch().0 + 1);
+        let mut parked = Box::pin(drives.refresh(newer));
+        assert!((&mut parked).now_or_never().is_none());
+        tokio::time::timeout(Duration::from_secs(60), drives.refresh(newer)).await.unwrap();
+        assert_eq!(drives.members.epoch(), newer);
     }
 }
