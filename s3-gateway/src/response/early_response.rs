@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{
-    StreamExt,
+    FutureExt, StreamExt,
     future::{self, BoxFuture, Either},
     stream,
 };
@@ -63,6 +63,10 @@ pub(crate) async fn respond_in_time(
     if let Either::Left((answer, _)) = future::select(&mut answering, timeout).await {
         return Ok(answer);
     }
+    // The body is not polled while the client reads nothing, and the operation may hold locks that
+    // other requests need. So a task runs it, until the body is dropped.
+    let (task, answering) = answering.remote_handle();
+    tokio::spawn(task);
     let waiting = stream::unfold(Some(answering), |answering| async {
         let mut answering = answering?;
         match tokio::time::timeout(QUIET, &mut answering).await {
@@ -105,6 +109,19 @@ mod tests {
         {
             assert_eq!(respond(seconds, has_versions).await.is_some(), is_early, "{seconds} s");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_operation_continues_while_the_client_reads_nothing() {
+        let (done, mut is_done) = tokio::sync::oneshot::channel();
+        let operation = async {
+            let response = after(15).await;
+            done.send(()).unwrap();
+            response
+        };
+        let _unread = respond_in_time(Box::pin(operation), Box::pin(future::ready(false))).await;
+        tokio::time::sleep(QUIET).await;
+        assert_eq!(is_done.try_recv(), Ok(()));
     }
 
     /// Goal: a slow response is never silent for longer than [`QUIET`], and its body is one XML

@@ -119,7 +119,14 @@ impl ClientReader {
                 if calls > CALLS_MAX {
                     return Err(HubError::unavailable("the fetch has failed"));
                 }
-                match self.reopen().await {
+                // A task runs this, because it takes shared locks, and this reader is not polled
+                // while its client reads nothing.
+                let (task, reopening) =
+                    async move { (self.reopen().await, self) }.boxed().remote_handle();
+                tokio::spawn(task);
+                let (reopened, reader) = reopening.await;
+                self = reader;
+                match reopened {
                     Err(error) if error.is_transient() => {
                         sleep(error.wait_seconds.map_or(CALL_PAUSE, Duration::from_secs)).await;
                     }
