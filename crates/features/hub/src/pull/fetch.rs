@@ -13,17 +13,12 @@ use holdfast_hub_source::{UpstreamCommit, UpstreamFile};
 use super::{
     calls::FileRequest,
     commits,
-    parts::FileFetch,
+    parts::{FileFetch, TAIL_BYTES},
     reader::{self, FIRST_ADVANCE},
     state::HubNode,
     transfer::{self, is_wasted},
 };
 use crate::response::{HubChunks, HubError, HubResult};
-
-/// The number of bytes at the end of a file that [`serve_file`] holds back until the hash has
-/// matched. A smaller file is held back whole, so that a failure can still be reported with an HTTP
-/// status.
-pub(super) const TAIL_BYTES: u64 = 64 << 10;
 
 /// The pause before a file is fetched again after a lasting failure (see `is_wasted`). It outlasts
 /// the retries of clients, which would otherwise have a corrupt or oversized file downloaded for

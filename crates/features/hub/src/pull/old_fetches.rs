@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::{sleep, timeout};
 
-use super::{calls::FileRequest, fetch::TAIL_BYTES};
+use super::{calls::FileRequest, parts::TAIL_BYTES};
 use crate::bucket::{ServedBucket, etag_of, is_lost_race, read_document, replacing};
 
 const RECORDS_PREFIX: &str = ".fetches/";

@@ -21,6 +21,11 @@ use tokio::sync::watch;
 use super::calls::FileRequest;
 use crate::response::HubResult;
 
+/// The number of bytes at the end of a file that [`serve_file`] holds back until the hash has
+/// matched. A smaller file is held back whole, so that a failure can still be reported with an HTTP
+/// status.
+pub(super) const TAIL_BYTES: u64 = 64 << 10;
+
 /// The most bytes that a reader copies while it locks the state.
 const COPY_BYTES_MAX: usize = 256 << 10;
 
