@@ -501,9 +501,9 @@ fn a_queued_check_holds_the_blocks_of_its_shard() {
         rig.drive.job_done(job.run());
     }
     rig.put(&locations::tombstone(&objects[2], 4));
-    for n in 1..16 {
+    for n in 1..100 {
         rig.clock.advance_micros(60_000_000);
-        rig.put(&object(n * 60_000_000, 700_000));
+        rig.put(&object(n * 60_000_000, 140_000));
     }
     assert!(rig.location_of(&objects[2], 0).is_some(), "its blocks were reused");
 }
