@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use super::calls::FileRequest;
 use crate::response::HubResult;
 
-/// The number of bytes at the end of a file that [`serve_file`] holds back until the hash has
+/// The number of bytes at the end of a file that a response holds back until the hash has
 /// matched. A smaller file is held back whole, so that a failure can still be reported with an HTTP
 /// status.
 pub(super) const TAIL_BYTES: u64 = 64 << 10;
