@@ -219,11 +219,11 @@ async fn proxies_name_clients_that_are_there() {
         let request = request.extension(ClientAddress(PROXY.parse().expect("an address")));
         ask(&harness, request.body(s3s::Body::empty()).expect("valid")).await;
         let client = reported.recv().await.expect("it has ended").client.clone();
-        let named =
-            value.to_str().unwrap_or_default().split(',').map(str::trim).filter_map(|text| {
-                let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
-                text.parse::<IpAddr>().ok().or_else(with_port)
-            });
+        let line = String::from_utf8_lossy(value.as_bytes());
+        let named = line.split(',').map(str::trim).filter_map(|text| {
+            let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
+            text.parse::<IpAddr>().ok().or_else(with_port)
+        });
         let mut named = named.map(|address| address.to_canonical().to_string());
         assert!(client == PROXY || named.any(|named| named == client), "{value:?}: {client}");
     }
