@@ -175,7 +175,10 @@ impl Resolve {
 
     fn settled(&mut self, head: Candidate) -> Step<ResolveOutcome> {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
-        let is_firm = head.shards.count() >= need;
+        // A sweep repeats an earlier Settle even if shards have been lost since. A drive that
+        // missed the Settle would otherwise never get a repair record (INV-REG-8).
+        let is_repeated = head.flagged && matches!(self.reach, ResolveMode::Sweep(_));
+        let is_firm = is_repeated || head.shards.count() >= need;
         let tail = if is_firm { LateReplies::known(&head) } else { LateReplies::default() };
         self.end(tail, Ok(Some(head)))
     }

@@ -117,3 +117,22 @@ fn a_sweep_seals_a_lost_write_on_the_slowest_drive() {
     }
     assert!(is_accept(&machine.on_reply(Round(1), 3, Reply::View(view(&[(1, 10)])))));
 }
+
+/// INV-REG-8. A drive missed the Settle and then lost its shard. It gets a repair record only once
+/// its entry is settled, so the shard was never healed.
+#[test]
+fn a_sweep_repeats_a_settle_although_shards_are_lost() {
+    let reach = ResolveMode::Sweep(OperationId(9));
+    let mut machine = Resolve::new(Drives::all_up(4), Target::Version(NULL), reach);
+    machine.start();
+    machine.on_ballot(ballot(30));
+    for drive in 0..4 {
+        let mut view = view(&[(1, 10)]);
+        for held in state::entries_mut(&mut view.registers) {
+            held.settled = drive < 2;
+            held.shard = if held.settled { ShardStatus::Present } else { ShardStatus::Missing };
+        }
+        machine.on_reply(Round(1), drive, Reply::View(view));
+    }
+    assert_eq!(machine.settlement().map(|it| it.holders), Some(HolderMask(0b11)));
+}
