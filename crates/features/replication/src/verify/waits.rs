@@ -28,8 +28,8 @@ const DOCUMENT: &str = "replication-held-versions";
 /// The most buckets of one destination that have an example.
 const EXAMPLES_MAX: usize = 8;
 
-/// An example is kept for a day of lifecycle rules, and at least this long. Lifecycle jobs run four
-/// times a day, and each run renews the example.
+/// The minimum lifetime of an example. The lifetime is normally one day, but tests shorten the day.
+/// Lifecycle jobs run four times a day, and each run renews the example.
 const KEPT_MIN: Duration = Duration::from_secs(60);
 
 /// How many waiting changes are searched for unblocked writes, which are among the oldest.

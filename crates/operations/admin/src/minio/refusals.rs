@@ -1,5 +1,5 @@
-//! The errors for MinIO's calls that Holdfast does not support. Each has one sentence that names
-//! the alternative, which `mc` prints.
+//! The errors for MinIO's calls that Holdfast does not support. Each has a one-sentence message,
+//! which `mc` prints. The message names an alternative if there is one.
 
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded};
 use http::StatusCode;
@@ -48,7 +48,7 @@ pub(super) fn refused(sentence: &str) -> AdminError {
     coded("NotImplemented", StatusCode::NOT_IMPLEMENTED, sentence)
 }
 
-/// The handler of a call that has an alternative.
+/// The handler of an unsupported call that has its own message.
 pub(crate) fn refuse(sentence: &str) -> AdminResult<String> {
     Err(refused(sentence))
 }

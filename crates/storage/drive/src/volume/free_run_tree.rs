@@ -11,8 +11,8 @@
 //!                      9                 each node: the longest free run below it
 //!             4                 9
 //!         4       0         9       3
-//!       4   1   0   0     0   9   3   3  leaves of volumes, by number: slots
-//!       `- 1 -´ `- 2 -´   `--- 5 ----´   volumes
+//!       4   1   0   0     0   9   3   3  slots: the room of each leaf
+//!       `- 1 -´ `- 2 -´   `--- 5 ----´   the volume that the leaves belong to
 //! ```
 
 /// The longest run of free blocks of each leaf, in a tree.
