@@ -109,8 +109,8 @@ impl LateReplies {
         Self { round, settlement: Some(Settlement { version, operation, holders, owes_event }) }
     }
 
-    /// The state when `head` needs no further round: a Prepare showed it as settled, and it has or
-    /// once had `A_v` shards.
+    /// The state when `head` needs no further round: a Prepare showed it as settled, and either it
+    /// has `A_v` shards or a drive has already received its Settle.
     pub fn known(head: &Candidate) -> Self {
         let (version, operation, holders) = (head.version, head.entry.operation, head.shards);
         let owes_event = head.owes_event();

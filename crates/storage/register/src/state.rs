@@ -107,7 +107,7 @@ impl Held {
     }
 }
 
-/// One version of a key on one drive: entries by falling ballot; only the last may be settled.
+/// One version of a key on one drive: its entries, by descending ballot (INV-REG-1).
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
 pub struct RegisterState {
     /// Never empty in a [`KeyState`].
