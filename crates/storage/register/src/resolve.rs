@@ -175,12 +175,16 @@ impl Resolve {
 
     fn settled(&mut self, head: Candidate) -> Step<ResolveOutcome> {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
-        // A sweep repeats an earlier Settle even if shards have been lost since. A drive that
-        // missed the Settle would otherwise never get a repair record (INV-REG-8).
-        let is_repeated = head.flagged && matches!(self.reach, ResolveMode::Sweep(_));
-        let is_firm = is_repeated || head.shards.count() >= need;
-        let tail = if is_firm { LateReplies::known(&head) } else { LateReplies::default() };
+        let is_firm = head.shards.count() >= need;
+        let tail = if is_firm { LateReplies::known(&head) } else { self.repeat_settle(&head) };
         self.end(tail, Ok(Some(head)))
+    }
+
+    /// A sweep repeats an earlier Settle even if shards have been lost since. A drive that missed
+    /// the Settle would otherwise never get a repair record (INV-REG-8).
+    fn repeat_settle(&self, head: &Candidate) -> LateReplies {
+        let is_due = head.flagged && matches!(self.reach, ResolveMode::Sweep(_));
+        if is_due { LateReplies::known(head) } else { LateReplies::default() }
     }
 
     fn absent(&mut self, round: ViewRound, ballot: Ballot, may_wait: bool) -> Step<ResolveOutcome> {
@@ -223,7 +227,8 @@ impl Resolve {
                 Adopting::begin_corrupt(self.drives.quorum, head, ballot)
             }
             Some(TooFew { need, have }) => {
-                return self.fail(Failure::Short { operation: head.entry.operation, need, have });
+                let failure = Failure::Short { operation: head.entry.operation, need, have };
+                return self.end(self.repeat_settle(&head), Err(failure));
             }
         };
         self.round.0 += 1;

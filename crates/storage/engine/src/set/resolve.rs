@@ -63,7 +63,14 @@ impl Resolving<'_> {
                 }
                 Ok(candidate)
             }
-            Err(failure) => Err(coordinator.explain(failure)),
+            Err(failure) => {
+                let error = coordinator.explain(failure);
+                // A sweep that cannot adopt a corrupt head still repeats its Settle.
+                if coordinator.machine.settlement().is_some() {
+                    coordinator.settle();
+                }
+                Err(error)
+            }
         }
     }
 

@@ -136,3 +136,24 @@ fn a_sweep_repeats_a_settle_although_shards_are_lost() {
     }
     assert_eq!(machine.settlement().map(|it| it.holders), Some(HolderMask(0b11)));
 }
+
+/// INV-REG-8. The remains of a failed write require an adoption, but too few shards are left.
+#[test]
+fn a_sweep_repeats_a_settle_although_it_cannot_adopt_the_head() {
+    let reach = ResolveMode::Sweep(OperationId(9));
+    let mut machine = Resolve::new(Drives::all_up(4), Target::Version(NULL), reach);
+    machine.start();
+    machine.on_ballot(ballot(30));
+    let mut step = Step::Wait;
+    for drive in 0..4 {
+        let mut view = if drive == 3 { view(&[(2, 20), (1, 10)]) } else { view(&[(1, 10)]) };
+        let entries = state::entries_mut(&mut view.registers);
+        for held in entries.filter(|held| held.entry.operation == OperationId(1)) {
+            held.settled = drive == 0;
+            held.shard = if held.settled { ShardStatus::Present } else { ShardStatus::Missing };
+        }
+        step = machine.on_reply(Round(1), drive, Reply::View(view));
+    }
+    assert!(matches!(step, Step::Done(Err(Failure::Short { need: 2, have: 1, .. }))));
+    assert_eq!(machine.settlement().map(|it| it.holders), Some(HolderMask(0b1)));
+}
