@@ -235,7 +235,7 @@ impl Engine {
         }
     }
 
-    /// The search for the versions that a command would give up.
+    /// Finds the object versions that would be lost if an operator's command were carried out.
     #[must_use]
     pub fn losses(&self) -> LossFinder {
         LossFinder { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }

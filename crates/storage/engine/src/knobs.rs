@@ -44,8 +44,8 @@ pub struct Knobs {
     pub hedge_min: Duration,
     /// The time after which a reply is late, while there are too few samples for a percentile.
     pub hedge_unknown: Duration,
-    /// A read's pins make drives keep a body even if it is overwritten. They expire after this time
-    /// unless they are renewed, so that the body is freed if the reading node dies.
+    /// A read *pins* a body, so that drives keep it even if it is overwritten. Pins expire after
+    /// this time unless they are renewed, so that the body is freed if the reading node dies.
     pub pin_lease: Duration,
     /// A client that does not take a stripe within this time counts as paused, and gets no more
     /// read-ahead. An upload that sends nothing for this long makes way for other uploads.
@@ -75,16 +75,16 @@ pub struct Knobs {
     /// [`Self::straggler_bytes_max`], a write cancels its calls, and those drives get repair
     /// records.
     pub stragglers_max: usize,
-    /// The limit on the bytes of shards in flight to such drives.
+    /// The limit on the bytes of shards that acknowledged writes still have in flight to drives.
     pub straggler_bytes_max: usize,
     /// The number of registers that one window (range of keys) of a move between pools scans, over
     /// all source sets.
     pub window_registers: usize,
     /// The shortest time between two windows of a bucket.
     pub window_every: Duration,
-    /// A key with more than this many bytes left to copy is not copied while its window is frozen,
-    /// because all requests for the window wait then. The key is moved later, if necessary in a
-    /// window of its own, so that only its own requests wait.
+    /// A key with more than this many bytes left to copy is normally skipped in the last pass over
+    /// its window. During that pass the window is *frozen*: all requests for its keys wait. The key
+    /// is moved later, if necessary in a window of its own, so that only its own requests wait.
     pub frozen_key_bytes: u64,
     /// The least work, in bytes, that the node which moves a bucket offers to other nodes as one
     /// task.

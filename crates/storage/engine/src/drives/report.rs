@@ -43,7 +43,7 @@ pub(crate) enum SetReport {
     },
     /// A membership, which may be newer than the known one.
     Membership(SetLayout),
-    /// An epoch that a drive has named. If the node that issued the epoch is gone, it is possible
+    /// A set epoch from a drive's reply. If the node that issued the epoch is gone, it is possible
     /// that no drive has the matching membership.
     Epoch(SetEpoch),
     /// The current node and path of drives.

@@ -38,8 +38,8 @@ impl Restarts {
         Self { clock, open_counts: Mutex::default(), recent_until_micros: AtomicU64::new(0) }
     }
 
-    /// Notes a restart if the drive's open count has risen. A new process does not know when
-    /// earlier restarts happened, and treats them as recent.
+    /// Notes a restart if the drive's open count has risen. A new process does not know when a
+    /// drive last restarted, so it treats any count above 1 as a recent restart.
     pub(crate) fn note_open_count(&self, drive: DriveId, count: u64) {
         let mut counts = self.open_counts.lock();
         let known = counts.entry(drive).or_insert(1);

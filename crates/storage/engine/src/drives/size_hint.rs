@@ -26,7 +26,7 @@ impl SizeHint {
         self.score.load(Relaxed) >= SCORE_MAX - PENALTY
     }
 
-    /// Records what a GET found. Under a steady workload, this writes nothing.
+    /// Records what a GET found. The shared score is written only if it changes.
     pub(crate) fn record(&self, is_medium: bool) {
         let old = self.score.load(Relaxed);
         let new = if is_medium { SCORE_MAX.min(old + 1) } else { old.saturating_sub(PENALTY) };

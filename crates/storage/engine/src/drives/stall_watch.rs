@@ -95,9 +95,9 @@ async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
 }
 
 /// For how long the device has completed no I/O. Returns `None` if the device seems to hang but no
-/// duration is reported, and the caller then uses the time that requests have waited. This happens
-/// if the request for the facts timed out, or if an older release reports the drive as not healthy
-/// or its queue as full. A drive that [`is_busy`] is not taken to hang in these cases.
+/// duration is reported, and the caller then uses the time that requests have waited. The device
+/// seems to hang if the request for the facts timed out, or if an older release reports an
+/// unhealthy drive or a full queue. The exception is a drive that [`is_busy`].
 fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<Duration> {
     let seems_hung = match reply {
         Ok(DriveReply::Facts(facts)) => match facts.device.stalled_micros {

@@ -1,9 +1,9 @@
 //! Encrypts and decrypts the checksums in an encrypted object's record.
 //!
 //! The checksums are computed from the plaintext, and a CRC would reveal a short body, so they are
-//! stored encrypted with the object's own encryption key. Their associated data is the object's
-//! size and its list of parts. Every GET decrypts them, and so detects a record from which a part
-//! was removed.
+//! stored encrypted with the object's own encryption key. The encryption also authenticates the
+//! object's size and its list of parts, as associated data. Every GET decrypts the checksums, and
+//! so detects a record from which a part was removed.
 
 use std::sync::OnceLock;
 

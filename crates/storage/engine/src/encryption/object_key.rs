@@ -71,7 +71,7 @@ impl ObjectKey {
     }
 }
 
-/// Wraps the object key with the current version of the key ring's key that the envelope names.
+/// Rewraps the object key. The envelope names a key of the key ring, whose current version is used.
 /// `None` if the object key is already wrapped with that version, or with a customer's key.
 pub(crate) async fn rewrap(
     keys: &KeyRing,

@@ -20,7 +20,7 @@ impl BodyDecryptor {
     /// Authenticates the size and the parts in `meta`, and fills in its checksums.
     ///
     /// # Errors
-    /// When `key` is not the object key of this record.
+    /// When `key` is not the object's encryption key, or `meta` is corrupt or not encrypted.
     pub fn new(key: &Key, meta: &mut ObjectMeta) -> Result<Self, CryptError> {
         let envelope = meta.envelope().ok_or(CryptError::Header)?.clone();
         let object_key = ObjectKey { key: key.clone(), envelope };

@@ -32,13 +32,14 @@ pub(super) const CLAIMED_MICROS: u64 = 4_000_000;
 
 pub(super) const RENEW_EVERY: Duration = Duration::from_secs(5);
 
-/// After this many renewals (ten minutes), a delivery is assumed to hang and other nodes may try.
+/// After this many renewals (ten minutes), a delivery of notifications is assumed to hang and other
+/// nodes may try.
 const RENEWALS_MAX: u32 = 120;
 
 /// How long a claim is valid. It is more than 2 * `RENEW_EVERY`, so that one renewal may fail.
 const VALID_MICROS: u64 = 15_000_000;
 
-/// Runs the delivery of records, and keeps them claimed for as long as it takes.
+/// Runs the delivery of records, and claims them if it takes longer than `CLAIM_AFTER`.
 pub(super) async fn while_claimed<T>(
     sets: &Sets,
     target: &str,
@@ -71,7 +72,8 @@ pub(super) async fn while_claimed<T>(
     join(delivery, join_all(claims)).await.0
 }
 
-/// Stores a claim, renews it until `ended` is closed, and then deletes it.
+/// Stores a claim, renews it until `ended` is closed or `RENEWALS_MAX` is reached, and then deletes
+/// it.
 async fn hold(sets: &Sets, claim: FeedRecord, mut ended: oneshot::Receiver<()>) {
     let mut held = None;
     for _ in 0..RENEWALS_MAX {

@@ -1,6 +1,6 @@
-//! [`Courier`]: makes one attempt to deliver the feed's records (batches of events) that this
-//! process has just stored, from memory. The records that it drops or fails to deliver are left to
-//! `sweeper`, which reads them from the drives.
+//! [`Courier`]: delivers the feed's records (batches of events) that this process has just stored
+//! and still has in memory. It makes one attempt for each. The records that it drops or fails to
+//! deliver are left to `sweeper`, which reads them from the drives.
 
 use std::{
     sync::{Arc, OnceLock, Weak},

@@ -18,8 +18,8 @@ use prost::Message;
 use super::changes::format::changes_of;
 
 /// The offset that is added to the time in the name of a claim (see `claims`). A claim therefore
-/// sorts after its target's records and is never due, not even for a release that does not know
-/// claims.
+/// sorts after its target's records. It also never looks old enough to be delivered, not even to a
+/// release that does not know claims.
 pub(super) const CLAIM_TIME_BASE: u64 = 1 << 63;
 
 /// The name of a record. Names sort by target, and then by age.
@@ -193,8 +193,8 @@ pub(super) fn events_of(
     Ok(encoded)
 }
 
-/// An order as text that sorts like the order (INV-FEED-3). It includes the writer, because two
-/// writers can pick the same time.
+/// Formats an entry's order, which is a ballot, as text that sorts the same way (INV-FEED-3). The
+/// text includes the writer, because two writers can pick the same time.
 fn sequencer(order: Ballot) -> String {
     format!("{:016X}{:032X}", order.time.0, order.writer.0)
 }

@@ -90,7 +90,7 @@ impl Feed {
         Self { sets, courier, changes }
     }
 
-    /// The changes for replication, which the other methods leave out.
+    /// The changes for replication, which [`Self::start`] and [`Self::backlog`] leave out.
     #[must_use]
     pub const fn changes(&self) -> &Arc<ChangeFeed> {
         &self.changes
@@ -135,7 +135,7 @@ impl Feed {
     /// page.
     ///
     /// # Errors
-    /// When a set has no read quorum.
+    /// When `marker` is invalid, or a set has no read quorum.
     #[dyn_async]
     pub async fn waiting_keys(&self, target: &str, marker: &str) -> Result<LossPage, StoreError> {
         let range = RecordRange::of(target, CLAIM_TIME_BASE);

@@ -56,7 +56,8 @@ const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
 /// only record of an unsent object in another set.
 type OutboxLane = (SetIndex, String);
 
-/// An event whose write waits for it to be stored. Admission control bounds their number.
+/// An event that is not stored yet. The client's write waits meanwhile, so admission control limits
+/// the number of such events.
 struct UnstoredEvent {
     /// The set of its object.
     set: SetIndex,
@@ -182,7 +183,7 @@ impl EventRecorder for Outbox {
     }
 }
 
-/// Splits events into as few records as the limits on size and count allow.
+/// Splits events, in order, into batches that are filled up to the limits on size and count.
 fn batches_of(events: Vec<UnstoredEvent>, events_max: usize) -> Vec<Vec<UnstoredEvent>> {
     let mut batches: Vec<Vec<UnstoredEvent>> = Vec::new();
     let mut bytes = 0;

@@ -1,6 +1,6 @@
 //! The feed's records on the drives: registers without a body, so that heal, rebuild and purge
 //! treat them like any other. A record is deleted when its events are delivered or are in another
-//! record (INV-FEED-2).
+//! record (INV-FEED-2), or when an operator drops them.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -177,7 +177,7 @@ pub(super) async fn remove(set: &Set, name: &RecordName) -> Result<(), StoreErro
     set.write(SCOPE, name.key(), VersionId::NULL, tombstone).await.map(drop)
 }
 
-/// Gives a record other metadata, unless it was deleted.
+/// Replaces a record's metadata, unless the record was deleted.
 pub(super) async fn replace(
     set: &Set,
     name: &RecordName,

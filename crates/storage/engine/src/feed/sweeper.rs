@@ -50,7 +50,7 @@ struct BacklogProbe {
     /// The size of the last probe. It doubles, so that a long run of rejected events is soon
     /// passed.
     records: usize,
-    /// Whether the target took events of the last page, so that no probe is needed.
+    /// Whether the target accepted any event in the last page, so that no probe is needed.
     is_accepting: bool,
 }
 
@@ -112,7 +112,8 @@ impl RepairJob for Sweeper {
     }
 }
 
-/// Delivers a target's due records until the target has rejected two whole pages.
+/// Delivers a target's due records, which are those older than `DUE_MICROS`. Stops early if this
+/// node's turn ends, or the target has rejected two whole pages.
 ///
 /// The page after the first rejected one is a *probe*, whose position moves through the backlog
 /// from pass to pass. Events that the target always rejects therefore do not block those behind
@@ -162,7 +163,7 @@ pub(super) async fn oldest_events(set: &Set) -> Result<Vec<RecordName>, StoreErr
     Ok(oldest)
 }
 
-/// The nodes that have a drive of the set that is up, in order.
+/// The nodes on which at least one of the set's drives is up, sorted by index.
 pub(super) fn live_nodes_of(set: &Set) -> Vec<NodeIndex> {
     let membership = set.drives.members.now();
     let up =
@@ -177,8 +178,8 @@ fn due_before(sets: &Sets) -> u64 {
     sets.now_micros().saturating_sub(DUE_MICROS)
 }
 
-/// Whether it is this node's turn among those that have a drive of the set that is up. A turn
-/// ends early enough for its last delivery to be claimed before the next node begins.
+/// Whether it is this node's turn among the nodes that [`live_nodes_of`] returns. A turn ends early
+/// enough for its last delivery to be claimed before the next node begins.
 fn is_own_turn(set: &Set) -> bool {
     let drives = &set.drives;
     let nodes = live_nodes_of(set);

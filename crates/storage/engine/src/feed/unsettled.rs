@@ -8,7 +8,8 @@ use holdfast_types::{BucketId, Keyspace};
 
 use crate::set::Set;
 
-/// A drive with this many unsettled entries is assumed to have one in the given buckets.
+/// A drive with this many unsettled entries is not searched further, and is assumed to have an
+/// unsettled entry in the buckets that are being checked.
 const LISTED_MAX: u32 = 1000;
 
 /// Whether a read quorum of each set replies, and no drive that replies has an unsettled object in

@@ -31,8 +31,8 @@ use super::{Moves, restore::RestoreState};
 /// The time for all nodes to notice a backup, and to finish the writes that they have begun.
 const NOTICE: Duration = Duration::from_secs(3);
 
-/// The longest wait for *movers*, the nodes that move buckets between pools, to pause, after
-/// [`NOTICE`]. It is shorter than the timeout of `adminctl`.
+/// After [`NOTICE`], a backup waits at most this long for movers to pause. A *mover* is a node that
+/// moves a bucket between pools. The wait is shorter than the timeout of `adminctl`.
 const MOVERS_WAIT: Duration = Duration::from_secs(20);
 
 /// The longest time limit of a backup, so that a forgotten one cannot block a decommission forever.
@@ -71,11 +71,12 @@ impl BackupRequest {
 
 impl Moves {
     /// Starts a backup, or extends the current one. Returns a message for the operator once nothing
-    /// rewrites objects any more, and all writes are held or recorded.
+    /// rewrites objects any more, and the sets have been told to hold or record writes.
     ///
     /// # Errors
-    /// When a set has no write quorum, a mover has not paused yet, or the current backup has
-    /// reached its limit. In the last case, that backup is also ended.
+    /// When the request is invalid, the cluster level is too low, a set has no write quorum, a
+    /// mover has not paused yet, or the hold ended too early. Also when the current backup has
+    /// reached its limit, in which case that backup is ended.
     #[dyn_async]
     pub async fn start_backup(&self, request: BackupRequest) -> Result<String, StoreError> {
         request.check()?;
@@ -175,8 +176,9 @@ impl Moves {
     /// the operator.
     ///
     /// # Errors
-    /// When the copies of the drives may not all show the same moment. When a set cannot be
-    /// reached, the backup stays unfinished, and only its hold is lifted.
+    /// When no backup is in progress, the copies of the drives may not all show the same moment, or
+    /// a set cannot be reached. In the last case, the backup stays unfinished, and only its hold is
+    /// lifted.
     #[dyn_async]
     pub async fn finish_backup(&self, obstacle: Option<String>) -> Result<String, StoreError> {
         let view = match self.backup().await {

@@ -24,7 +24,7 @@ const LEASE_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
 /// The wait before a bucket is retried after a mover could not finish it.
 const RETRY_MICROS: u64 = 15_000_000;
 
-/// The most blockers that the document keeps, in total and for one bucket.
+/// The most blockers that the document keeps, and the most keys that they name for one bucket.
 const BLOCKERS_MAX: usize = 128;
 const BLOCKERS_OF_BUCKET_MAX: usize = 32;
 
@@ -160,7 +160,8 @@ impl<'a> MoveLease<'a> {
         (claim, lease)
     }
 
-    /// Renews the lease regularly. Returns only when another mover has taken it.
+    /// Renews the lease regularly. Returns only when the lease is lost, for example to another
+    /// mover.
     pub(super) async fn keep(&self) -> StoreError {
         let clock = &self.moves.sets.seams.clock;
         loop {

@@ -41,8 +41,8 @@ pub(super) enum PassKind {
     /// A later one. It has to copy faster than clients write, so it never waits for the rate limit,
     /// although its bytes count against the limit.
     CatchUp,
-    /// The last, during which the window is *frozen*: requests for its keys wait. It therefore
-    /// waits for no other work of the node.
+    /// The last, during which the window is *frozen*: requests for its keys wait. This pass
+    /// therefore does not wait for the rate limit or the node's throttle.
     Frozen,
 }
 
@@ -176,8 +176,8 @@ impl Copier<'_> {
     }
 
     /// Stores an object's parts with these indexes in the target, each in a temporary part register
-    /// whose upload ID belongs to no real upload. The pass removes the parts' registers later, and
-    /// the bytes stay because the object's entry refers to them.
+    /// under a made-up upload ID. The pass removes the parts' registers later, and the bytes stay
+    /// because the object's entry refers to them.
     pub(super) async fn store_parts(
         &self,
         key: &RegisterKey,
@@ -240,8 +240,8 @@ impl Copier<'_> {
     ) -> Result<Candidate, StoreError> {
         let size = bytes.range.end - bytes.range.start;
         let _large = self.admit(size).await;
-        // No space is reserved for a frozen window, because requests are waiting for it, or for the
-        // registry, because drives keep their own reserve for it.
+        // No space is reserved for a frozen window, because requests are waiting. The registry
+        // needs no reservation either, because drives keep their own reserve for it.
         let _space =
             if self.kind == PassKind::Frozen || bytes.key.bucket == BucketStamp::REGISTRY.id {
                 None

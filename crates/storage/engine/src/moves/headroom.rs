@@ -65,7 +65,8 @@ impl Headroom {
     /// Reserves the space for a body of `size` bytes in `set`.
     ///
     /// # Errors
-    /// [`StoreError::Full`] if it would leave clients too little; [`StoreError::BelowQuorum`].
+    /// [`StoreError::Full`] if the body would leave clients too little space, and
+    /// [`StoreError::BelowQuorum`] if too few drives reply.
     pub(super) async fn reserve(
         &self,
         sets: &Sets,
@@ -122,7 +123,8 @@ impl<'a> WindowSpace<'a> {
     /// Adds a version of `key`. Returns false if the window has to end before that key.
     ///
     /// # Errors
-    /// [`StoreError::Full`] if the window would then be empty; [`StoreError::BelowQuorum`].
+    /// [`StoreError::Full`] if the window would then be empty, and [`StoreError::BelowQuorum`] if
+    /// too few drives reply.
     pub(super) async fn add(
         &mut self,
         set: &Set,
@@ -183,7 +185,8 @@ impl TargetSpace {
     }
 }
 
-/// A set of the pool that shares its disks with the pool of `set`. A pool's sets are equally full.
+/// If another pool shares its disks with the pool of `set`, returns one set of that other pool. Any
+/// will do, because a pool's sets are about equally full.
 fn disk_partner(sets: &Sets, set: &Set) -> Option<SetIndex> {
     let layout = sets.layout();
     let pool = layout.disk_partner(layout.pool_of(set.index())?)?;

@@ -81,7 +81,7 @@ impl CopyLedger {
     }
 }
 
-/// What a pass that copies has found.
+/// The result of one copying pass over a window.
 #[derive(Default)]
 pub(super) struct PassOutcome {
     /// The number of live object registers that are in sync.
@@ -94,7 +94,7 @@ pub(super) struct PassOutcome {
     /// The number of keys that failed for a reason other than an unreadable source or a full
     /// target.
     pub(super) failures: usize,
-    /// Whether the hand-over ended early, because the record had no space for more ranges.
+    /// Whether the hand-over ended early, because the bucket's record had no space for more ranges.
     pub(super) is_record_full: bool,
 }
 

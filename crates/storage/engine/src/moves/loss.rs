@@ -150,7 +150,7 @@ pub(super) async fn forget_returned_drives(
     Ok(())
 }
 
-/// Those of the drives with these IDs that serve requests now.
+/// The IDs in `ids` whose drives serve requests now.
 async fn serving_among(moves: &Moves, ids: &[String]) -> Vec<String> {
     let mut serving = Vec::new();
     for set in moves.sets.all() {
@@ -260,7 +260,7 @@ async fn lost_version(
     Ok(Some(LostVersion { bucket, key, version_id, part, size, etag, modified_micros }))
 }
 
-/// The time in the order of a register's value, or `None` unless that value is an object or a part.
+/// The `order.time` of a register's current entry, if that entry is an object or a part.
 async fn current_order(
     moves: &Moves,
     live: LiveBucket,

@@ -152,7 +152,7 @@ impl LostSets {
         Err(StoreError::Overloaded { message })
     }
 
-    /// Takes the step that follows from a bucket's record. Returns whether it was the last one.
+    /// Takes the step that follows from a bucket's record. Returns true if no step was left.
     async fn release_step(
         &self,
         layout: &Layout,

@@ -100,8 +100,8 @@ const BUCKETS_AT_ONCE: usize = 4;
 const LARGE_BODIES_MIN: usize = 4;
 const LARGE_BODIES_MAX: usize = 32;
 
-/// A node copies one large body at once for this many bytes of its memory for bodies. Each copy
-/// takes a few stripes of memory.
+/// A node's memory for bodies, divided by this, limits the large bodies that it copies at once.
+/// Each copy takes a few stripes of memory.
 const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
 
 /// This process' part in moving data between pools.
@@ -342,17 +342,18 @@ impl Moves {
     /// drives that are offline now. Returns one line that tells the operator what will happen.
     ///
     /// # Errors
-    /// When no version would be given up, moves are paused, or the registry's set has no write
-    /// quorum.
+    /// When no version would be given up, moves are paused, the goal changes meanwhile, or the
+    /// registry's set has no write quorum. Below cluster level 4, also when a drive that may have
+    /// the missing shards is offline.
     #[dyn_async]
     pub async fn accept_loss(&self) -> Result<String, StoreError> {
         loss::accept_loss(self).await
     }
 
-    /// A page of the versions that moves have given up. The first page has an empty `marker`.
+    /// A page of the versions that moves have given up. Pass an empty `marker` for the first page.
     ///
     /// # Errors
-    /// When the registry's set has no read quorum.
+    /// When `marker` is invalid, or the registry's set has no read quorum.
     #[dyn_async]
     pub async fn lost_versions(&self, marker: &str) -> Result<LostVersionPage, StoreError> {
         loss::lost_versions(self, marker).await

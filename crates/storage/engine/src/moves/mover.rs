@@ -235,8 +235,8 @@ impl<'a> Mover<'a> {
         placed: &SubjectRecord,
         window_stamp: &WindowStamp<'_>,
     ) -> Result<Ownership, StoreError> {
-        // Confirm the lease after the window was opened and before any copy, because the workers
-        // that purge tombstones find open windows through the leases (INV-MOVE-4).
+        // Confirm the lease after the window was opened and before any copy, because the purger of
+        // tombstones finds open windows through the leases (INV-MOVE-4).
         self.claim.renew().await?;
         let ownership = &placed.ownership;
         self.ledger.get_mut().ownership_before = Some(ownership.clone());

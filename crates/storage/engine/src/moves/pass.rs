@@ -4,9 +4,9 @@
 //! A *window* is the range of keys that is being moved. The parent module defines its steps, and
 //! *mover* and *task*.
 //!
-//! A register is *in sync* if the operations that the two sets show are those that the
-//! [`CopyLedger`] has recorded for its verified copy. That is sufficient, because each register of
-//! the target has only one writer at a time (INV-MOVE-3).
+//! For each verified copy, the [`CopyLedger`] records the operation IDs in the source and in the
+//! target. A register is *in sync* if both sets still show those IDs. That is sufficient, because
+//! each register of the target has only one writer at a time (INV-MOVE-3).
 
 use std::collections::BTreeMap;
 
@@ -183,7 +183,7 @@ impl<'a> Pass<'a> {
         Ok(self.compare(Keyspace::Object).await?.into_iter().map(work_of).collect())
     }
 
-    /// The registers of the window's keys that move, as their source and target show them.
+    /// Scans the source and target sets, and returns the registers of the keys that change sets.
     async fn compare(&self, space: Keyspace) -> Result<Vec<KeyPairs>, StoreError> {
         let mut scans = Vec::new();
         for set in self.subject.sets_in(self.moves, &[self.window.from, self.window.to])? {
@@ -245,9 +245,10 @@ impl<'a> Pass<'a> {
         Ok(found)
     }
 
-    /// Whether a key belongs to the window, which it does if the source map placed it when the
-    /// window was opened (INV-MOVE-2). A mover that took over after the hand-over does not know
-    /// which keys those were, so it also clears keys that earlier windows have moved.
+    /// Whether a key belongs to the window. The window's keys are those that were assigned to the
+    /// source map when the window was opened (INV-MOVE-2). A mover that took over after the
+    /// hand-over does not know which keys those were, so it also clears keys that earlier windows
+    /// have moved.
     fn concerns(&self, key: &[u8]) -> bool {
         let MoveWindow { from, to, state, .. } = *self.window;
         let map = self.placed.ownership.map_of(key);

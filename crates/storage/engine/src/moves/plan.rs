@@ -1,6 +1,6 @@
-//! Picks the size of a *window*, the range of keys that is moved next. The size limits the memory
-//! of the node that moves it (the *mover*), the *freeze* during which requests for its keys wait,
-//! and the work that a crash repeats.
+//! Picks the size of a *window*, the range of keys that is moved next. The size limits three
+//! things: the memory use of the *mover* (the node that moves the window), the length of the
+//! *freeze* (during which requests for its keys wait), and the work that is repeated after a crash.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -57,8 +57,8 @@ pub(super) async fn next_window(
     range: KeyRange,
     (from, to): (u32, u32),
 ) -> Result<KeyRange, StoreError> {
-    // A window over several ranges that earlier windows left in the source also scans the moved
-    // keys between them.
+    // A window may cover several ranges that earlier windows left in the source. The keys between
+    // those ranges have already moved, but are scanned too.
     let has_gaps = placed.ownership.ranges_of(from, &range).nth(1).is_some();
     let sources = moves.buckets.sets_in([from, if has_gaps { to } else { from }]);
     let bytes = match claim.rates() {

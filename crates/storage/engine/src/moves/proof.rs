@@ -26,7 +26,8 @@ impl Moves {
     /// that was never acknowledged can appear there late, and the result then names its key.
     ///
     /// # Errors
-    /// When a bucket or the registry may still use the pool, or one of its sets lacks drives.
+    /// When the pool does not exist or still has a weight, a bucket or the registry may still use
+    /// it, or a set has no quorum.
     #[dyn_async]
     pub async fn prove_empty(&self, pool: usize) -> Result<PoolProof, StoreError> {
         let layout = self.sets.read_layout().await?;

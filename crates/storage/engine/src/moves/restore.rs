@@ -64,7 +64,7 @@ impl RestoreState<'_> {
         self.0.end_backup().await
     }
 
-    /// Lets a restored or moved cluster replicate again.
+    /// Lets a cluster replicate again after a restore, or after a change of all its addresses.
     ///
     /// # Errors
     /// When a backup is unfinished, or the registry's set has no write quorum.

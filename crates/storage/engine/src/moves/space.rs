@@ -1,5 +1,5 @@
 //! The free space of the sets during a move. Writes to a full set wait for the space that the move
-//! frees, and a nearly full source lifts the rate limit.
+//! frees, and the move ignores its rate limit while a source set is nearly full.
 
 use std::sync::atomic::Ordering::Relaxed;
 

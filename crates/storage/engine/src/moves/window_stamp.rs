@@ -30,8 +30,7 @@ const ATTEMPTS_MAX: u32 = 4;
 /// Entries that a node writes at once in a window. They may all share one message to each node.
 pub(super) const WRITES_AT_ONCE: usize = 64;
 
-/// One state of a window, and the newest stamp under which the record of the bucket or registry is
-/// known to have that state.
+/// One state of a window, and the newest known stamp under which the window has that state.
 pub(super) struct WindowStamp<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,
@@ -58,8 +57,8 @@ impl<'a> WindowStamp<'a> {
         *self.stamp.lock()
     }
 
-    /// Installs the stamp on W drives of the window's sets, so that no request or mover with an
-    /// older one finds a quorum.
+    /// Installs the stamp on W drives in each of the window's sets, so that no request or mover
+    /// with an older one finds a quorum.
     pub(super) async fn install(&self) -> Result<(), StoreError> {
         self.install_stamp(self.stamp()).await
     }

@@ -1,4 +1,5 @@
-//! The background workers of moves between pools. They send no request while there is no move.
+//! The background workers of moves between pools. Once they know that no move is in progress, they
+//! send no requests.
 
 use std::{
     sync::{Arc, Weak},

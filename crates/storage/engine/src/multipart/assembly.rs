@@ -4,6 +4,8 @@
 //! The errors are those of S3:
 //!
 //! - `InvalidPart`, `InvalidPartOrder` or `EntityTooSmall` for a wrong list of parts.
+//! - `InvalidArgument` if the list is empty or too long.
+//! - `EntityTooLarge` if the object would exceed the size limit.
 //! - `BadDigest` if the declared checksum of the object differs from the computed one.
 //! - `InvalidRequest` if the declared size differs, or if the upload has no checksum of the
 //!   declared kind to compare with.

@@ -1,5 +1,5 @@
-//! Frees what completed and aborted uploads leave behind: the registers of their parts, and the
-//! responses that were stored for retries of a completion and have expired.
+//! Frees what completed and aborted uploads leave behind: the registers of their parts, and expired
+//! completion responses, which are stored in case a client retries.
 //!
 //! The node that ends an upload tries this first, and periodic *sweeps* over all uploads find the
 //! rest. The state machine [`UploadSweep`] decides which parts may be freed (INV-UPLOAD-4).
@@ -92,8 +92,9 @@ impl UploadParts<'_> {
         });
     }
 
-    /// Frees the parts of other uploads to the same key. While a drive is offline, a completed
-    /// upload normally keeps its parts. They are not needed once its object is overwritten.
+    /// Frees the unneeded parts of other finished uploads to the same key. While a drive is
+    /// offline, a completed upload normally keeps its parts. They are not needed once its object is
+    /// overwritten.
     async fn clean_up_overwritten(self) -> Result<(), StoreError> {
         let Self { set, at } = self;
         let mut outcome = Ok(());

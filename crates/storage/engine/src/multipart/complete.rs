@@ -151,9 +151,9 @@ impl Uploads {
         mut change: UploadChange<ObjectInfo, StoreError>,
         content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
-        // Only `finishes_earlier_decision` steps follow newer stamps. Other steps must not, because
-        // under a newer stamp the key may be in another set, or a move may be handing it over to
-        // another set.
+        // Only steps that finish an earlier decision continue under newer bucket stamps. Other
+        // steps must not, because under a newer stamp the key may be in another set, or a move may
+        // be handing it over to another set.
         let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();

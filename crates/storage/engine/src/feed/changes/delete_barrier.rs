@@ -1,14 +1,14 @@
-//! The delete barrier, [`DeleteBarrier`]: a delete is sent only after all earlier writes have
-//! arrived (INV-FEED-5).
+//! The delete barrier, [`DeleteBarrier`]: a delete is normally sent to a replication destination
+//! only after all earlier writes have arrived there (INV-FEED-5).
 //!
 //! A rename is a write of the new key and a delete of the old one, in any two sets. Without the
 //! barrier, the destination could have the object under neither key.
 //!
 //! The new key may itself have been renamed, and so deleted, before its write was sent. The sender
-//! then finds no object, and does not know which later write has the content. It may be any write
-//! up to the moment at which the sender noticed the deletion. The time from the first write to that
-//! moment is a *gap*. The first write counts as unsent until all writes before the gap's end have
-//! arrived.
+//! then finds no object, and does not know which later write has the content. Any write up to the
+//! moment at which the sender noticed the deletion may have it. The time from the write of the new
+//! key to that moment is a *gap*. The write of the new key counts as unsent until all writes before
+//! the gap's end have arrived.
 //!
 //! Some writes are not in the feed until a *repair*, a comparison of the bucket with its
 //! destination, finds them. Examples are the writes made while a replication rule was disabled. All
@@ -84,12 +84,12 @@ struct WriteScan {
 /// The times of a destination's unsent writes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct UnsentSpan {
-    /// The time of the oldest one; `u64::MAX` if there is none.
+    /// The time of the oldest unsent write; `u64::MAX` if there is none.
     pub(super) oldest_micros: u64,
-    /// The time of the oldest one without an obstacle; `u64::MAX` if there is none, or if the
-    /// destination is full.
+    /// The time of the oldest unsent write without an obstacle; `u64::MAX` if there is none, or if
+    /// the destination is full.
     unobstructed_micros: u64,
-    /// A time that is at least that of the newest one.
+    /// An upper bound on the time of the newest unsent write.
     newest_micros: u64,
 }
 

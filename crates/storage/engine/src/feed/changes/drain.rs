@@ -47,7 +47,7 @@ use super::{
 const TURN_MICROS: u64 = 15_000_000;
 const LONG_TURN_MICROS: u64 = 60_000_000;
 
-/// A record younger than this may still be being written. Such records are read only after a
+/// A record younger than this may still be being written. A pass sends such records only after a
 /// *repair* (the job that compares a bucket with its destination) has announced that it queued
 /// changes.
 const WRITTEN_MICROS: u64 = 1_000_000;
@@ -63,7 +63,7 @@ pub(super) struct ChangeSweeper {
     set: SetIndex,
     sweeps: u64,
     /// Set when this node substitutes for one that is cut off. That node's new writes are then sent
-    /// only by sweeps, so the next pass sweeps even if no regular sweep is due.
+    /// only by sweeps, so the next call of `pass` sweeps even if no regular sweep is due.
     is_urgent: Arc<AtomicBool>,
     last_sweep: Result<(), StoreError>,
     /// For each target that has records, the task through which its passes report their outcomes.
@@ -216,7 +216,8 @@ impl BacklogPass {
         Ok(())
     }
 
-    /// Takes this node's due records from the first page of a range.
+    /// Holds (see `held`) this node's due records in the first page of a range. Returns them and
+    /// the rest of the range.
     async fn hold_page(
         &self,
         range: RecordRange,

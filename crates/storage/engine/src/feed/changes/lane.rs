@@ -59,7 +59,7 @@ const RETRY_MICROS_MAX: u64 = 30_000_000;
 /// The most failed records whose wait is tracked. Further ones are retried in every pass.
 const RETRIES_MAX: usize = 65_536;
 
-/// A lane is forgotten after this long without work, because its destination may be gone.
+/// A lane may be dropped after this long without work, because its destination may be gone.
 const IDLE_MICROS_MAX: u64 = 600_000_000;
 
 /// The lanes of all targets.
@@ -351,9 +351,9 @@ impl ChangeLane {
                 Some(SendOutcome::TooLarge) if self.queue != ChangeQueue::Large => {
                     large.push(change);
                 }
-                // A delete cannot stay in the small queue, which a search for deletes skips. It
-                // goes to the large queue, because a scan would miss a change that moves to a queue
-                // which was scanned earlier.
+                // A delete cannot stay in the small queue, which a search for deletes skips. Nor
+                // can it move to the queue for deletes: scans read that queue first, and could miss
+                // the move. It therefore goes to the large queue.
                 Some(SendOutcome::Replaced(correction))
                     if self.queue == ChangeQueue::Small && correction.is_delete() =>
                 {
@@ -383,7 +383,8 @@ impl ChangeLane {
     }
 }
 
-/// Stores changes in new records, each in the set that new objects with its first key go to.
+/// Stores changes in new records. The preferred set for a record is the one in which the newest map
+/// places the key of its first change.
 pub(super) async fn store_changes(
     sets: &Sets,
     (queue, destination): (ChangeQueue, &str),

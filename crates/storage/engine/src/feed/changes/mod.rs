@@ -131,7 +131,8 @@ impl ChangeFeed {
     /// found.
     ///
     /// # Errors
-    /// When no set accepts them. Some may be stored then.
+    /// When the cluster level is too low, or a record cannot be stored. In the second case, some of
+    /// the changes may have been stored.
     #[dyn_async]
     pub async fn enqueue(
         &self,
@@ -172,8 +173,8 @@ impl ChangeFeed {
     }
 
     /// A time before which every stored change has been sent (INV-FEED-4). That is the time of the
-    /// oldest waiting record, or the start of this call if there is none. It is [`UNDATED_MICROS`]
-    /// while any waiting record was dated in the future (see `undated`).
+    /// oldest waiting record, or the start of this call if that is earlier or no record waits. It
+    /// is [`UNDATED_MICROS`] while any waiting record was dated in the future (see `undated`).
     ///
     /// # Errors
     /// When a set has no read quorum.
@@ -275,7 +276,7 @@ impl ChangeFeed {
     /// first page.
     ///
     /// # Errors
-    /// When a set has no read quorum.
+    /// When `marker` is invalid, or a set has no read quorum.
     #[dyn_async]
     pub async fn waiting_keys(&self, ids: &[String], marker: &str) -> Result<LossPage, StoreError> {
         let ranges = ids.iter().flat_map(|destination| self.ranges(destination)).collect();
@@ -376,7 +377,7 @@ impl ChangeFeed {
         Ok(left_out)
     }
 
-    /// The oldest unsent write, for which all later deletes wait (INV-FEED-5).
+    /// The oldest unsent write, for which later deletes normally wait (INV-FEED-5).
     ///
     /// # Errors
     /// When a set has no read quorum.
@@ -430,14 +431,15 @@ async fn scan_order(sets: &Sets) -> Result<Vec<ChangeQueue>, StoreError> {
     // Other nodes may store records in a pool that this node does not know yet.
     Box::pin(sets.read_layout()).await?;
     // A record that moves is stored under its new name before the old one is deleted. Changes move
-    // only to the large queue, so that one is scanned last. With several pools,
-    // a second scan finds the records that changed pools during the first.
+    // only to the large queue, so that queue is scanned last. With several pools, a second scan
+    // finds the records that changed pools during the first.
     let pool_of = |set: Option<&Set>| sets.layout().pool_of(set?.index());
     let scans = if pool_of(sets.all().first()) == pool_of(sets.all().last()) { 1 } else { 2 };
     Ok(QUEUES.into_iter().flat_map(|queue| std::iter::repeat_n(queue, scans)).collect())
 }
 
-/// The time of the first record that has a change which is not ignored.
+/// The time of the first record that has a change which is not ignored. After `IGNORED_RECORDS_MAX`
+/// ignored records, it returns the time of the next record.
 async fn first_time_in(
     set: &Set,
     range: RecordRange,
@@ -504,7 +506,7 @@ async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, St
     Ok(ChangeBacklog { is_lower_bound: next.is_some(), ..backlog })
 }
 
-/// Finds the oldest write in a range. Gives up after `COUNTED_CHANGES_MAX` deletes.
+/// Finds the oldest write in a range. Gives up after about `COUNTED_CHANGES_MAX` deletes.
 async fn first_write_in(
     (set, range): (&Set, RecordRange),
 ) -> Result<Option<VersionChange>, StoreError> {

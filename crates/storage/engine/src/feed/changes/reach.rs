@@ -3,7 +3,8 @@
 //! Nodes take *turns* at sending the waiting changes, and store *claims* on those that they are
 //! sending (see `drain`). A node that cannot reach the destination is *cut off*, and says so in its
 //! claims. Nodes that can reach the destination then ignore those claims, and take that node's
-//! turns. The node that is cut off keeps trying too, so a wrong result only causes duplicates.
+//! turns. The node that is cut off keeps trying too, so a node that wrongly considers itself cut
+//! off only causes duplicate deliveries.
 
 use std::sync::Arc;
 
