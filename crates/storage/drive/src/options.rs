@@ -20,7 +20,8 @@ pub struct DriveOptions {
     /// The highest open count that the nodes have stored for this drive. A drive that is behind
     /// this progress mark is an older copy, and is refused as amnesic (INV-MEMBER-3).
     pub opened_before: u64,
-    /// The batch number of that progress mark: a batch known to be durable under `opened_before`.
+    /// The batch number of that progress mark: a batch that was known to be durable when the open
+    /// count was `opened_before`.
     pub batch_before: u64,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
@@ -50,7 +51,7 @@ pub struct DriveOptions {
     /// Divides the sizes that have no option of their own. It is 1, except on small drives that
     /// stand in for large ones in tests (`HOLDFAST_SCALE`).
     pub scale: u32,
-    /// Bytes of the cache of run blocks.
+    /// Bytes of the caches for the blocks and the decoded values of sorted runs.
     pub run_cache_bytes: usize,
     /// The number of recent Accepts that the drive remembers, so that it can tell a coordinator
     /// whether it accepted an operation. Beyond this number, the oldest are forgotten early.

@@ -14,8 +14,8 @@ impl DriveProgress {
     /// to invalidate all earlier records of its progress.
     pub const SKIPPED: u64 = u64::MAX;
 
-    /// The mark at which the incarnation before `open_count` ended, for a drive whose log was
-    /// recovered up to `self`.
+    /// The mark at which the previous incarnation ended. `self` is the end of the recovered log,
+    /// and `open_count` is the number of the new incarnation.
     pub(crate) const fn before_opening(self, open_count: u64) -> Self {
         if self.open_count + 1 == open_count {
             return self;

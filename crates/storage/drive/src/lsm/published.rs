@@ -14,7 +14,8 @@ use crate::lsm::base::Base;
 pub(crate) struct PublishedBase(Arc<RwLock<Option<(Arc<dyn Base>, u64)>>>);
 
 impl PublishedBase {
-    /// Calls `search` with the base and its generation, if that is possible without waiting.
+    /// Calls `search` with the base and its generation, without waiting. Returns `None` if the base
+    /// is absent or is being replaced.
     pub(crate) fn with<T>(&self, search: impl FnOnce(&dyn Base, u64) -> T) -> Option<T> {
         let published = self.0.try_read()?;
         let (base, generation) = published.as_ref()?;

@@ -1,7 +1,7 @@
 //! [`Defragmentation`]: moves shards out of sparsely used volumes, so that those can be removed.
 //!
-//! 1. It closes the sparsest volume whose shards fit into the others. This *victim* takes no new
-//!    shards.
+//! 1. The drive closes the sparsest volume whose shards fit into the others. This *victim* takes no
+//!    new shards.
 //! 2. A job reads the header of the victim's next allocated extent, which names the shard. Dead
 //!    extents have headers too, so the shard's location in the table must confirm the header.
 //! 3. Jobs copy the shard and read the copy back (`shard_copy`). If the copy is wrong, the shard
@@ -12,7 +12,8 @@
 //!
 //! After a crash, the shard is at its old location unless the `Move` was durable, and the blocks of
 //! an unrecorded copy are free (INV-VOL-2). One job runs at a time, and the next follows as soon as
-//! the configured rate allows. A *run* in this module is a range of allocated blocks.
+//! the configured rate allows. In this module, a *block* is a 4 KiB unit of a volume, and a *run*
+//! is a range of allocated blocks.
 //!
 //! The *table* is the drive's durable state (`state::table`). A *pin* is a reader's request to keep
 //! a shard from being freed (`state::pins`).

@@ -32,8 +32,9 @@ const SPACES: [Keyspace; 3] = [Keyspace::Object, Keyspace::Upload, Keyspace::Par
 /// The keyspaces of deleted buckets that may still hold registers.
 #[derive(Default)]
 pub(crate) struct Erasing {
-    /// The key prefix of each queued keyspace, with the key at which to continue once it is
-    /// started. The map is sorted, so that one scan can pass any number of empty keyspaces.
+    /// The key prefix of each queued keyspace, with the key at which its erasure continues (`None`
+    /// if that has not started). The map is sorted, so that one scan can pass any number of empty
+    /// keyspaces.
     scopes: BTreeMap<[u8; SCOPE_BYTES], Option<Bytes>>,
     turn: Turn,
 }

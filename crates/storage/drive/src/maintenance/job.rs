@@ -14,8 +14,7 @@ pub struct Job<T> {
 }
 
 impl<T: 'static> Job<T> {
-    /// Creates a job with the priority of healing, for work that restores redundancy or frees
-    /// space.
+    /// Creates a job with the priority of healing, which most maintenance uses.
     pub(crate) fn new(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> Self {
         Self::behind(Priority::Heal, name, work)
     }

@@ -15,7 +15,7 @@ use super::{
 /// The first and the longest pause before a failed write is retried.
 const RETRY_MICROS: RangeInclusive<u64> = 1_000_000..=60_000_000;
 
-/// The level that is durable in the identity file, or why it is not.
+/// The level that was durably written to the identity file, or the error of that write.
 pub(crate) type MarkOutcome = Result<ClusterLevel, DriveFault>;
 
 /// Brings [`Core::level`] up to the level of the drive's options.

@@ -47,8 +47,8 @@ const SPARSE_PERCENT: u64 = 50;
 /// The largest live share when the volumes cannot grow any more.
 const TIGHT_PERCENT: u64 = 75;
 
-/// The largest live share when the drive is full, or the log has more dead bytes than the drive has
-/// free. Moved shards need up to 2 % for padding, so a higher share would gain nothing.
+/// The largest live share when the drive is full, or the log has more dead bytes than clients can
+/// still write. Moved shards need up to 2 % for padding, so a higher share would gain nothing.
 const FULL_PERCENT: u64 = 97;
 
 /// The pause after a segment was given up, and after copies could not be checked or were wrong

@@ -207,7 +207,8 @@ impl LogSegments {
     /// device has no space for a full-size segment, this uses a free segment of any size.
     ///
     /// # Errors
-    /// If no segment can be prepared.
+    /// If an attempt fails, with two exceptions: the segment to recycle is lost, or the attempt is
+    /// the first to find the device full. `Ok` does not guarantee that a segment is ready.
     pub(crate) fn ready_now(&mut self, core: &mut Core) -> Result<(), DiskError> {
         self.recycle(core);
         loop {

@@ -5,9 +5,10 @@
 //! It runs three scans, or *walks*, in this order:
 //!
 //! 1. The *recount* recreates the shard locations and pending items of corrupt ranges. It voids the
-//!    ranges (`Record::Recount`), logs `Record::Named` for each register with keys in them, and
-//!    marks them as filled. The affected shards are then missing, and the healer restores them. A
-//!    drive that keeps its intact locations (INV-FILL-3) recounts only pending items.
+//!    ranges (`Record::Recount`), logs `Record::Named` for each register that has a location or a
+//!    pending item in them, and marks the ranges as filled. The affected shards are then missing,
+//!    and the healer restores them. A drive that keeps its intact locations (INV-FILL-3) recounts
+//!    only pending items.
 //! 2. The *census* corrects the reference count of every shard location (`Record::References`), and
 //!    removes the locations without references. See `state::table::census`.
 //! 3. The *tally* recomputes the drive's counters and used space (`Record::Tally`), and frees the

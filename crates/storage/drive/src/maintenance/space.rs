@@ -82,7 +82,8 @@ impl SpaceUpkeep {
         Some(Job::new("give volume back", remove))
     }
 
-    /// Returns free blocks of volumes to the file system, if the log or the runs need the space.
+    /// The job that punches holes, which gives free blocks of volumes back to the file system. It
+    /// is due if the file system needs the space, or if some holes may still occupy space.
     pub(crate) fn release_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let floor =
             core.floor_to_restore().or_else(|| core.volumes.has_assumed_holes().then_some(0))?;

@@ -52,7 +52,8 @@ impl TombstoneSurvey {
         if self.turn.is_taken() {
             return None;
         }
-        // Steps are left over only after a failed read. Such a survey is dropped.
+        // A survey has steps left over only if its work was abandoned, for example after a failed
+        // read. Such a survey is dropped.
         let current = self.current.take().filter(|survey| survey.steps_left == 0);
         let survey = current.or_else(|| Survey::of_unread(layers))?;
         self.current = Some(Survey { steps_left: STEPS_AT_ONCE, ..survey });

@@ -2,8 +2,8 @@
 //! them to the healer.
 //!
 //! The bytes of such an *unlocated* shard are still on the drive, where a salvage can find them.
-//! The *census* and the *tally*, two scans that correct reference counts and used space (see
-//! `recount`), would free those bytes, so both wait until each of those entries is healed or
+//! The *census* and the *tally* are two scans that correct reference counts and used space (see
+//! `recount`). They would free those bytes, so both wait until each affected entry is healed or
 //! deleted (INV-FILL-2).
 
 use bytes::Bytes;

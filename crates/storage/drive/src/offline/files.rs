@@ -1,4 +1,5 @@
-//! Finds the headers of batches and extents without the help of a manifest.
+//! Finds the headers of batches and extents without the help of a manifest. A *block* in this
+//! module is a 4 KiB unit of a file.
 
 use std::sync::Arc;
 
@@ -92,7 +93,8 @@ pub(super) fn open_blocks(disk: &dyn Disk, path: &str) -> Option<(Arc<dyn DiskFi
     Some((file, blocks))
 }
 
-/// Calls `visit` with the offset and the bytes of each block of a file.
+/// Calls `visit` with the offset and the bytes of each block of a file. If a read fails, its blocks
+/// are skipped.
 pub(super) fn visit_blocks(disk: &dyn Disk, path: &str, mut visit: impl FnMut(u64, &[u8])) {
     let Some((file, blocks)) = open_blocks(disk, path) else { return };
     let length = blocks * BLOCK_U64;

@@ -1,4 +1,5 @@
-//! Reads a stopped drive for `holdfastd salvage`, whatever is damaged, and never writes to it.
+//! Reads a stopped drive for `holdfastd salvage`, even if the drive is damaged. This module never
+//! writes to the drive.
 //!
 //! Everything that it returns has passed a checksum, except shards, which the caller verifies. It
 //! also returns values that may be outdated; [`OfflineDrive::knows`] tells whether a value is

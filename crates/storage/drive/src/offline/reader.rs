@@ -157,9 +157,9 @@ impl OfflineDrive {
         &self.tail.buckets
     }
 
-    /// Whether the drive could read every change to the keys from `start` to `end`. Only changes at
-    /// log position `position` or later are considered. Always `false` unless the drive is a
-    /// counting drive.
+    /// Whether every change to the keys from `start` to `end` was readable. Only changes at log
+    /// position `position` or later are considered. Always `false` unless the drive is a counting
+    /// drive.
     #[must_use]
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
         let hides =
@@ -176,8 +176,8 @@ impl OfflineDrive {
     }
 
     /// The registers from `start` to `end`. With `search`, the registers of corrupt ranges are also
-    /// taken from the log before the tail. On a damaged drive, the first such call reads the whole
-    /// log.
+    /// taken from the log before the tail. On a damaged drive, the first such call may read the
+    /// whole log.
     #[must_use]
     pub fn registers(&self, start: &[u8], end: &[u8], search: bool) -> OfflineRegisters<'_> {
         let logs = search.then(|| self.old_log()).into_iter().chain([&self.tail_changes]);
@@ -199,7 +199,7 @@ impl OfflineDrive {
     }
 
     /// The locations that damage hides from [`Self::shards`]. On a damaged drive, the first call
-    /// reads the whole log and all volumes.
+    /// may read the whole log and all volumes.
     #[must_use]
     pub fn search_shards(&self, operation: OperationId) -> Vec<OfflineShard> {
         let logged = self.old_log().locations(operation);

@@ -26,10 +26,12 @@ pub struct OfflineRegister {
     pub key: Bytes,
     /// Its entries. There are none if it was purged.
     pub record: RegisterRecord,
-    /// The log position at which it had this state.
+    /// The log position of the last Accept that was applied from the log. Without such an Accept,
+    /// this is the position of the register's state in the runs, or 0 if there is none.
     pub position: Lsn,
-    /// The operation that its last log record settles. The record that accepted this operation may
-    /// be in a part of the log that is lost.
+    /// The operation of its last log record, if that record is a Settle and is newer than the
+    /// register's state in the runs. The record that accepted this operation may be in a part of
+    /// the log that is lost.
     pub last_settled: Option<OperationId>,
 }
 

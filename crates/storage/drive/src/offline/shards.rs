@@ -71,7 +71,7 @@ impl FoundExtents {
     }
 
     /// Searches the volumes for extent headers. A header has no length, so an extent is assumed to
-    /// end at the next header.
+    /// end at the next header, at the volume's end or at its maximum length, whichever comes first.
     pub fn search(
         disk: &dyn Disk,
         volumes: impl Iterator<Item = u32>,

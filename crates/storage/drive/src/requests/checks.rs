@@ -29,7 +29,8 @@ pub(super) fn check_entry(
     Ok(())
 }
 
-/// Checks that an inline shard has the entry's length, and that every block passes its checksum.
+/// Checks that an inline shard has the length that the entry's geometry requires, that it is short
+/// enough to be inline, and that every block passes its checksum.
 pub(super) fn check_inline(
     drive: DriveId,
     entry: &Entry,

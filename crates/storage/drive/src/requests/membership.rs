@@ -68,8 +68,9 @@ impl DriveMembership {
         }
     }
 
-    /// Adopts a membership document. Its epoch must be newer than the drive's, or equal to it if
-    /// the drive has not adopted another document for that epoch since it opened.
+    /// Adopts a membership document. The document is refused if its epoch is older than the
+    /// drive's. It is also refused if the drive has adopted a different document for the same epoch
+    /// since opening.
     fn adopt(
         &mut self,
         core: &mut Core,
@@ -105,7 +106,8 @@ impl DriveMembership {
     }
 
     /// Gives a joining drive the bucket stamps and floors that the other drives reported. The new
-    /// standing is logged last, so after a crash the drive is still joining and starts again.
+    /// standing is logged last, so an interrupted request leaves the drive joining, and can be
+    /// repeated.
     fn begin_rebuild(
         &mut self,
         core: &mut Core,

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::device::{DiskFile, bad_sectors::LOST};
 
-/// Bits per key. About 1 % of absent keys pass.
+/// Bits per key. Fewer than 1 % of absent keys pass.
 const BITS_PER_KEY: u64 = 12;
 
 /// A *precise* filter (see [`FilterBuilder::precise_for_keys`]) is this many times larger than a
@@ -17,8 +17,8 @@ const BITS_PER_KEY: u64 = 12;
 const PRECISE_FACTOR: u64 = 5;
 
 /// The number of keys that a filter of 1 MiB is sized for. A precise filter is not enlarged beyond
-/// 1 MiB. A run with that many keys has blocks with narrow key ranges, so a corrupt block exposes
-/// fewer keys of other runs to false positives.
+/// 1 MiB. A large run needs less precision: each of its blocks spans a narrow key range, so a
+/// corrupt block puts few keys of older runs in doubt.
 const PRECISE_KEYS_MAX: u64 = (8 << 20) / BITS_PER_KEY;
 
 /// The size of a *line*, a piece of the filter that fills one CPU cache line. All bits of a key are
@@ -93,9 +93,9 @@ impl FilterBuilder {
         }
     }
 
-    /// A larger filter for the only drive of a set. If a block is corrupt, the drive has to give up
-    /// each older key in that block's range that passes the filter, even as a false positive
-    /// (INV-FILL-3).
+    /// A larger filter for the only drive of a set. If a block is corrupt, the drive tests the
+    /// older runs' keys in that block's range against the filter. It has to give up each key that
+    /// passes, even a false positive (INV-FILL-3).
     pub(crate) fn precise_for_keys(keys: u64) -> Self {
         Self::for_keys(keys.max((keys * PRECISE_FACTOR).min(PRECISE_KEYS_MAX)))
     }

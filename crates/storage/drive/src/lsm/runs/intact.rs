@@ -64,7 +64,7 @@ impl RunSet {
     }
 
     /// The log position up to which no item of a hidden range is provably current. Items can be in
-    /// doubt because a merge of an earlier release may have dropped the corrupt block.
+    /// doubt because an earlier release may have dropped the corrupt block during a merge.
     ///
     /// The only drive of a set has no other source for these items. For such a drive, this function
     /// therefore checks whether the corrupt block is still in place. If it is, the function returns

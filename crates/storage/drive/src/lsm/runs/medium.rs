@@ -1,5 +1,5 @@
-//! Verifies a run by reading it from the medium, past all caches. The scrub does this, and so does
-//! the writer of a new run before anything that the run replaces is deleted (INV-RUN-2).
+//! Verifies a run by reading it from the medium, bypassing all caches. The scrub does this. A new
+//! run is also verified before anything that it replaces is deleted (INV-RUN-2).
 //!
 //! A block's *separator* is the lower bound of its keys. A run's *frame* is its separators, its
 //! Bloom filter and its footer. Only a drive that is alone in its set stores second *copies* of the

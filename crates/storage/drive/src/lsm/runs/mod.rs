@@ -3,13 +3,13 @@
 //!
 //! This module owns their format (docs/internals/format/index.md), and writes, reads and merges
 //! them. A run consists of blocks of items and a *frame*: the separators, the Bloom filter and the
-//! footer. A *separator* is the key at which a block begins. A block that fails its checksum is
-//! never used. The keys from its separator to the next are reported as [`RunError::Corrupt`]
-//! instead (INV-RUN-1).
+//! footer. A *separator* is the lower bound of a block's keys. A block that fails its checksum is
+//! never used. Unless the block has an intact second copy, its key range is reported as
+//! [`RunError::Corrupt`] (INV-RUN-1).
 //!
 //! ```text
 //! flush  memtable -> RunWriter -> sync, read back -> RunSet and manifest gain the run
-//! merge  MergeIter over adjoining runs -> RunWriter -> they are swapped -> old files are removed
+//! merge  MergeIter over adjoining runs -> RunWriter -> the new run replaces its inputs
 //! ```
 //!
 //! | Module | Content |
@@ -23,7 +23,7 @@
 //! | `reader` | [`Run`], one open run, with lookups and cursors |
 //! | `paged` | Separators that stay in the file, for a salvage |
 //! | `reframe` | Rebuilding the separators and the filter from the blocks |
-//! | `spare` | The second copy of the separators and of the blocks with cluster records |
+//! | `spare` | The second copy of the separators and of the registry's blocks |
 //! | `decoded` | A cache of long values in decoded form |
 //! | `medium` | Verifying a run on the medium, for the scrub and after writing it |
 //! | [`set`] | [`RunSet`], the runs of a drive as one ordered map |
@@ -31,7 +31,7 @@
 //! | `merging` | [`Merging`], a merge in steps of limited size |
 //! | `store` | [`RunStore`], which writes, merges, swaps and removes the files |
 //! | `plan` | Choosing the runs to merge |
-//! | `removals` | Dropping removals, and the merges that are started for that |
+//! | `removals` | Dropping the records of deleted keys, and planning merges for that purpose |
 
 pub(crate) mod cache;
 mod decoded;

@@ -70,8 +70,8 @@ enum RunFilter {
 
 impl Run {
     /// Opens the run that the manifest describes as `meta`. If the footer or the separators are
-    /// corrupt, they are rebuilt from the blocks. A missing file still opens, as a run whose whole
-    /// range is corrupt.
+    /// corrupt, the separators come from their second copy or are rebuilt from the blocks. A
+    /// missing file still opens, as a run whose whole range is corrupt.
     ///
     /// # Errors
     /// [`RunError::Disk`] when the device fails.
@@ -138,7 +138,8 @@ impl Run {
         self.body.is_some()
     }
 
-    /// Whether no read has found a corrupt range in it so far.
+    /// Whether no read has found a corrupt range in it so far. Always `true` for a run from
+    /// [`Self::open_paged`], which does not record them.
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.corrupt.lock().is_empty()

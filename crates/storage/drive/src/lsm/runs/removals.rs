@@ -1,9 +1,9 @@
 //! Removals in sorted runs: which of them a merge can drop, and when dropping them is worth a
 //! merge.
 //!
-//! A *removal* is the record of a deleted key. It only hides the items of its key in older runs.
-//! Scans have to read past it and past those items, so a run with many removals is merged before
-//! its size tier requires it.
+//! A *removal* is the record of a deleted key. Its only purpose is to hide the key's values in
+//! older runs. Scans have to read past the removal and past those values, so a run with many
+//! removals is merged before its size tier requires it.
 
 use std::{
     ops::Range,
@@ -43,8 +43,8 @@ pub(crate) struct RemovalLoad {
 }
 
 /// Chooses a *window* (a range of adjoining runs) whose removals pay for its merge. Each removal
-/// *pays* for rewriting [`BYTES_PER_REMOVAL`] bytes. Among such windows, it prefers the one with
-/// the newest start, and then the longest.
+/// *pays* for rewriting [`BYTES_PER_REMOVAL`] bytes. Among such windows, the one that starts at the
+/// newest run with removals is chosen. If several start there, the longest is chosen.
 ///
 /// In a window's oldest run, only the removals that scans have found to hide nothing are counted,
 /// because the merge would keep the others. A removal therefore pays at most once for each run that

@@ -1,8 +1,8 @@
-//! Reads a *section* of a run, which is its separators (the lower bound of each block's keys) or
-//! its Bloom filter, in pieces. A section grows with the run, and only the file's length limits it.
+//! Reads a section of a run in pieces. A *section* is either the run's separators (the lower bound
+//! of each block's keys) or its Bloom filter. Its size has no fixed limit.
 //!
-//! These reads bypass the page cache. An open run keeps its sections in memory anyway, and filling
-//! the cache would cost more CPU time than all the rest of opening the run.
+//! These reads bypass the page cache. A node keeps the sections of its runs in memory anyway, and
+//! filling the cache would cost more CPU time than all the rest of opening the run.
 
 use crate::device::{AlignedBuf, DiskError, DiskErrorKind, DiskFile};
 

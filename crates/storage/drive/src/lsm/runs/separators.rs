@@ -1,10 +1,10 @@
 //! The separators of a run: for each block, its position in the file and a key that separates it
 //! from the previous block.
 //!
-//! They stay in memory while the run is open, and there can be millions. Each is therefore as short
-//! as possible ([`separator_key`]), and is stored without the prefix that it shares with the
-//! previous one, so that long keys cost little more than short ones. The first of every [`GROUP`]
-//! is stored in full, for the binary search.
+//! They stay in memory while the run is open, and there can be millions. Keys of registers are
+//! therefore shortened ([`separator_key`]). A separator is also stored without the prefix that it
+//! shares with the previous one, so long keys cost little more than short ones. The exception is
+//! the first separator of every [`GROUP`], which the binary search needs in full.
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -36,9 +36,9 @@ const NAME_END: [u8; 2] = [0, 1];
 /// Bytes of the version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
 
-/// A separator above `last`, the last key of a block, and at most `first`, the first key of the
-/// next. If `first` is a register's key, the separator is the encoded key of the shortest suitable
-/// name, so that it still parses as a key if it becomes the bound of a corrupt range.
+/// A separator that is above `last` (a block's last key) and at most `first` (the next block's
+/// first key). If `first` is a register's key, its name is shortened where possible. The result
+/// still parses as a key, because it may become the bound of a corrupt range.
 #[must_use]
 pub(crate) fn separator_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     let is_register = first.first().is_some_and(|kind| Keyspace::try_from(*kind).is_ok());

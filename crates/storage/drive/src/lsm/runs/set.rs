@@ -198,13 +198,15 @@ impl RunSet {
 pub enum Merge {
     /// A read for a request. Removals are left out, and blocks are cached.
     Read,
-    /// A merge that includes the oldest run, or a rebuild of the index. Removals are left out.
+    /// A merge that includes the oldest run, or a background scan such as a rebuild of the index.
+    /// Removals are left out.
     DropRemovals,
-    /// A merge that does not include the oldest run. Removals are kept.
+    /// A merge that does not include the oldest run. Removals are returned too, and the merge
+    /// decides which of them to keep.
     KeepRemovals,
 }
 
-/// The items of several runs in key order, the newest item of each key.
+/// Iterates over several runs in key order, and returns only the newest item of each key.
 pub struct MergeIter {
     heads: Vec<CursorHead>,
     merge: Merge,
@@ -276,8 +278,8 @@ impl MergeIter {
     }
 
     /// Leaves out the items that the `known` ranges make void, and skips corrupt blocks that held
-    /// only such items. A merge also skips all other known blocks, because no request is served
-    /// from their ranges.
+    /// only such items. A merge also skips all other corrupt blocks in the `known` ranges, because
+    /// no request is served from their ranges.
     #[must_use]
     pub(crate) fn skipping_corrupt(self, known: Arc<CorruptRanges>) -> Self {
         Self { known, ..self }
@@ -365,7 +367,7 @@ pub fn page(iter: &mut MergeIter, limit: usize) -> Result<(Vec<RunItem>, bool), 
     Ok((items, more))
 }
 
-/// The smallest key that is greater than `key`, where a scan continues after it.
+/// The smallest key that is greater than `key`. A scan that has returned `key` continues there.
 #[must_use]
 pub fn behind(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);

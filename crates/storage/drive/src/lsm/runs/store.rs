@@ -1,9 +1,9 @@
 //! [`RunStore`]: writes, merges, swaps and removes the run files of one drive.
 //!
 //! Writing and merging are slow and belong on I/O threads, while swapping the set of runs is quick.
-//! A new run serves reads as soon as it is added to that set. The files of merged runs are removed
-//! once neither of the drive's two retained manifests refers to them and no reader holds them
-//! ([`RunStore::collect`]).
+//! A new run serves reads as soon as it is added to that set. The input files of a finished merge
+//! are removed once neither of the drive's two retained manifests refers to them and no reader
+//! holds them ([`RunStore::collect`]).
 
 use std::sync::{
     Arc,
@@ -223,9 +223,9 @@ impl RunStore {
         is_done
     }
 
-    /// Removes the files of merged runs, unless a reader holds them or `is_named` says that a
-    /// retained manifest refers to them. Call it after storing a manifest. Returns the number of
-    /// files that are still waiting to be removed.
+    /// Removes the input files of finished merges, unless a reader holds them or `is_named` says
+    /// that a retained manifest refers to them. Call it after storing a manifest. Returns the
+    /// number of files that are still waiting to be removed.
     ///
     /// # Errors
     /// When the device fails; the files are swept at the next open.

@@ -167,8 +167,8 @@ impl RunWriter {
     /// Ends the run and makes it durable. If nothing was added, removes the file and returns
     /// `None`.
     ///
-    /// 1. Write the remaining blocks, the separators, the filter and the footer. A crash leaves an
-    ///    unreferenced file.
+    /// 1. Write the remaining blocks, the separators, the filter, any second copies and the footer.
+    ///    A crash leaves an unreferenced file.
     /// 2. Call fdatasync on the file.
     /// 3. Call fsync on the directory. A manifest may refer to the run once it has been read back.
     ///

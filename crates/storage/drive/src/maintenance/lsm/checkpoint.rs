@@ -6,8 +6,8 @@
 //! 2. When the batch is durable, an I/O thread writes the run and reads it back from the medium. If
 //!    that fails, the file is removed and the step is retried. After a crash, the unlisted file is
 //!    removed when the drive opens.
-//! 3. The run is added to the index. The index can thus be ahead of the manifest, so replay never
-//!    reads it.
+//! 3. The run is added to the *index*, a disposable copy of keys that speeds up scans. Replay never
+//!    reads the index, because the index can be ahead of the manifest.
 //! 4. The manifest is stored. From now on, replay starts after the batch of step 1.
 //! 5. The run starts to serve lookups. Then the old memtable is freed, and segments are recycled.
 //!

@@ -1,5 +1,5 @@
-//! [`IntactKeys`]: a drive keeps the intact keys of its corrupt ranges, because the other drives of
-//! its set, if it has any, may be unable to refill them (INV-FILL-3).
+//! [`IntactKeys`]: a drive keeps the intact keys of its corrupt ranges, because there may be no
+//! other drive that can restore them (INV-FILL-3).
 //!
 //! An *item* is a key with its value. It is *current* if the corrupt block cannot have replaced it.
 //! A corrupt range is first *hidden*, and serves nothing. Once it is *open*, it accepts writes

@@ -5,13 +5,15 @@
 //! medium, a manifest replaces the inputs with it. A failed merge keeps its inputs, and is retried
 //! after a growing pause.
 //!
-//! Merges that differ in size by at least a factor of two run concurrently, as do checkpoints. Only
-//! a merge's manifest must wait for other jobs, because it is derived from the last stored one.
+//! Merges that differ in size by at least a factor of two can run at the same time, and alongside a
+//! checkpoint. Manifests are stored one at a time, because a merge derives its manifest from the
+//! last stored one.
 //!
 //! Two rules limit the space that merges need (INV-SPACE-1). No run is an input of two merges, so
 //! together they write no more than the size of all runs. A large merge is also followed by an
-//! extra manifest. That displaces the older of the drive's two manifests, which still lists the
-//! merge's inputs, so the inputs are deleted without waiting for the next checkpoint.
+//! extra manifest. The extra manifest displaces the older of the drive's two manifests, which still
+//! lists the merge's inputs. The inputs can then be deleted without waiting for the next
+//! checkpoint.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -92,7 +94,8 @@ impl Merges {
         is_merged || self.failed.iter().any(|(ids, back)| back.holds(now) && ids.contains(&run))
     }
 
-    /// Starts a merge if one is worthwhile, and returns the next step of each merge.
+    /// Starts a merge if one is worthwhile, and returns a job for each merge that is waiting for
+    /// its next step.
     pub fn jobs(&mut self, core: &Core) -> Vec<Job<LsmOutcome>> {
         self.plan(core);
         let steps = std::mem::take(&mut self.between_steps).into_iter().map(|mut merging| {

@@ -60,7 +60,7 @@ pub(crate) enum LsmOutcome {
     Flushed(Stored, Option<Flush>),
     /// The memory of a flushed memtable was freed.
     Freed,
-    /// The last manifest was stored again.
+    /// The attempt to store the last manifest again has ended.
     Stored(Stored),
     /// A step of a merge has ended.
     Merged(Merged),
@@ -69,9 +69,9 @@ pub(crate) enum LsmOutcome {
     MergeNamed(RunId, u64, Stored),
     /// The manifest for a finished merge could not be stored.
     MergeUnnamed(Box<Merging>, SaveFailure),
-    /// The intact keys of corrupt ranges were copied to a run.
+    /// The attempt to copy the intact keys of corrupt ranges to a run has ended.
     Copied(Result<Option<Arc<Run>>, RunError>),
-    /// The job that stores a manifest for that run has ended.
+    /// The job that stores a manifest for the run of intact keys has ended.
     CopyNamed(Stored),
     /// The attempt to open the index has ended.
     IndexOpened,
@@ -92,7 +92,7 @@ impl LsmUpkeep {
         }
     }
 
-    /// Starts a checkpoint, unless one is in progress.
+    /// Starts a checkpoint, unless one is in progress or nothing was logged since the last one.
     pub fn begin_checkpoint(&mut self, core: &mut Core) {
         self.checkpoints.begin(core);
     }

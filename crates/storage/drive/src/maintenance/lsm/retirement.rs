@@ -2,8 +2,8 @@
 //!
 //! The *tally* is the scan that recomputes the drive's counters after corruption.
 //!
-//! The list is what makes a range's old records void, so a range must stay on it until no file has
-//! such a record (INV-FILL-1):
+//! A range's old records are void only while the range is listed as corrupt. It must therefore stay
+//! listed until no file has such a record (INV-FILL-1):
 //!
 //! 1. A manifest has the filled range and the result of the tally (see `recount`).
 //! 2. The older runs that overlap the range are rewritten without void records, one at a time.

@@ -18,8 +18,8 @@ const STEP_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=64 << 20;
 
 impl Scrub {
     /// Starts a pass if the interval has passed since the last one started or the drive was
-    /// formatted, or if the drive has requested a pass. Starts none if the scrub is paused or has
-    /// no interval.
+    /// formatted, or if the drive has requested a pass. Starts none if the scrub is running, is
+    /// paused or has no interval.
     pub(super) fn begin_when_due(&mut self, core: &mut Core) {
         let Some(every) = core.options.scrub_every_micros else { return };
         let book = &core.table.usage.scrub;
@@ -46,9 +46,9 @@ pub(super) fn rate(core: &Core) -> u64 {
     }
 }
 
-/// The size of the next step: one second's worth of bytes. A tick's worth would be too little,
-/// because a page of shard locations can take three ticks: one to look it up, one to read it, and
-/// one for the rest of its last shard.
+/// The size of the next step: one second's worth of bytes, within [`STEP_BYTES`]. A tick's worth
+/// would be too little, because a page of shard locations can take three ticks: one to look it up,
+/// one to read it, and one for the rest of its last shard.
 pub(super) fn step_budget(core: &Core) -> u64 {
     rate(core).clamp(*STEP_BYTES.start(), *STEP_BYTES.end())
 }
