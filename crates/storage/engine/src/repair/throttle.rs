@@ -1,8 +1,9 @@
 //! Limits the speed of a node's repairs.
 //!
-//! Repairs run as fast as the drives and the network allow while there are no clients. With
-//! clients, fewer registers and bodies are repaired at once, and a slow restore is followed by a
-//! rest. An operator can also pause repairs or limit their rate.
+//! A *restore* reconstructs the missing shards of one body. Repairs run as fast as the drives and
+//! the network allow while there are no clients. With clients, fewer registers and bodies are
+//! repaired at once, and a slow restore is followed by a rest. An operator can also pause repairs
+//! or limit their rate.
 
 use std::{
     sync::{
@@ -19,8 +20,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::{body::admission::Admission, set::sets::Sets};
 
 /// Client load does not lower the number of registers that are repaired at once below this, unless
-/// `at_once_max` is itself lower. It is enough to keep a dozen drives busy, and low enough that
-/// clients hardly notice.
+/// `at_once_max` is itself lower. This minimum is enough to keep a dozen drives busy, and low
+/// enough that clients hardly notice.
 const AT_ONCE_MIN: usize = 16;
 
 /// This many client requests in flight halve the number of registers that are repaired at once.
@@ -67,7 +68,7 @@ pub(crate) struct Throttle {
     /// The number of registers that are repaired at once while there are no client requests.
     at_once_max: usize,
     bounds: Mutex<RepairLimits>,
-    /// The number of registers that are being repaired.
+    /// The number of [`RepairPermit`]s that are held.
     in_flight: Arc<AtomicUsize>,
     /// The memory for restores, in KiB. Bodies wait here without a time limit.
     bodies: Semaphore,
@@ -78,13 +79,13 @@ pub(crate) struct Throttle {
     remote_clients_until: AtomicU64,
 }
 
-/// An operator's pause and rate limit.
+/// An operator's pause and rate limit, and the suspension by `adminctl drive accept`.
 #[derive(Clone, Copy, Default, Debug)]
 struct RepairLimits {
     paused: bool,
     /// Whether `adminctl drive accept` is in progress.
     is_suspended: bool,
-    /// The number of times that this command has ended since the process started.
+    /// The number of times that `adminctl drive accept` has ended since the process started.
     resumptions: u32,
     /// 0 means unlimited.
     bytes_per_second: u64,
@@ -202,7 +203,7 @@ impl Throttle {
         self.bounds.lock().is_suspended
     }
 
-    /// Waits until fewer than [`Self::width`] registers are being repaired, and takes a permit.
+    /// Waits until fewer than [`Self::width`] permits are held, and takes one.
     pub(crate) async fn turn(&self) -> RepairPermit {
         loop {
             let width = self.width();
@@ -243,8 +244,9 @@ impl Throttle {
         self.clock.monotonic_micros() < self.local_clients_until.load(Ordering::Relaxed)
     }
 
-    /// Records the current time if any request was served since the last call. Call it regularly,
-    /// because old requests would otherwise seem recent.
+    /// Counts this node as serving clients for the next [`CLIENTS_MICROS`], if any request was
+    /// served since the last call. Call it regularly, because old requests would otherwise seem
+    /// recent.
     pub(super) fn note_local_clients(&self) {
         if self.admission.take_has_served() {
             let until = self.clock.monotonic_micros() + CLIENTS_MICROS;

@@ -32,7 +32,8 @@ pub(super) enum HealClaim {
     /// The node has the first online drive that holds the entry, or an operator has requested the
     /// pass.
     Responsible,
-    /// The node's own drive lacks this shard, and the other drives may not know that it is missing.
+    /// The node's own drive lacks the shard with this index, and the other drives may not know that
+    /// the shard is missing.
     OwnShard(u8),
     /// The responsible node has healed nothing for this long.
     Stalled(Duration),
@@ -127,7 +128,7 @@ impl WorkItem<'_> {
         Ok(if has_reached_all { ItemOutcome::Partly } else { ItemOutcome::Later })
     }
 
-    /// Removes a tombstone that every drive of the set holds settled.
+    /// Removes a tombstone that is settled, or already purged, on every drive of the set.
     pub(super) async fn purge(&self) -> Result<ItemOutcome, StoreError> {
         let (drives, item) = (&self.set.drives, self.item);
         let query = self.query()?;

@@ -59,11 +59,12 @@ const SWEEP_AGE_FACTOR: u32 = 3;
 const STALL_TIME: Duration = Duration::from_secs(5);
 const STALL_RANK_MAX: usize = 3;
 
-/// The number of registers that are resolved or purged at once. Their requests share messages.
+/// The number of registers that are resolved or purged at once. Their requests to a node are
+/// batched.
 const SMALL_AT_ONCE: usize = 128;
 
-/// The most registers that a pass remembers having worked on. It skips those when the node's other
-/// drives list them too. Working on one twice does no harm.
+/// The most registers that a pass remembers having worked on. The pass skips these registers when
+/// the node's other drives list them too. Working on a register twice does no harm.
 const SEEN_MAX: usize = 65_536;
 
 /// The healer's backlogs, by slot.
@@ -183,8 +184,8 @@ struct SetPass<'a> {
     /// The items already processed in this pass. The operation is part of the key, so that a
     /// returned drive's stale record does not hide the current one.
     seen: HashSet<(RegisterKey, VersionId, OperationId)>,
-    /// The number of repair records that have to wait because drives are offline or healing is
-    /// paused. It is the count of the drive that has the most.
+    /// The highest number of repair records on any one drive that have to wait, for example because
+    /// drives are offline or healing is paused.
     waiting: u64,
     sum: &'a mut WorkerPass,
 }
@@ -217,8 +218,8 @@ impl Workers {
         all
     }
 
-    /// Starts the workers of a node with drives in every set, including sets that are added later.
-    /// They stop when the engine is dropped.
+    /// Starts the workers of `node` in every set, including sets that are added later. They stop
+    /// when the engine is dropped.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let workers = Arc::downgrade(self);
         self.sets.start_in_every_set(move |set| {
@@ -364,9 +365,9 @@ impl SetPass<'_> {
     }
 
     /// Removes from `page` the tombstones in open *windows*, the key ranges that are being moved
-    /// between pools (see `moves`). They are purged later, because the move needs them to find the
-    /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were
-    /// listed.
+    /// between pools (see `moves`). Those tombstones are purged later, because a partial copy on an
+    /// offline drive could otherwise bring a deleted object back (INV-MOVE-4). Call this after
+    /// listing the page, so that the windows are at least as recent as the page.
     async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
         let listed = page.len();
         match open_windows(&self.workers.buckets).await {

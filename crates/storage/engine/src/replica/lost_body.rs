@@ -18,7 +18,8 @@ use crate::set::{
     owed::ensure_event,
 };
 
-/// The stored copy of this version, if all drives together cannot restore its body.
+/// The stored copy of this version, if all drives together cannot restore its body. Always `None`
+/// unless the sender is a Holdfast server.
 #[dyn_async]
 pub(crate) async fn find_lost(
     replica: &Replica,
@@ -42,8 +43,8 @@ pub(crate) async fn find_lost(
 }
 
 /// Replaces the unrecoverable body of the stored copy with the body of `draft`. This is a revision,
-/// so the order and the lock stay. Fails with [`VERSION_EXISTS`] if the stored body is recoverable,
-/// or if the two bodies differ in size or ETag.
+/// so the order and the lock stay. Fails with [`VERSION_EXISTS`] if [`find_lost`] finds no such
+/// copy, or if the two bodies differ in size or ETag.
 #[dyn_async]
 pub(super) async fn restore_body(
     replica: &Replica,

@@ -3,7 +3,8 @@
 //!
 //! The values of each attribute have one total order, which compares the times of their changes
 //! first. Both sides therefore end with the same value, in whatever order requests arrive
-//! (INV-REPLICA-4).
+//! (INV-REPLICA-4). The functions below describe the special rules for compliance retentions, for
+//! values without a change time, and for MinIO.
 
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
@@ -65,8 +66,9 @@ pub(crate) fn merged(
 }
 
 /// Fills in the change times that MinIO left out. MinIO sends no time for an attribute that it
-/// never had, and its releases of 2023 send no time with any change. A sent value without a time
-/// wins over a stored change with a time only if the sent value sets tags or adds protection.
+/// never had, and its releases of 2023 send no time with any change. A value that is sent without a
+/// time replaces a stored change only if the value sets tags, extends the retention or turns on the
+/// legal hold.
 fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta) {
     let until = |retention: Option<Retention>| retention.map(|it| it.until_micros);
     let is_longer = until(sent.lock.retention) > until(stored.lock.retention);

@@ -6,9 +6,9 @@
 //! | of Holdfast's form | that ID | that ID |
 //! | foreign | a Holdfast ID, derived from the order that was sent | the derived ID |
 //!
-//! A *foreign* ID is a version ID that Holdfast did not generate. It is kept in the version's
-//! metadata. Clients see and name only that ID, so a request that names one searches the versions
-//! of its key.
+//! The *rank* is the value by which a version is sorted among those of its key. A *foreign* ID is a
+//! version ID that Holdfast did not generate. It is kept in the version's metadata. Clients see and
+//! name only that ID, so a request that names one searches the versions of its key.
 
 pub(crate) mod lost_body;
 pub(crate) mod merge;
@@ -258,8 +258,8 @@ fn check_replaces(
     }
 }
 
-/// The register of the version that a client calls `id`. If the key has no such version, this is
-/// `id` itself, whose register is empty.
+/// The register of the version that a client calls `id`. If the key has no such version, this
+/// returns `id` itself.
 pub(crate) async fn register_of(
     set: &Set,
     stamp: BucketStamp,

@@ -2,9 +2,9 @@
 //! first change that spoils those copies (INV-BACKUP-2). The wait is called a *hold*.
 //!
 //! Each set has its own [`BackupRecord`], so a write depends on no other set. `adminctl backup
-//! start` stores the record and then raises the set's epoch. A process sends an entry under an
-//! epoch only if it has read the record since it learned of that epoch, and drives refuse older
-//! epochs. No node or gateway can therefore miss a backup, even if it is paused or cut off. A
+//! start` stores the record and then raises the set's epoch. Drives then refuse older epochs. A
+//! process that learns of the new epoch reads the record before it sends a write that could spoil
+//! the copies. No node or gateway can therefore miss a backup, even if it is paused or cut off. A
 //! change is recorded before it is sent, so no restart forgets it.
 
 use std::{
@@ -62,7 +62,7 @@ pub(crate) struct BackupRecord {
     pub(crate) losses: usize,
     /// A fingerprint of the cluster's drives at the start.
     pub(crate) drives: u64,
-    /// The first reason not to accept the copies; empty if there is none.
+    /// The first reason why the copies are spoiled; empty if there is none.
     pub(crate) refusal: String,
 }
 
@@ -106,7 +106,8 @@ impl BackupRecord {
         (left <= 2 * HOLD_MAX).then_some(left)
     }
 
-    /// Whether writers have nothing to do for this backup any more.
+    /// Whether writers can ignore this backup: it has expired or is spoiled, and writes are not
+    /// held.
     fn is_over(&self, now_micros: u64) -> bool {
         let is_decided = now_micros >= self.until_micros || !self.refusal.is_empty();
         is_decided && self.hold_left(now_micros).is_none()
@@ -117,7 +118,8 @@ impl BackupRecord {
 pub(super) struct BackupGateState {
     /// Writes up to this set epoch need no check.
     open_through: AtomicU64,
-    /// Locked during a read, so that all waiting writers share it.
+    /// The record as last read. It is locked during a read, so that all waiting writers share the
+    /// result.
     last_read: tokio::sync::Mutex<Option<ReadRecord>>,
     /// Held while a change is recorded.
     recording: tokio::sync::Mutex<()>,

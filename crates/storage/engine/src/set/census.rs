@@ -60,7 +60,7 @@ impl Census {
     ///
     /// # Errors
     /// [`StoreError::BucketChanged`] and [`StoreError::SetChanged`], after which the caller
-    /// retries.
+    /// retries. Also fails if `key` cannot be routed to drives.
     pub(crate) async fn take(
         set: &Set,
         scope: BucketStamp,

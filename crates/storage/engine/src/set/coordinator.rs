@@ -215,10 +215,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         waits::waited(took, || self.late_drives());
     }
 
-    /// Whether a failed write found its bucket already deleted. That is the case if a drive refused
-    /// the first round for that reason, and at most n - W drives replied without knowing of the
-    /// deletion. That many drives can miss a completed deletion. Otherwise the write may have taken
-    /// effect before the deletion, as does a delete that empties the bucket.
+    /// Whether a failed write found its bucket already deleted. At least one drive must have
+    /// refused the first round because of the deletion. At most n - W drives may have replied
+    /// without knowing of the deletion, because only that many can miss a completed deletion. If
+    /// more did, the write may have taken effect first: for example, it may be the delete that
+    /// emptied the bucket.
     pub(super) async fn came_after_deletion(&mut self) -> bool {
         if !matches!(self.bucket.refused(), Some(StoreError::NoSuchBucket { .. })) {
             return false;
@@ -624,14 +625,14 @@ where
     M::Outcome: Send,
 {
     /// Settles the chosen entry, at once if all drives have replied. Otherwise a task waits for the
-    /// stragglers, for at most `settle_without` so that readers are not delayed. For drives that
-    /// reply later than that, the holders keep repair records.
+    /// stragglers, for at most `settle_without` so that readers are not delayed. The holders keep
+    /// repair records for the drives that have not replied by then.
     pub(crate) fn settle(self) {
         self.settle_written(None);
     }
 
-    /// As [`Self::settle`]. `written` is the writer's own entry, if it was written. Drives that
-    /// refused that entry because they had restarted get it through Install first.
+    /// As [`Self::settle`]. `written` is the writer's own entry, if it was written. If that entry
+    /// has a body, it is first installed on the drives that refused it because they had restarted.
     pub(crate) fn settle_written(mut self, written: Option<&Entry>) {
         self.feed_replies();
         let chosen = self.machine.settlement();
@@ -654,8 +655,9 @@ where
             self.note();
             return;
         }
-        // Waiting for stragglers must not keep the body in memory. Only the shards in flight to
-        // them remain, and the calls are cancelled if those exceed the node's limit.
+        // Waiting for stragglers must not keep the body in memory. Only the shards for stragglers
+        // and restarted drives remain. If those shards exceed the node's memory limit for
+        // stragglers, the calls are cancelled.
         let shard = self.staged.take().map_or(0, |staged| staged.inline_shard_bytes());
         let held = shard * usize::from(lacking.count());
         let Some(room) = self.set.bodies.admission.straggler(held) else {

@@ -20,7 +20,7 @@ use crate::drives::{SetDrives, describe, messages::Calls, reasons::FailureKinds}
 /// The limit on the wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
-/// The limit on the wait between ballots before it is doubled: about one round trip with its flush.
+/// The initial limit on the wait between ballots: about one round trip with its flush.
 const BACKOFF_MICROS: u64 = 2_000;
 
 /// The longest wait between ballots.
@@ -28,8 +28,8 @@ const BACKOFF_MICROS_MAX: u64 = 500_000;
 
 /// The state of the current ballot, and the constraints on the next one.
 pub(super) struct BallotState {
-    /// The set epoch of all commands under the current ballot. A promise under an older epoch must
-    /// not back an Accept under a newer one.
+    /// The set epoch of all commands under the current ballot. An Accept must not rely on a promise
+    /// that was made under an older epoch.
     pub(super) epoch: SetEpoch,
     /// Every ballot is picked above this time. A move between pools sets it to the ballot time of
     /// the entry that it copies.
@@ -112,8 +112,7 @@ pub(super) struct RoundState {
     /// Whether to stop waiting for drives with the status `DriveStatus::Stuck`. They then count as
     /// silent, but only if the other drives are enough for another attempt.
     pub(super) leaves_stuck: bool,
-    /// The drives that got the machine's first round after they had learned that the bucket is
-    /// deleted.
+    /// The drives that refused the machine's first round because the bucket is deleted.
     pub(super) after_deletion: HolderMask,
     /// The other drives that replied to the first round.
     pub(super) before_deletion: HolderMask,

@@ -81,7 +81,8 @@ enum MemberPhase {
 
 struct StartedBatch {
     first: Drawn,
-    /// A promise backs only the Accepts of its own set epoch.
+    /// The set epoch that all members use, because a promise is valid only for Accepts under the
+    /// same epoch.
     epoch: SetEpoch,
     _lock: OwnedMutexGuard<()>,
 }
@@ -118,9 +119,9 @@ impl BatchedWrite {
 
     /// Waits until a round may be sent, and turns a follower's Prepares into Reads.
     ///
-    /// Fails with the round's ballot if no promise backs the round. It also fails if a follower
-    /// tries to adopt any entry but its `own`, because the register may have changed since the
-    /// follower's Read.
+    /// Fails with the round's ballot if the round has Accepts and the drives have not promised the
+    /// leader's ballot. It also fails if a follower tries to adopt any entry but its `own`, because
+    /// the register may have changed since the follower's Read.
     pub(super) async fn admit(
         &self,
         commands: &mut [(u8, Command)],
@@ -241,7 +242,8 @@ impl BatchState {
         Some(self.phases.len() - 1)
     }
 
-    /// Changes a member's phase. Once all have read, they send one by one, lowest ballot first.
+    /// Changes a member's phase. Once no member is reading, the members send their Accepts one by
+    /// one, lowest ballot first.
     fn advance(&mut self, position: usize, phase: MemberPhase) {
         self.phases[position] = phase;
         if self.phases.iter().any(|it| matches!(it, MemberPhase::Reading | MemberPhase::Sending)) {

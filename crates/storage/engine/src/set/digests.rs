@@ -45,8 +45,8 @@ impl HeardPages {
         differing
     }
 
-    /// Whether all pages come from counting drives, leave out no corrupt range, and show the same
-    /// keys and end.
+    /// Whether every other page confirms the first one with a digest, and has the same end. All
+    /// pages must also come from counting drives, and leave out no corrupt range.
     pub(super) fn are_unanimous(&self) -> bool {
         let [(_, first), others @ ..] = &self.pages[..] else { return false };
         let is_same = |page: &ScanPage| {

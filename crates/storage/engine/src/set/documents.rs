@@ -2,7 +2,7 @@
 //! cluster level, which is stored as a single byte.
 //!
 //! A cluster that has never stored a level is at the first level. Because the level only rises, a
-//! cached value that is high enough needs no check.
+//! cached value that is high enough does not have to be read again.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;

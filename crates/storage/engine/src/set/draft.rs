@@ -47,7 +47,7 @@ pub(crate) struct Draft {
     pub(crate) creates_bucket: bool,
     /// Whether the write may override a retention in governance mode.
     pub(crate) bypass_governance: bool,
-    /// The order of a replica of the version `null`, for a conditional write.
+    /// Set for a replica of the `null` version: the order that a conditional write gives the entry.
     pub(crate) replica_order: Option<Box<Ballot>>,
 }
 
@@ -69,7 +69,8 @@ pub(crate) trait WriteClient: fmt::Debug + Send + Sync {
         key: &RegisterKey,
     ) -> Result<BucketStamp, StoreError>;
 
-    /// The note of the event that the write causes by this change to an object key, if any.
+    /// The note for the notification event that this change to the key causes, if there is such an
+    /// event.
     fn event_note(&self, _key: &[u8], _: ObjectChange) -> Option<StoredNote> {
         None
     }
@@ -112,7 +113,7 @@ impl WriteClient for FixedStamp {
 /// The properties of the original entry that its copy in another pool depends on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Original {
-    /// The copy's ballot is above this time, so that later writes rank above its order.
+    /// The copy's ballot is above this time, so that later writes rank above the copied version.
     pub(crate) ballot_time: HybridTime,
     /// The order of the original, which ranks the version among those of its key.
     pub(crate) order: Option<Ballot>,
@@ -201,7 +202,7 @@ pub(crate) enum DraftDecision<T> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScanResult {
     /// Keys in ascending order, each with its latest version that is not deleted. In a bucket in
-    /// phase `Deleting`, nothing is resolved and open tombstones are included.
+    /// phase `Deleting`, open entries, including tombstones, are returned unresolved.
     pub(crate) entries: Vec<(RegisterKey, Candidate)>,
     /// The `start` of the next page; `None` if the range is exhausted. A page can be empty without
     /// being the last one, if all its keys were deleted.

@@ -35,8 +35,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// The retry uses the newest set epoch, and a newer bucket epoch if the write's client allows
     /// that (INV-BUCKET-5). The same rules apply between the rounds of one attempt.
     pub(super) async fn retry_scope(&mut self, failure: Failure) -> Option<BucketStamp> {
-        // Skip this check for an overtaken write. It ended with a seal, which needs no space, so
-        // only the next attempt shows whether the set is full.
+        // Do not check the space for an overtaken write. It ended with a seal, which needs no
+        // space, so only the next attempt shows whether the set is full.
         let is_full = !matches!(failure, Failure::Overtaken) && self.lacks_space();
         if is_full || self.bucket.refused().is_some() {
             return None;

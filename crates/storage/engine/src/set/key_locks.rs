@@ -1,8 +1,8 @@
 //! [`KeyLocks`]: serializes the writers of one key within this process.
 //!
-//! Concurrent writers displace each other with higher ballots, and have to retry. A dozen of them
-//! can do so until all give up, or until the drives can no longer tell whose write took effect.
-//! With a lock for each key, only writers on different nodes compete.
+//! Concurrent writers displace each other with higher ballots, and have to retry. With a dozen
+//! writers, this can go on until all give up, or until the drives can no longer tell whose write
+//! took effect. With a lock for each key, only writers on different nodes compete.
 //!
 //! A lock exists only while a writer holds it or waits for it.
 

@@ -10,9 +10,10 @@ use crate::drives::SetDrives;
 /// The number of repair records in one request.
 const PAGE: u32 = 1000;
 
-/// Returns the slot of a drive other than `gone` that lacks a shard of some version. Versions that
-/// lack only the shard of `gone` are ignored, because all their other shards exist. This reads the
-/// repair records of all other drives once.
+/// Returns the slot of a drive that lacks a shard of some version, apart from the drive in slot
+/// `gone`, which is to be replaced. Versions that lack only the shard of `gone` are ignored,
+/// because all their other shards exist. The result comes from the repair records of the other
+/// drives.
 ///
 /// # Errors
 /// The slot of a drive that does not list its repair records.

@@ -114,7 +114,8 @@ impl SetMembership<'_> {
         Ok(self.change_beside(&change, Some(slot)).await?.0)
     }
 
-    /// Raises the set's epoch for a backup. No write under an earlier one can be chosen afterwards.
+    /// Raises the set's epoch for a backup. No write under an earlier epoch can be chosen
+    /// afterwards.
     pub(crate) async fn raise_backup_epoch(&self) -> Result<(), StoreError> {
         let renewed = |known: &SetLayout| {
             let next = known.renewed();
@@ -228,9 +229,9 @@ impl SetMembership<'_> {
         Ok(if stored.epoch > known.epoch { stored } else { known })
     }
 
-    /// Step 2: makes the drives adopt `next`. Enough of them must do so that no coordinator with an
-    /// older epoch can reach a quorum. Drives that are being rebuilt do not count towards that, and
-    /// neither does the drive in slot `beside`, for which the epoch is raised.
+    /// Step 2: makes the drives adopt `next`. Enough of them must do so to keep coordinators with
+    /// an older epoch from reaching a quorum. Drives that are being rebuilt do not count towards
+    /// this number, and neither does the drive in slot `beside`, for which the epoch is raised.
     async fn issue(&self, next: &SetLayout, beside: Option<usize>) -> Result<Issued, StoreError> {
         let drives = self.drives();
         assert_eq!(next.drives.len(), usize::from(drives.n()), "a set keeps its width");
@@ -322,8 +323,8 @@ impl Membership {
     /// replaced while other drives are still being rebuilt (INV-MEMBER-7).
     ///
     /// # Errors
-    /// [`StoreError::InvalidArgument`] if `gone` is not a member or another drive of the set is
-    /// being rebuilt, and other errors if the change cannot be decided or issued.
+    /// [`StoreError::InvalidArgument`] if `gone` is not a member, or if another drive's rebuild
+    /// prevents the replacement. Other errors if the change cannot be decided or issued.
     #[dyn_async]
     pub async fn assign_slot(
         &self,
@@ -362,8 +363,9 @@ impl Membership {
     /// drives of its set are online and intact.
     ///
     /// # Errors
-    /// [`StoreError::InvalidArgument`] if the drive is the set's only one, or another is being
-    /// rebuilt; [`StoreError::BelowQuorum`] with the drives that are not available.
+    /// [`StoreError::InvalidArgument`] if the drive is not a member, if it has the set's only copy
+    /// of the data, or if another drive's rebuild prevents the replacement;
+    /// [`StoreError::BelowQuorum`] if too few other drives are online and intact.
     #[dyn_async]
     pub async fn check_replaceable(
         &self,
@@ -432,7 +434,7 @@ impl Membership {
     /// repair records show. An amnesic drive is given up only then (INV-MEMBER-6).
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when a version may need the shards of another drive.
+    /// [`StoreError::BelowQuorum`] if the counting drives may have too few shards of some version.
     #[dyn_async]
     pub async fn check_restorable(&self, set: SetIndex) -> Result<(), StoreError> {
         let drives = &self.sets.at(set)?.drives;
@@ -457,10 +459,10 @@ impl Membership {
         Err(drives.below_quorum(need, need - 1, &[(slot, why.to_owned())]))
     }
 
-    /// Gives up permanently lost drives, when they are more than the set tolerates. All other
-    /// drives adopt a membership in which the slots of `dead` are to be rebuilt. New drives take
-    /// those slots as empty directories are found, and their rebuilds list the versions that have
-    /// too few shards left.
+    /// Gives up permanently lost drives, when the set has lost more drives than it tolerates. All
+    /// other drives adopt a membership in which the slots of `dead` are to be rebuilt. New drives
+    /// take those slots as empty directories are found, and their rebuilds list the versions that
+    /// have too few shards left.
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] if a drive in `dead` is not a member or is online, or
@@ -522,7 +524,8 @@ impl Membership {
     /// Steps 2 and 3 for a joining drive: issues the epoch again, and gives the drive its floor.
     ///
     /// # Errors
-    /// [`StoreError`] if too few other drives reply, or the joining drive does not.
+    /// [`StoreError`] if `drive` is not a member, the set has a newer epoch, too few other drives
+    /// reply, or the request to the joining drive fails.
     #[dyn_async]
     pub async fn admit_drive(&self, set: SetIndex, drive: DriveId) -> Result<(), StoreError> {
         let handle = self.sets.at(set)?;

@@ -107,9 +107,9 @@ use self::{
     write::Writing,
 };
 
-/// The generation in every ballot. It does not follow the layout's generation, because a drive's
-/// floor covers all its keys. If it did, and a floor reached a newer generation, a process that
-/// still had an older layout could never pick a ballot above that floor.
+/// The generation in every ballot. It is a constant, and not the layout's generation. Otherwise a
+/// drive's floor, which covers all its keys, could reach a newer generation. A process that still
+/// had an older layout could then not write any key to that drive.
 const BALLOT_GENERATION: u32 = 1;
 
 /// The most thin versions that one read waits for. Without a limit the read might never end: a node
@@ -296,7 +296,8 @@ impl Set {
     }
 
     /// Settles a register that has so many unsettled entries that the drives refuse to add another.
-    /// Their writers may have died before sending Settle, and a write cannot wait for the resolver.
+    /// The entries' writers may have died before sending Settle, and a write cannot wait for the
+    /// resolver.
     async fn settle_crowded(&self, scope: BucketStamp, route: &Route, version: VersionId) {
         let reach = ResolveMode::Sweep(OperationId::draw(self.drives.random.as_ref()));
         if let Err(error) = self.resolve(scope, route, Target::Version(version), reach).await {
@@ -396,7 +397,8 @@ impl Set {
     }
 
     /// As [`Self::update`], but `decide` gets the key's live versions, from the newest down to the
-    /// first that is older than `version`. With an `anchor`, see [`Subject::Behind`].
+    /// first that is older than `version`. [`Subject::Behind`] describes which versions `decide`
+    /// gets if there is an `anchor`.
     pub(crate) async fn update_among_versions<T: Send>(
         &self,
         scope: BucketStamp,
@@ -415,7 +417,7 @@ impl Set {
     }
 
     /// Returns one page of a keyspace in key order, from `start` up to, not including, `end`.
-    /// Deleted keys are left out, and entries have no part lists.
+    /// Deleted keys are left out, and entries may lack their part lists.
     ///
     /// Open entries are resolved, unless the bucket is in phase `Deleting`. Then they are returned
     /// as they are.
@@ -462,8 +464,8 @@ impl Set {
         Sealing { set: self, scope, key, version }.run().await
     }
 
-    /// Evaluates a key from the replies of all drives, so that its holders are known exactly. It
-    /// resolves nothing.
+    /// Evaluates a key from the replies of all reachable drives, not only a quorum, in order to
+    /// find its holders. It resolves nothing.
     pub(crate) async fn evaluate_on_all_drives(
         &self,
         scope: BucketStamp,
@@ -486,8 +488,8 @@ impl Set {
         query.judged(&self.drives).await
     }
 
-    /// Picks a ballot above `floor`. Within the clock skew limit, it is also above all earlier
-    /// ballots and floors of this process.
+    /// Picks a ballot above `floor`. It is also above all earlier ballots and floors of this
+    /// process, except those that were ahead of the clock by more than the skew limit.
     pub(crate) fn draw_above(&self, floor: HybridTime) -> Drawn {
         self.coordination.ballots.draw_above(BALLOT_GENERATION, floor)
     }

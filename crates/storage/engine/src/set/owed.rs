@@ -25,7 +25,8 @@ use crate::drives::read_query::ReadQuery;
 
 use super::{Set, coordinator::QuorumCoordinator};
 
-/// How many times an entry is read again to see its writer's Settle, which is sent within 100 ms.
+/// How many times an entry is read again to see its writer's Settle, before this process stores the
+/// event itself.
 const SETTLE_LOOKS: u32 = 10;
 
 /// Stores events durably.

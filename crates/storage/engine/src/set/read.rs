@@ -46,7 +46,8 @@ pub(crate) struct FoundValue {
 /// Which drives a read queries, and how long it waits for them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadThoroughness {
-    /// R drives, and others if one is late.
+    /// R drives, or k if recent objects needed that many inline shards. Others are queried if one
+    /// is late.
     Quick,
     /// All drives, with the full deadline of a call.
     Thorough,

@@ -33,8 +33,8 @@ pub(crate) const PINNED_PREFIX: &[u8] = b"set/";
 /// The document that records the registry's move out of this set.
 const RECORD: &str = "set/registry";
 
-/// How often a request reads the move's record while the window is *frozen*, which makes requests
-/// wait until the last changes are copied.
+/// How often a request reads the move's record while the window is *frozen*. During a freeze,
+/// requests wait until the last changes are copied.
 pub(crate) const FREEZE_POLL: Duration = Duration::from_millis(20);
 
 /// How long a window may stay frozen for its hand-over before a waiting request ends the freeze:

@@ -65,7 +65,8 @@ impl Resolving<'_> {
             }
             Err(failure) => {
                 let error = coordinator.explain(failure);
-                // A sweep that cannot adopt a corrupt head still repeats its Settle.
+                // If a head is known to be chosen, send its Settle again even though the adoption
+                // failed, for example because the head's shards are corrupt.
                 if coordinator.machine.settlement().is_some() {
                     coordinator.settle();
                 }

@@ -6,7 +6,8 @@
 //! name is read from that drive before it is evaluated (INV-LIST-3).
 //!
 //! A *gap* is a range that a drive cannot report, usually because of corruption. The drive counts
-//! as silent there. A *spare* is a drive that is queried only if others are late or fail.
+//! as silent there. A *spare* is a drive that is queried only if the first R drives are late, fail
+//! or do not cover every name.
 
 use std::{collections::BTreeSet, mem, vec};
 
@@ -63,7 +64,7 @@ pub(crate) struct ScanPosition {
 }
 
 impl ScanPosition {
-    /// Whether any version of `name` is before this position.
+    /// Whether this position is past the start of the versions of `name`.
     fn is_behind_start_of(&self, name: &Bytes) -> bool {
         *name < self.name || (*name == self.name && !self.version.is_null())
     }
@@ -243,7 +244,8 @@ impl Scanning<'_> {
     /// queries one spare for each missing page and no more, because a page costs a drive up to a
     /// thousand keys.
     ///
-    /// With `digests`, only the first drive and the spares send their keys.
+    /// With `digests`, the first drive and the spares send their keys. The others send digests, and
+    /// are queried for their keys only if the digests differ.
     async fn pages(&self, skip_deleted: bool, digests: bool) -> Result<HeardPages, StoreError> {
         assert!(self.range.limit > 0, "a scan's limit is at least 1");
         let drives = &self.set.drives;
@@ -419,7 +421,7 @@ fn shows_skipped_name(pages: &[(usize, ScanPage)]) -> bool {
     skipping.any(|(_, page)| pages[0].1.keys.iter().any(|key| has_skipped(page, &key.name)))
 }
 
-/// The first position that not every page covers. A truncated page ends at the position that it
+/// The first position that some page does not cover. A truncated page ends at the position that it
 /// names, or else after its last key.
 fn common_end(pages: &[(usize, ScanPage)]) -> Option<ScanPosition> {
     let end = |(_, page): &(usize, ScanPage)| match &page.next {
@@ -450,8 +452,8 @@ fn name_after(name: &[u8]) -> Bytes {
     next.into()
 }
 
-/// The lowest number of counting drives that cover any one name. That number falls only where a gap
-/// begins, so only those names are checked.
+/// The number of counting drives that cover the least covered name. That number falls only where a
+/// gap begins, so only the first name of each gap is checked.
 fn fewest(pages: &[(usize, ScanPage)]) -> usize {
     let counting = || pages.iter().map(|(_, page)| page).filter(|page| page.counts);
     let gaps = || pages.iter().flat_map(|(_, page)| &page.gaps);

@@ -23,8 +23,9 @@ use crate::{
 use super::{Set, actor::SetActor, owed::RecorderSlot};
 
 /// When an operator accepts a loss of data, the set's epoch rises to the next multiple of this. The
-/// new epoch exceeds all epochs that the drives have forgotten. The epoch divided by this number
-/// also counts the set's losses, and every node knows the epoch from the layout.
+/// jump is large, so that the new epoch exceeds any epoch that the drives may have forgotten. The
+/// epoch divided by this number also counts the set's losses, and every node knows the epoch from
+/// the layout.
 ///
 /// A separate count of losses in the membership would not be safe below cluster level 5. The
 /// previous release rejects a membership with an unknown field, and a cluster that needs `adminctl
@@ -52,7 +53,7 @@ pub(crate) struct RegistryHome {
 
 impl RegistryHome {
     /// Assumes that the registry is in `set` and has never moved. If the registry has moved, the
-    /// drives of `set` refuse the stamp that results.
+    /// drives of `set` refuse requests that carry this record's stamp.
     pub(super) fn assumed(set: SetIndex) -> Self {
         Self { record_at: set, epoch: 0, ownership: Ownership::uniform(set.0.into()) }
     }

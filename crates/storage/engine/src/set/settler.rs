@@ -1,7 +1,7 @@
 //! Sends Settle for chosen operations, which the set's actor collects into batches.
 //!
 //! If a Settle does not arrive, the drives keep the entry unsettled, and their node resolves it
-//! after `resolve_after`. That resolution is the only cost.
+//! after `resolve_after`. A lost Settle therefore loses no data.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,7 +33,7 @@ pub(crate) struct Chosen {
 ///
 /// If drives refuse a bucket's Settles because the bucket has a newer stamp, those Settles are sent
 /// once more with that stamp. Without this, the writes just before each step of a move would stay
-/// unsettled until the resolver ran, and the space that they free would stay in use as long.
+/// unsettled until the resolver ran, and the space that they free would stay in use until then.
 pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
     assert!(notes.len() <= BATCH_NOTES_MAX, "all notes fit in one message");
     let newer = send(drives, &notes).await;

@@ -64,7 +64,7 @@ impl SetSpace {
         Self(serving.collect())
     }
 
-    /// Queries all drives, and fails unless `need` of them reply.
+    /// Queries the online drives, and fails unless `need` of them report that they are serving.
     pub(crate) async fn measure(set: &Set, need: u8) -> Result<Self, StoreError> {
         let space = Self::of_slots(set, (0..set.drives.n().into()).collect()).await;
         let have = space.0.len() as u8;

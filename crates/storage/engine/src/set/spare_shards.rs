@@ -1,8 +1,8 @@
 //! Sends a chosen write's shards to restarted drives that refused its ballot
 //! (`docs/internals/protocol.md`).
 //!
-//! The healer would restore these shards only a second later, and needs as many other shards as the
-//! body has data shards. If a node stops in that second, too few may be left, and the object is
+//! Otherwise these shards would be missing for about a second, until the healer restores them from
+//! the other shards. If a node stops in that second, too few shards may be left, and the object is
 //! unreadable until the node is back.
 
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Documents through which nodes share work: protobuf messages whose names have a common prefix. A
-//! node uses conditional writes to take a task and to finish it. Pool moves and rebuilds use them.
+//! node uses conditional writes to take a task and to finish it. Pool moves and rebuilds use these
+//! documents.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;

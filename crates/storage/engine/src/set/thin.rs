@@ -3,8 +3,8 @@
 //! The offline drives may hold the version too. In that case the version may have been
 //! acknowledged, so reads must return it. But if those drives do not hold it, the failure of one
 //! holder would destroy a version that a client has seen. An adoption cannot add a shard, because
-//! every online drive already has its own. So the reader does what the writer would have done, and
-//! encodes the body for the online drives (INV-QUORUM-3).
+//! every online drive already has its own. The reader therefore encodes the body again with fewer
+//! data shards, as the writer would have done (INV-QUORUM-3).
 
 use std::{sync::Arc, time::Duration};
 

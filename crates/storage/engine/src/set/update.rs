@@ -171,8 +171,9 @@ impl Updating<'_, IndexedDecider<'_>> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// As [`Self::as_one_operation`]. Like a read, the operation is retried while another writer's
-    /// entry cannot be adopted, because that writer is about to finish or replace it.
+    /// As [`Self::as_one_operation`]. The operation is retried for a few seconds if another
+    /// writer's entry cannot be adopted, because that writer is probably about to finish or replace
+    /// the entry.
     async fn until_resolved(
         &mut self,
         route: &Route,
@@ -365,8 +366,9 @@ impl<'a> Drafts<'a> {
     }
 
     /// Returns the most recent draft for a retry, as a new operation if it `needs_reshaping`.
-    /// Returns `None` if there is no draft, if the new shape cannot be stored, or if another
-    /// register names the operation (INV-UPLOAD-2).
+    /// Returns `None` if there is no draft, if the new shape cannot be stored, or if the draft
+    /// needs reshaping but has a guard. A guarded draft must keep its operation ID, because another
+    /// register names that ID (INV-UPLOAD-2).
     async fn reshaped(&mut self, needs_reshaping: bool) -> Option<Arc<Staged>> {
         let staged = self.staged.clone()?;
         if !needs_reshaping {

@@ -36,9 +36,9 @@ pub(super) enum Trigger {
 /// What a check did.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
-    /// No drive that replied lacks anything.
+    /// No counting drive that replied lacks the entry or its shard.
     Intact,
-    /// The drives that lacked something have it now.
+    /// The drives that lacked the entry or its shard have been repaired.
     Healed,
     /// The entry had been deleted, and is now deleted on its holders too.
     Removed,
@@ -79,6 +79,7 @@ pub(super) struct RegisterCheck<'a> {
 
 impl RegisterCheck<'_> {
     /// Returns `None` if there is nothing to check, as after an overwrite or in a deleted bucket.
+    /// After [`Trigger::Read`], it also returns `None` if no recorded holder lacks its shard.
     pub(super) async fn run(
         &self,
         key: &RegisterKey,
@@ -153,7 +154,7 @@ impl RegisterCheck<'_> {
         let throttle = Some(self.throttle);
         let whole = if entry.kind == EntryKind::Tombstone {
             // Drives that have purged the tombstone must stay recorded as holders, because the
-            // purger requires every drive to be one.
+            // purger removes a tombstone only if every drive is recorded as its holder.
             whole.union(copies.blank().intersection(copies.named))
         } else {
             whole
@@ -185,8 +186,9 @@ impl RegisterCheck<'_> {
         if is_lost { Outcome::Unrecoverable } else { Outcome::Degraded(why) }
     }
 
-    /// Deletes a purged entry on its remaining holders. The tombstone is directly above the entry's
-    /// ballot, so that it cannot hide a later write (INV-PURGE-3).
+    /// Deletes an entry again on the drives that still hold it after its tombstone was purged. This
+    /// writes a new tombstone with a ballot directly above the entry's, so that the new tombstone
+    /// cannot hide a later write (INV-PURGE-3).
     ///
     /// Returns false if an operator has to decide: the version is already quarantined, or its
     /// drives refuse the tombstone because the version has an object lock.

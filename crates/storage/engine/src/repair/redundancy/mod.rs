@@ -96,9 +96,10 @@ impl Comparisons {
         });
     }
 
-    /// While suspended, this node starts no passes or read repairs, and its resolver seals no lost
-    /// writes. `adminctl drive accept` needs this, because that work would remove differences
-    /// between the drives before the command has reported them.
+    /// While suspended, this node starts no comparisons or read repairs, and its resolver (see
+    /// `repair::workers`) leaves unsettled writes alone. `adminctl drive accept` needs this,
+    /// because all three would remove differences between the drives before the command has
+    /// reported them.
     pub fn set_suspended(&self, is_suspended: bool) {
         self.throttle.suspend(is_suspended);
     }
@@ -113,10 +114,11 @@ impl Comparisons {
         self.throttle.is_suspended()
     }
 
-    /// Requests a pass in every set. A pass that is in progress finishes first.
+    /// Requests a pass in every active set, unless the request duplicates one that has just started
+    /// a pass. A pass that is in progress finishes first.
     ///
     /// # Errors
-    /// When a set has no write quorum. The other sets are still compared.
+    /// When a set's comparison record cannot be written. The other sets are still compared.
     #[dyn_async]
     pub async fn request_all(&self) -> Result<(), StoreError> {
         let node = &self.sets.local_name();
@@ -135,7 +137,7 @@ impl Comparisons {
     /// Requests a pass in a set whose drives were restored from copies of different ages.
     ///
     /// # Errors
-    /// When the set has no write quorum.
+    /// When the set does not exist, or its comparison record cannot be written.
     #[dyn_async]
     pub(crate) async fn request_after_restore(&self, set: SetIndex) -> Result<(), StoreError> {
         let set = self.sets.at(set)?;
@@ -154,7 +156,8 @@ impl Comparisons {
     /// Heals one version or delete marker now. Returns the reason if online drives still lack it.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchBucket`], [`StoreError::BelowQuorum`].
+    /// Fails if the bucket or the version cannot be read, for example with
+    /// [`StoreError::NoSuchBucket`] or [`StoreError::BelowQuorum`].
     #[dyn_async]
     pub async fn heal_version(
         &self,

@@ -154,8 +154,9 @@ impl ComparisonPass<'_> {
         Ok(())
     }
 
-    /// The number of spare shards, assuming that all shards on the `suspects` are corrupt. It is
-    /// never negative, because that would claim that an entry is known to be unreadable.
+    /// The number of spare shards (those beyond the number needed to read), assuming that all
+    /// shards in the slots `suspects` are corrupt. The result is at least 0, because a negative
+    /// number would claim that an entry is known to be unreadable.
     fn spare_without(&self, suspects: HolderMask) -> i32 {
         self.set.quorum().parity().saturating_sub(suspects.count()).into()
     }
@@ -180,7 +181,7 @@ impl ComparisonPass<'_> {
     }
 
     /// Returns true if the indexes alone show that the register needs no check, and then records
-    /// its spare shards.
+    /// its spare shards if its head is settled.
     fn count_if_intact(&self, comparison: &IndexMerge, compared: &ComparedRegister) -> bool {
         // A write that is not settled yet is left to the resolver (see `repair::workers`).
         let Some(head) = compared.head().filter(|head| head.settled) else { return true };

@@ -47,8 +47,9 @@ impl RepairJob for ReadRepair {
     }
 }
 
-/// Checks one register. A drive that has lost one entry has probably lost more, so a comparison of
-/// the whole set is requested as well.
+/// Checks one register. A drive that has lost one entry has probably lost more, so a loss also
+/// leads to a comparison of the whole set. A running comparison is enough if it has yet to reach
+/// this register.
 async fn repair(
     comparisons: &Comparisons,
     set: &Set,

@@ -32,24 +32,24 @@ const WEEK_SECONDS: u64 = 7 * 86_400;
 /// does not run into the restarts of an upgrade.
 const FIRST_AFTER_SECONDS: u64 = 3_600;
 
-/// A pass that left something to do is repeated after this many times its duration.
+/// If a pass needs repeating, the next one waits this many times the duration of that pass.
 const REPEAT_FACTOR: u64 = 10;
 
 const REPEAT_SECONDS_MIN: u64 = 60;
 
-/// After a drive returns, a pass waits until none has returned for this long. A rolling restart
-/// thus causes only one pass.
+/// A drive's return causes a pass only after no drive has returned for this long. Restarts in quick
+/// succession thus cause only one pass.
 const AFTER_RETURN_SECONDS: u64 = 60;
 
 /// A request this soon after the start of a pass may be a duplicate, because one `heal start`
 /// command is assumed to reach all nodes within this time.
 const DUPLICATE_SECONDS: u64 = 30;
 
-/// How often a node reads the record.
+/// How often a node reads the set's [`ComparisonRecord`].
 const POLL_EVERY: Duration = Duration::from_secs(10);
 
-/// A node waits this long for each node ahead of it before it takes over. An owner saves several
-/// times within this time.
+/// A node waits this long for each node ahead of it before it takes over. A working owner stores
+/// its progress several times within this period.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(30);
 
 /// The schedule of one set on one node.

@@ -1,4 +1,4 @@
-//! [`Unhealed`]: the versions that drives have missed since the last comparison. Their holders
+//! [`Unhealed`]: the versions that online drives lack, and that wait for healing. Their holders
 //! keep repair records for them, which name the missing shards.
 
 use std::{collections::HashSet, time::Duration};
@@ -31,7 +31,8 @@ pub(crate) struct Unhealed {
 }
 
 impl Unhealed {
-    /// Reads the records of the drives whose `facts` show some. `None` if a drive did not reply.
+    /// Reads the repair records of the drives that have any, according to `facts`. `None` if a
+    /// drive did not reply.
     pub(super) async fn find(set: &Set, facts: &DriveResults) -> Option<Self> {
         let members = set.drives.members.now();
         let mut online = HolderMask::default();
@@ -75,8 +76,8 @@ impl Unhealed {
             if slots.intersection(online) == online {
                 continue;
             }
-            // The most shards that the version can need. That is fewer than it has holders, because
-            // an acknowledged version has a spare shard (INV-QUORUM-2).
+            // An upper limit on the shards needed to read the version. The limit is below the
+            // number of holders, because an acknowledged version has a spare shard (INV-QUORUM-2).
             let most = set.quorum().data().min(slots.count().saturating_sub(1));
             reads.push(async move {
                 let need = if is_estimate {

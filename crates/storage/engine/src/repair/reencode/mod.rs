@@ -2,8 +2,9 @@
 //! (`docs/internals/protocol.md`, "Re-encoding").
 //!
 //! Each drive keeps a count of these *narrow* versions, so a node that has nothing to re-encode
-//! only has to read the counts of its own drives. A key is re-encoded by the node that has its
-//! first shard. In a *round*, a node goes over its share of a set's narrow versions once.
+//! only has to read the counts of its own drives. In a *round*, a node goes over its share of a
+//! set's narrow versions once. A version is in the share of the node that has the drive for its
+//! first shard.
 //!
 //! | module | holds |
 //! |---|---|
@@ -50,17 +51,18 @@ const PAGE: u32 = 128;
 /// Versions that a node works on at once: few enough that clients hardly notice.
 const VERSIONS_AT_ONCE: usize = 16;
 
-/// How many of those may have large bodies, each of which takes several stripes of memory.
+/// The number of large bodies that a node re-encodes at once. Each takes several stripes of memory.
 const LARGE_BODIES_AT_ONCE: usize = 4;
 
-/// A round starts only after all drives have been online for this many runs of [`ReencodeJob`]. A
-/// rolling restart stops its next node sooner than that, so it triggers no round.
+/// A round starts only after all drives have been online for this many runs of [`ReencodeJob`].
+/// This keeps rounds from starting between the steps of a quick rolling restart.
 const HEALTHY_PASSES_MIN: u32 = 3;
 
 /// The pause after a round that achieved nothing doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
-/// Such a pause is also at least this many times as long as the round.
+/// From the second such round in a row, the pause is at least this many times as long as the round,
+/// even if that exceeds [`BACKOFF_MAX`].
 const BACKOFF_ROUND_FACTOR: u32 = 10;
 
 const WORKER: &str = "re-encoding";

@@ -16,7 +16,7 @@ use super::{
     version::{NarrowVersion, check_space},
 };
 
-/// The healer uses one of these for each page of repair records.
+/// Re-encodes versions for the healer, which creates an instance for each page of repair records.
 pub(in crate::repair) struct ReencodeShortcut<'a> {
     reencoder: &'a Reencoder,
     set: &'a Set,

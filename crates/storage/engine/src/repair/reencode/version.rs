@@ -136,8 +136,8 @@ impl NarrowVersion<'_> {
     async fn replace_parts(self, query: &ReadQuery, found: FoundValue) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
         let uploads = &self.reencoder.uploads;
-        // An interrupted completion recognizes its object by the operation ID, which is about to
-        // change. Finish such completions first.
+        // An interrupted completion of a multipart upload recognizes its object by the operation
+        // ID, which is about to change. Finish such completions first.
         let earlier = uploads_with_parts(set, query.scope, &key.name).await?;
         for at in &earlier {
             uploads.settled(at).await?;
@@ -162,8 +162,8 @@ impl NarrowVersion<'_> {
     }
 
     /// Stages some parts, commits them, and frees their registers. To *stage* a part is to store
-    /// its new encoding as a part of an upload that has no register. After a crash at any point the
-    /// version is intact, and `multipart::cleanup` frees the registers.
+    /// its new encoding in a part register, under an upload ID for which no upload exists. After a
+    /// crash at any point the version is intact, and `multipart::cleanup` frees the registers.
     async fn replace_batch(self, query: &ReadQuery, old: &Candidate) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
         let sets = &self.reencoder.uploads.sets;
@@ -234,8 +234,9 @@ impl NarrowVersion<'_> {
         Err(lost_a_drive())
     }
 
-    /// A draft for the register `to`, with `range` of the body as its data. Shards that are
-    /// streamed are on every drive, and were read back (INV-ENCODE-1).
+    /// A draft for the register `to`, with `range` of the body as its data. If the shards are too
+    /// large to be inline, they are uploaded to every drive and verified by reading them back
+    /// (INV-ENCODE-1).
     async fn encode(
         self,
         query: &ReadQuery,
@@ -274,8 +275,8 @@ impl NarrowVersion<'_> {
         Ok((draft, received.permit))
     }
 
-    /// Gives the version the bytes of `draft`, unless it was written or sealed since `old` was
-    /// read (INV-ENCODE-1, INV-ENCODE-2).
+    /// Gives the version the bytes of `draft`, unless its register was written or sealed since
+    /// `old` was read (INV-ENCODE-1, INV-ENCODE-2).
     async fn commit(self, old: &Entry, draft: Draft) -> Result<bool, StoreError> {
         self.pin(old).await?;
         if self.reencoder.is_backing_up().await? {

@@ -77,7 +77,7 @@ impl SetActor {
     }
 }
 
-/// A delete that replies to its own request.
+/// A delete for the next batch. The future itself sends the result to the waiting request.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct QueueDelete(BoxFuture<'static, ()>);

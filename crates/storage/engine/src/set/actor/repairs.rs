@@ -18,7 +18,7 @@ use super::SetActor;
 /// One pass in this many is a *sweep*, which also takes the work that other nodes have left undone.
 const PASSES_PER_SWEEP: u64 = 4;
 
-/// The longest wait after passes that achieved nothing.
+/// The longest wait between the passes of a job that [backs off](RepairJob::backs_off).
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Recurring work on one set.
@@ -27,7 +27,8 @@ pub(crate) trait RepairJob: Send + 'static {
     /// The worker in `adminctl status workers` that this job is a part of. It never changes.
     fn name(&self) -> &'static str;
 
-    /// Runs one pass. A job that works only in some passes repeats its last result in the others.
+    /// Runs one pass. If a job skips its work in a pass, it should return its previous result
+    /// again.
     async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError>;
 
     /// Returns the reason if the job has work left and its last pass made no progress on it.
