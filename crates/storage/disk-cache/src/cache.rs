@@ -25,7 +25,7 @@ use crate::{
     upkeep::CacheUpkeep,
 };
 
-/// Each thread has one stripe in flight, and this many keep an NVMe drive busy.
+/// Each reader thread reads one stripe at a time. This many threads keep an NVMe drive busy.
 const READER_THREADS: usize = 16;
 const WRITER_THREADS: usize = 8;
 
@@ -40,7 +40,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const SLOW_READ_MICROS: u64 = 100_000;
 const SLOW_BYTES_PER_MICRO: u64 = 10;
 
-/// After this many slow reads in a row, the network is assumed to be faster.
+/// After this many slow reads in a row, reads from the disk pause, because the network is assumed
+/// to be faster.
 const SLOW_READS_MAX: u32 = 8;
 
 /// A cache of verified data blocks in a local directory.
@@ -67,7 +68,7 @@ struct CacheReaders {
 impl DiskCache {
     /// Returns at once, and opens the directory in the background, with retries. Calls of
     /// [`Self::fill`] store nothing while at least `queue_bytes_max` bytes wait to be written.
-    /// Eviction waits for [`Self::resume_eviction`].
+    /// Nothing is evicted until [`Self::resume_eviction`] is called or ten minutes have passed.
     ///
     /// # Errors
     /// If the system refuses a thread.
@@ -132,8 +133,9 @@ impl DiskCache {
         self.state.lock().stats.miss_bytes += blocks.stored_bytes();
     }
 
-    /// Notes that a client has taken `range` of a body, from whatever source. That delays the
-    /// expiry of cached data, and allows uncached data to evict other files when it is read again.
+    /// Notes that a client has taken `range` of a body, from whatever source. If the data is
+    /// cached, this delays its expiry. Otherwise a second read of the data may evict other files in
+    /// order to cache it.
     pub fn record_read(&self, operation: OperationId, geometry: Geometry, range: &Range<u64>) {
         let mut offset = range.start;
         while offset < range.end {
@@ -200,7 +202,7 @@ impl CacheReaders {
         None
     }
 
-    /// Counts a read, and returns whether it completes a series of slow ones.
+    /// Counts a read, and returns whether the last [`SLOW_READS_MAX`] reads were all slow.
     fn is_too_slow(&self, took_micros: u64, blocks: &StripeBlocks) -> bool {
         let is_slow = took_micros > SLOW_READ_MICROS + blocks.stored_bytes() / SLOW_BYTES_PER_MICRO;
         let mut count = self.slow_in_a_row.lock();

@@ -5,7 +5,7 @@
 //! DIR/holdfast-cache/3f/3f0123456789abcd.blocks    its mtime is the time of its last read
 //! ```
 //!
-//! Only regular files with exactly such a path are counted and deleted.
+//! Only regular files with exactly such a `.blocks` path are counted and deleted.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -59,7 +59,7 @@ impl CacheDirectory {
         matches!((locked, found), (Ok(locked), Ok(found)) if locked == found)
     }
 
-    /// By how much the cache may grow, which is negative if it must shrink.
+    /// The number of bytes by which the cache may grow. It is negative if the cache must shrink.
     pub(crate) fn spare_bytes(&self) -> io::Result<i64> {
         let space = rustix::fs::fstatvfs(&self.lock)?;
         let reserved = space.f_blocks / 100 * FREE_PERCENT_MIN;

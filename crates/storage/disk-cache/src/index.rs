@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::layout::CacheFileId;
 
-/// The number of files is limited to the cache's size divided by this, which limits the cache's
-/// memory however small the objects are. A file costs about 160 bytes here and in `uncached_reads`
-/// together.
+/// The limit on the number of files is the cache's size divided by this, but at least
+/// [`FILES_MIN`]. That limits the cache's memory use however small the objects are. A file takes
+/// about 160 bytes of memory, in this index and `uncached_reads` together.
 const BYTES_PER_FILE: u64 = 2 << 20;
 
 /// Even a small cache can keep this many files.
@@ -27,7 +27,8 @@ pub(crate) struct IndexedFile {
     pub(crate) read_at_micros: u64,
 }
 
-/// The files of a pin, which need not exist yet, with their full sizes.
+/// The files of a pin, each with its *full size*: its size once it has all its blocks. The files
+/// need not exist yet.
 pub(crate) type PinnedFiles = BTreeMap<CacheFileId, u64>;
 
 #[derive(Default)]

@@ -65,7 +65,7 @@ impl CacheFile {
     }
 }
 
-/// An object's own data, or one of its parts. It is not empty.
+/// The data of a single-part object, or of one part of a multipart object. It is not empty.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct CachedBody {
     /// The operation that wrote it.
@@ -104,11 +104,11 @@ pub struct StripeBlocks {
     pub geometry: Geometry,
     /// The stripe's number.
     pub stripe: u64,
-    /// The data shards, of which there is at least one.
+    /// The indexes of the blocks' data shards. The range is not empty.
     pub blocks: Range<u8>,
 }
 
-/// Why slots have no valid blocks.
+/// Why a slot has no valid block.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum SlotFault {
     Empty,
@@ -139,7 +139,7 @@ impl StripeBlocks {
         self.slot_bytes() * self.blocks.len() as u64
     }
 
-    /// Aligned zeros for all slots.
+    /// A zeroed, aligned buffer for the slots of these blocks.
     pub(crate) fn buffer(&self) -> BytesMut {
         let length = self.stored_bytes() as usize;
         let mut all = BytesMut::zeroed(length + ALIGN_BYTES);
@@ -195,7 +195,8 @@ fn slot_bytes(geometry: &Geometry, stripe: u64) -> u64 {
     (geometry.payload_len(stripe) as usize + CHECKSUM_BYTES).next_multiple_of(ALIGN_BYTES) as u64
 }
 
-/// Only a body's last stripe has smaller slots than its first.
+/// The offset of a block's slot in its file. All stripes before the body's last have slots of the
+/// same size.
 fn slot_offset(geometry: &Geometry, stripe: u64, block: u64) -> u64 {
     let earlier = stripe % stripes_per_file(geometry) * u64::from(geometry.data_shards);
     earlier * slot_bytes(geometry, 0) + block * slot_bytes(geometry, stripe)

@@ -38,14 +38,15 @@ const STALL_MICROS: u64 = 30 * SECOND_MICROS;
 /// After a start, eviction and expiry wait at most this long for the pins to be known.
 const PINS_WAIT_MICROS: u64 = 600 * SECOND_MICROS;
 
-/// The time of a file's last read is stored at most once in this time.
+/// The time of a file's last read is written to the disk at most once in each interval of this
+/// length.
 const TOUCH_MICROS: u64 = 60 * SECOND_MICROS;
 
 /// Times of reads are not stored while this many changes are queued.
 const QUEUED_CHANGES_MAX: usize = 1 << 16;
 
-/// A cache counts as full if it is within this many bytes of its limit, because one eviction can
-/// free that much. The margin is an eighth of the limit if that is more.
+/// A cache counts as full if its unused space is at most this many bytes or an eighth of its limit,
+/// whichever is more. The margin is needed because an eviction frees a whole file.
 const FULL_WITHIN_BYTES: u64 = 64 << 20;
 
 /// The settings of a disk cache.
@@ -141,7 +142,7 @@ pub(crate) struct DiskCacheState {
     pub(crate) stats: DiskCacheStats,
     /// Why the last round of upkeep failed.
     pub(crate) upkeep_error: Option<String>,
-    /// The last fault and its time. These and the following times are monotonic.
+    /// The last fault and its time. This time and those in the following fields are monotonic.
     fault: Option<(String, u64)>,
     pub(crate) upkeep_moved_at: u64,
     queue_moved_at: u64,

@@ -42,7 +42,8 @@ impl UncachedReads {
         }
     }
 
-    /// Whether a request for `bytes` of the file goes beyond one pass over it.
+    /// Whether a request for `bytes` of the file brings the total that was read above the file's
+    /// length plus the allowance ([`REPEATED_BYTES_MIN`]).
     pub(crate) fn is_repeated(&self, file: &CacheFile, bytes: u64) -> bool {
         let read = u64::from(self.read_bytes.get(&file.id).copied().unwrap_or(0));
         let length = file.body.end - file.body.start;

@@ -23,20 +23,21 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// The pause while more files are to be deleted.
 const BATCH_PAUSE: Duration = Duration::from_millis(10);
 
-/// Deletions are queued only while the queue has fewer changes than this, so that they do not hold
-/// up fills.
+/// This thread queues deletions only while the queue has fewer changes than this, so that they do
+/// not hold up fills.
 const BATCH_CHANGES: usize = 256;
 
 /// A round checks the lengths of this many pinned files.
 const CHECKED_FILES: usize = 256;
 
-/// A file that is dated more than this far in the future was written under a wrong clock. It is
-/// deleted, because it would not expire in time.
+/// A file that is dated more than this far in the future was written under a wrong clock. The scan
+/// treats it as expired, because it would otherwise stay for too long.
 const CLOCK_SKEW_MICROS_MAX: u64 = 3_600_000_000;
 
 #[derive(Default)]
 pub(crate) struct CacheUpkeep {
-    /// A directory that disappears later is not created again, because its disk may be unmounted.
+    /// Whether the configured directory was ever opened. If so, it is not created again when it
+    /// disappears, because its disk may be unmounted.
     was_open: bool,
     /// The next subdirectory to scan.
     next_prefix: u16,

@@ -2,9 +2,9 @@
 //!
 //! A *pin* is a named group of files that are safe from eviction and expiry.
 //!
-//! [`DiskCache::verify`] and [`DiskCache::store`] wait for the disk and report its errors, so
-//! nothing is dropped. They run on the writer threads, so the reader threads stay free for clients,
-//! and each call runs after the writes that are already queued for its file.
+//! [`DiskCache::verify`] and [`DiskCache::store`] wait for the disk, and are not dropped when the
+//! write queue is full. They run on the writer threads, so the reader threads stay free for
+//! clients. Each call runs after the writes that are already queued for its file.
 
 use std::time::Duration;
 
@@ -30,8 +30,8 @@ impl DiskCache {
     /// from eviction and expiry.
     ///
     /// # Errors
-    /// If they do not fit beside the other pins. The pin then keeps only those of them that it had
-    /// before.
+    /// If the files do not fit beside the other pins. The pin then keeps only the files that are in
+    /// both its old and its new content.
     pub fn pin(&self, name: &str, bodies: &[CachedBody]) -> Result<(), String> {
         let files = files_of(bodies);
         // Pins are only in memory. Pinned files are marked as recently read, which protects them if
@@ -80,7 +80,7 @@ impl DiskCache {
     /// scanned again. After a scan, [`Self::has_body`] may return `true` for an incomplete body.
     ///
     /// # Errors
-    /// If the directory cannot be used.
+    /// If the directory cannot be used, or the disk does not respond.
     pub async fn wait_until_open(&self) -> Result<u64, String> {
         loop {
             {
@@ -104,7 +104,8 @@ impl DiskCache {
     /// Reads blocks from the disk, and returns whether they are intact.
     ///
     /// # Errors
-    /// If the disk does not respond.
+    /// If the directory cannot be used, or the disk does not respond. A failed read gives
+    /// `Ok(false)`.
     pub async fn verify(&self, blocks: &StripeBlocks) -> Result<bool, String> {
         let id = blocks.file().id;
         let (reply, replied) = oneshot::channel();
@@ -122,7 +123,7 @@ impl DiskCache {
     /// Writes verified payloads, and evicts unpinned files for them if necessary.
     ///
     /// # Errors
-    /// Why they are not on the disk.
+    /// If the cache is not usable or has no space, or if the write fails or times out.
     pub async fn store(&self, blocks: &StripeBlocks, payloads: &[Bytes]) -> Result<(), String> {
         assert_eq!(payloads.len(), blocks.blocks.len(), "each block has a payload");
         let (reply, replied) = oneshot::channel::<Result<(), String>>();

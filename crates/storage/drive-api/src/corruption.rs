@@ -36,13 +36,13 @@ const PENDING_END: [u8; 1] = [TOMBSTONE_SPACE + 1];
 /// The stage of a range's repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RepairStage {
-    /// The drive gives no answers about the range's keys.
+    /// The drive refuses lookups of the range's keys.
     #[default]
     Hidden,
     /// The repair is in progress, and records from before this log position are void. For
     /// registers, the drive accepts writes above its floor, but does not count towards read
-    /// quorums. The other kinds of records are being recounted, and the drive gives no answers
-    /// about them.
+    /// quorums. The other kinds of records are being recounted, and the drive refuses lookups of
+    /// them.
     Open(Lsn),
     /// The repair is complete. Records from before this log position are void.
     Filled(Lsn),
@@ -112,7 +112,7 @@ impl CorruptRange {
         self.standing == RepairStage::Hidden
     }
 
-    /// Whether the drive gives no answers about the range, because it is hidden or being recounted.
+    /// Whether the drive refuses lookups in the range, because it is hidden or being recounted.
     #[must_use]
     pub fn is_silent(&self) -> bool {
         self.is_hidden() || self.is_recounting()

@@ -9,7 +9,7 @@ use crate::ScannedKey;
 /// The size of the input for a key with one entry and a name of ordinary length.
 const KEY_BYTES_TYPICAL: usize = 128;
 
-/// Everything about the keys of a page that their evaluation depends on (INV-LIST-4). An entry's
+/// The fields of a page's keys that determine the result of a listing (INV-LIST-4). An entry's
 /// content is left out, because its operation and ballot determine it.
 ///
 /// Nodes compare digests across the network. If this encoding changes, lists stay correct during an

@@ -27,7 +27,8 @@ pub enum DriveError {
 }
 
 impl DriveError {
-    /// The message without the drive's ID, for a call to a node that concerns no drive.
+    /// The message, for a call to a node that concerns no drive. For [`Self::Failed`], it omits the
+    /// drive's ID.
     #[must_use]
     pub fn into_message(self) -> String {
         match self {

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! A drive that has lost its state joins as a new drive (INV-MEMBER-1). It accepts nothing until
-//! min(W, n - 1) other drives have adopted the set epoch in which it is a member, and so refuse
-//! older requests. They also report the highest ballot that they have promised or accepted, which
-//! becomes the new drive's floor.
+//! min(W, n - 1) other drives have *adopted* (durably stored) the set epoch in which it is a
+//! member. Those drives then refuse requests with an older epoch. They also report the highest
+//! ballot that they have promised or accepted, which becomes the new drive's floor.
 //!
 //! A drive's *index*, in this module, is the list of all its registers and their entries.
 //!
@@ -36,7 +36,8 @@ pub enum Standing {
     /// The drive is complete, and its replies count towards read quorums.
     #[default]
     Counting = 0,
-    /// The drive is formatted for a slot, but has no floors yet. It serves nothing.
+    /// The drive is formatted for a slot, but has no floors yet. It serves no reads or writes of
+    /// keys.
     Joining = 1,
     /// The drive accepts writes above its floor. An entry that it lacks may still have been chosen.
     Rebuilding = 2,
@@ -220,18 +221,18 @@ pub enum MemberRequest {
     /// Give a joining drive its floors, so that it accepts writes from now on. Safe to repeat. ->
     /// `Done`
     Begin(Begin),
-    /// Declare the drive's rebuild under this epoch complete, so that it counts from now on. ->
-    /// `Done`
+    /// Declare the drive's rebuild under this epoch complete, so that the drive counts towards read
+    /// quorums from now on. -> `Done`
     Rebuilt(SetEpoch),
     /// -> [`MemberReply::Ranges`]
     Ranges,
     /// Open the hidden ranges of registers that were recorded before the given set epoch. Before
     /// that, min(W, n - 1) other drives must have adopted this epoch (INV-FILL-1). Safe to repeat.
-    /// Fails as `Overloaded` while the drive is writing a memtable, or is still copying those
-    /// records of the ranges that are provably current. -> `Done`
+    /// Fails as `Overloaded` while the drive is writing a memtable, or is still copying the ranges'
+    /// intact, up-to-date records. -> `Done`
     Fill(Issue),
-    /// Declare open ranges of registers filled, so that their keys count from now on. A range that
-    /// has changed since the comparison began is ignored. -> `Done`
+    /// Declare open ranges of registers filled, so that the drive counts towards read quorums for
+    /// their keys. A range that has changed since the comparison began is ignored. -> `Done`
     Filled(Filled),
     /// -> [`MemberReply::Index`]
     ListIndex(ListIndex),

@@ -26,8 +26,8 @@ pub struct InlineShard {
 pub struct ScannedKey {
     /// Its name.
     pub name: Bytes,
-    /// The key's registers, without their lists of parts and without the operations that the drive
-    /// remembers for the key.
+    /// The key's registers. The view omits the entries' lists of parts, and the drive's list of
+    /// recently accepted operations.
     pub view: KeyView,
 }
 
@@ -102,9 +102,10 @@ pub struct DriveFacts {
     pub path: String,
     /// Its state.
     pub state: DriveState,
-    /// If the drive does not serve, one line with the cause and one with the fix. Otherwise empty.
+    /// Why the drive does not serve, and how to fix that. For a serving drive, this has its
+    /// warnings, and is empty if there are none.
     pub reason: String,
-    /// The kind of that cause.
+    /// The category of `reason`.
     pub cause: DriveCause,
     /// Bytes of the file system it is on.
     pub capacity_bytes: u64,
@@ -149,8 +150,8 @@ pub struct DeviceFacts {
     /// the usual parity. `None` while the drive is still computing the totals, and from older
     /// releases.
     pub footprint: Option<Footprint>,
-    /// How long the drive's log writes or its reads have been waiting without the device completing
-    /// any of them. `None` from older releases.
+    /// How long the drive has waited without progress for log writes, for reads, or for a new log
+    /// segment, whichever is longest. `None` from older releases.
     pub stalled_micros: Option<u64>,
 }
 

@@ -103,7 +103,7 @@ pub struct ScrubPass {
 }
 
 impl ScrubPass {
-    /// Whether the pass read every live byte (INV-SCRUB-1).
+    /// For a pass that has ended, whether it read every live byte (INV-SCRUB-1).
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.missed.is_zero() && self.run_missed == 0

@@ -8,7 +8,7 @@ use crate::device::DiskError;
 /// Why a drive does not serve.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DriveFault {
-    /// The device failed.
+    /// A call to the disk failed.
     #[error("drive I/O failed: {0}")]
     Disk(#[from] DiskError),
     /// The directory has no identity file: the drive was never formatted, or was wiped.

@@ -6,7 +6,8 @@
 //! register refers to. The drive may keep serving during the search, because it does not merge the
 //! runs of those ranges.
 //!
-//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
+//! A corrupt range is *unfilled* until its repair is complete. An item is *given up* if accepting
+//! the loss discards it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,7 +38,7 @@ const NAMES_MAX: usize = 100_000;
 
 /// The number of newest log segments that are searched even if no shard location points to them.
 /// The locations of their shards may have been in the corrupt block too. With the default segment
-/// size, they add up to 1 GiB.
+/// size, these segments add up to 1 GiB.
 const NEWEST_SEGMENTS: usize = 64;
 
 /// The most operations that the Bloom filter of `named_operations` is sized for. At this size, the
@@ -92,8 +93,8 @@ impl From<RunError> for SearchEnd {
     }
 }
 
-/// The runs of the newest manifest, or none if it has no corrupt range whose loss could be
-/// accepted.
+/// The runs of the newest readable manifest. The set is empty if there is no such manifest, or if
+/// it has no unfilled range of registers.
 fn open_runs(disk: &Arc<dyn Disk>, drive: DriveId) -> Result<RunSet, SearchEnd> {
     loop {
         let manifest = newest_readable(&**disk, Some(drive));

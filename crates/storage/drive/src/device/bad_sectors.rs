@@ -12,8 +12,8 @@
 //!     yes: retry once; if that fails too, fill the block with LOST and record it in Sectors
 //! ```
 //!
-//! A file whose inode is unreadable is lost as a whole, unless the device can read nothing else
-//! either, in which case the device has failed.
+//! If a file's inode is unreadable, the whole file is lost. If the device can read nothing else
+//! either, the device has failed.
 //!
 //! Errors of writes and syncs are passed on unchanged, and never retried (INV-DRIVE-FENCE). A bad
 //! block is removed from [`Sectors`] when it is rewritten, because the device then remaps it.
@@ -210,8 +210,8 @@ impl<F: RawFile> Salvaged<F> {
         if !file.is_device_readable() {
             return Err(file.sectors().fail(&error));
         }
-        // Retry through the cache. A system that reads more than was requested also fails the
-        // intact neighbours of a bad sector, but has them in memory afterwards.
+        // Retry through the cache. If the system reads more than was requested, a read of an intact
+        // block can fail because of a bad sector next to it. The intact block is then in the cache.
         let Some(error) = refused(file.read_at(at, buf))? else { return Ok(true) };
         file.sectors().lose(&error, at / BLOCK_U64);
         Ok(false)

@@ -16,7 +16,7 @@ use std::{
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 
-/// This process's exclusive lock on a directory. All code that reads or writes there holds it.
+/// This process's exclusive lock on a directory. A `RealDisk` and its open files hold it.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     directory: File,

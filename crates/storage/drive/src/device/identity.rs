@@ -102,7 +102,8 @@ impl Identity {
     /// The identity of the drive on `disk`, `None` when it is blank.
     ///
     /// # Errors
-    /// When the device fails, or neither the file nor its copy is an identity.
+    /// When the device fails, the file is too long or was written by a newer release, or both the
+    /// file and its copy are corrupt.
     pub fn load(disk: &dyn Disk) -> Result<Option<Self>, DriveFault> {
         Ok(Self::load_with_level(disk)?.map(|(identity, _)| identity))
     }
@@ -126,8 +127,8 @@ impl Identity {
     }
 
     /// The identity in the file or its copy, or `None` if both are missing or corrupt. The file is
-    /// tried first, and then the copy. Fails if the first with a valid checksum was written by a
-    /// newer release.
+    /// tried first, and then the copy. The first that has a valid checksum is used, and the call
+    /// fails if a newer release wrote it.
     pub(crate) fn load_either(disk: &dyn Disk) -> std::io::Result<Option<Self>> {
         for path in [IDENTITY_FILE, IDENTITY_COPY] {
             let bytes = read_file(disk, path, IDENTITY_BYTES).unwrap_or_default();

@@ -102,8 +102,9 @@ impl IoPool {
         self.queue(priority, self.shared.depth, job)
     }
 
-    /// Queues one of the drive's own jobs, even if the queue is full. Only a few such jobs exist at
-    /// a time, and the drive would wait forever for the outcome of a job that was dropped.
+    /// Queues one of the drive's own jobs, even if the queue is full. Such jobs do maintenance or
+    /// continue an admitted upload, so their number is limited. If one were dropped, the drive
+    /// would wait forever for its outcome.
     ///
     /// # Errors
     /// [`PoolRefusal::Closed`]; the job is dropped.
@@ -215,7 +216,8 @@ impl IoPoolShared {
         }
     }
 
-    /// Blocks until there is a job, except in a simulation.
+    /// Blocks until a job may run or the pool is closed. In a simulation, it returns `Pending`
+    /// instead of blocking.
     fn poll_next(&self) -> Poll<Option<(IoWork, usize)>> {
         let mut state = self.state.lock();
         loop {

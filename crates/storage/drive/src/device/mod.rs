@@ -120,8 +120,9 @@ impl DiskError {
         matches!(self.kind, DiskErrorKind::Exhausted) || self.means_corruption()
     }
 
-    /// Makes the error of a sync fence the drive even if its cause is a lack of space, because a
-    /// second sync could succeed without storing the data (INV-DRIVE-FENCE).
+    /// Converts the error of a sync to `Failed`, which fences the drive, unless the sync never ran.
+    /// Even a lack of space is converted, because a second sync could succeed without storing the
+    /// data (INV-DRIVE-FENCE).
     #[must_use]
     pub(crate) fn of_sync(self) -> Self {
         if self.did_nothing() { self } else { Self { kind: DiskErrorKind::Failed, ..self } }
@@ -177,7 +178,7 @@ pub trait DiskFile: Send + Sync {
     /// Whether it has no bytes.
     ///
     /// # Errors
-    /// When the device fails.
+    /// As [`Self::len`].
     fn is_empty(&self) -> Result<bool, DiskError> {
         Ok(self.len()? == 0)
     }
@@ -209,8 +210,8 @@ pub trait DiskFile: Send + Sync {
     /// As [`Self::read_at`].
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError>;
 
-    /// Writes all of `bytes` at `offset`, extending the file when needed. A [`Access::Direct`] file
-    /// bypasses the page cache when address, offset and length are multiples of [`BLOCK`].
+    /// Writes all of `bytes` at `offset`, extending the file when needed. An [`Access::Direct`]
+    /// file bypasses the page cache when address, offset and length are multiples of [`BLOCK`].
     ///
     /// # Errors
     /// [`DiskErrorKind::Full`], [`DiskErrorKind::Failed`]; part of the bytes may have been written.
@@ -258,8 +259,9 @@ pub trait DiskFile: Send + Sync {
     /// them.
     ///
     /// # Errors
-    /// An error is final for the drive: never retry (INV-DRIVE-FENCE). The exception is a sync that
-    /// never ran, because the file could not be reopened (`DiskError::did_nothing`).
+    /// After an error, the caller must fence the drive and never retry (INV-DRIVE-FENCE). The
+    /// exception is a sync that never ran, because the file could not be reopened
+    /// (`DiskError::did_nothing`).
     fn sync(&self) -> Result<(), DiskError>;
 }
 
@@ -285,21 +287,21 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates a file that must not exist. Its name is durable after [`Self::sync_dir`].
     ///
     /// # Errors
-    /// [`DiskErrorKind::Exists`], [`DiskErrorKind::Full`], [`DiskErrorKind::Exhausted`],
-    /// [`DiskErrorKind::Failed`].
+    /// [`DiskErrorKind::NotFound`] if its directory is missing, [`DiskErrorKind::Exists`],
+    /// [`DiskErrorKind::Full`], [`DiskErrorKind::Exhausted`], [`DiskErrorKind::Failed`].
     fn create(&self, path: &str, access: Access) -> Result<Arc<dyn DiskFile>, DiskError>;
 
     /// Renames a file, replacing any file that has the new name.
     ///
     /// # Errors
-    /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Failed`].
+    /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Full`], [`DiskErrorKind::Failed`].
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// Removes a file.
     ///
     /// # Errors
     /// [`DiskErrorKind::NotFound`]; [`DiskErrorKind::Unreadable`] if its inode cannot be read, in
-    /// which case the name stays; [`DiskErrorKind::Failed`].
+    /// which case the name stays; [`DiskErrorKind::Full`]; [`DiskErrorKind::Failed`].
     fn remove(&self, path: &str) -> Result<(), DiskError>;
 
     /// The sorted names of the files and subdirectories in a directory. `""` is the root.
@@ -317,8 +319,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Calls fsync on a directory, which makes the names in it durable.
     ///
     /// # Errors
-    /// An error is final for the drive, except that a lack of space may fail only the creation or
-    /// removal of a file (INV-DRIVE-FENCE). It is then unknown which names survive a crash.
+    /// After an error, it is unknown which names survive a crash, and the drive must be fenced
+    /// (INV-DRIVE-FENCE). The exception is a lack of space while a file is created or removed,
+    /// which fails only that operation.
     fn sync_dir(&self, directory: &str) -> Result<(), DiskError>;
 
     /// Space of the file system.

@@ -22,8 +22,10 @@ use parking_lot::Mutex;
 
 use crate::device::{Access, Disk, DiskError, DiskErrorKind, DiskFile};
 
-/// The number of files of one kind that a drive may keep open, however low the process's descriptor
-/// limit is. This number is larger than the number of files that the drive's threads read at once.
+/// The lowest limit on a drive's open files of one kind (log segments or volumes).
+///
+/// It applies however low the process's descriptor limit is, and exceeds the number of files that
+/// the drive's threads read at once.
 pub const OPEN_FILES_MAX: usize = 256;
 
 /// The number of files of one kind that a drive may keep open under this process's descriptor

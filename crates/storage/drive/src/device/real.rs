@@ -74,7 +74,7 @@ pub struct RealDisk {
 struct Device {
     root: PathBuf,
     /// The path that reaches the directory through its open descriptor. It is the same as `root` if
-    /// there is no `/proc`. All calls of [`RealDisk`] use this path. If they used `root` after the
+    /// there is no `/proc`. All I/O of [`RealDisk`] uses this path. If it used `root` after the
     /// file system was detached, writes would go to the bare mount point and still be acknowledged.
     held: PathBuf,
     /// Owns the descriptor that `held` goes through, and so must live as long as `held` is used.
@@ -99,7 +99,7 @@ impl RealDisk {
     /// lives (INV-DISK-1).
     ///
     /// # Errors
-    /// If it is not a directory, or another process uses it.
+    /// If `root` is not a directory, cannot be opened or locked, or is in use by another process.
     pub fn new(root: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let root = root.into();
         let name = root.display().to_string();
@@ -299,7 +299,8 @@ impl Disk for RealDisk {
         synced.map_err(|e| failed("sync directory", directory, &e))
     }
 
-    /// An open drive calls this every second on an I/O thread, so it also looks for deleted files.
+    /// Also checks for files that another program has deleted. The check is here because an open
+    /// drive calls this method every second on an I/O thread.
     fn space(&self) -> Result<Space, DiskError> {
         if let Some(path) = self.device.expected.find_deleted(&self.device.held) {
             self.device.sectors.give_up(format!("another program has deleted its file {path}"));

@@ -175,7 +175,8 @@ struct MeterState {
     progress: [IoProgress; 2],
 }
 
-/// The kinds of I/O that requests wait for. Each has its own threads, and can hang alone.
+/// The kinds of I/O that requests wait for. Each kind has its own threads, so one can hang while
+/// the other works.
 #[derive(Clone, Copy)]
 pub(crate) enum AwaitedIo {
     Log = 0,
@@ -185,7 +186,8 @@ pub(crate) enum AwaitedIo {
 #[derive(Default)]
 struct IoProgress {
     in_progress: usize,
-    /// When a call last ended, or began while none was in progress.
+    /// The time of the last progress: either the end of a call, or the start of a call while no
+    /// other was in progress.
     last_micros: u64,
 }
 

@@ -12,8 +12,9 @@
 //! tick         returns the background jobs of the components in maintenance
 //! ```
 //!
-//! - INV-DRIVE-GATE: no reply is sent before every record that it depends on is durable. Settle,
-//!   Purge and Move are exempt, because they only restate what is already safe.
+//! - INV-DRIVE-GATE: no reply is sent before every record that it depends on is durable. The
+//!   records of Settle, Purge and Move (a shard's new location) are exempt, because losing them in
+//!   a crash loses no data.
 //! - INV-DRIVE-REPLAY: replay rebuilds the state with the same code that first produced it.
 //! - INV-DRIVE-FENCE: after a failed sync, the drive serves only `Facts` requests.
 
@@ -196,9 +197,8 @@ impl Drive {
         }
     }
 
-    /// Writes all pending batches on this thread. Opening and tests use this. A shutdown uses it
-    /// too, because a Settle gets its reply before its record is durable, and the record would
-    /// otherwise be lost.
+    /// Writes all pending batches on this thread. This is used when the drive is opened or closed,
+    /// and in tests. Closing needs it because a Settle gets its reply before its record is durable.
     pub fn flush(&mut self) {
         self.parts.core.log.mark_urgent();
         while let Some(job) = self.take_batch() {
@@ -275,12 +275,11 @@ impl Drive {
         audit::taken_blocks(&self.parts.core.table, &self.parts.core.volumes)
     }
 
-    /// Checks that no block belongs to two shards, among the shard locations that corruption has
-    /// not hidden.
+    /// Checks that no block belongs to two shards.
     ///
     /// # Errors
-    /// The first block that belongs to two shards, or a corrupt part of a run that no merge has
-    /// removed yet.
+    /// If a block belongs to two shards, or if some shard locations cannot be read, for example
+    /// because a run is corrupt.
     pub fn audit_claims(&self) -> Result<(), String> {
         audit::claims(&self.parts.core.table)
     }

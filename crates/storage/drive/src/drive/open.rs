@@ -58,14 +58,15 @@ const BEGINNING: LogPosition =
     LogPosition { segment: 0, offset: 0, batch: 1, chain: 0, is_ordered: true };
 
 impl Drive {
-    /// Formats a blank directory as a drive of a new cluster.
+    /// Formats a blank directory as a drive of a new erasure set.
     ///
     /// 1. Creates the directories, the first segments and an empty manifest. After a crash here,
     ///    the next attempt replaces these files.
     /// 2. Writes the identity. From then on the drive is formatted, and is never formatted again.
     ///
     /// # Errors
-    /// [`DriveFault::Formatted`]; when the device fails.
+    /// [`DriveFault::Formatted`] if the directory has an identity, or another fault if its identity
+    /// file cannot be decoded or the device fails.
     pub fn format(
         disk: &Arc<dyn Disk>,
         identity: &Identity,
@@ -78,7 +79,7 @@ impl Drive {
     /// counting. This is needed for a drive that joins an existing set.
     ///
     /// # Errors
-    /// [`DriveFault::Formatted`]; when the device fails.
+    /// As [`Self::format`].
     pub fn format_as(
         disk: &Arc<dyn Disk>,
         identity: &Identity,
@@ -173,7 +174,8 @@ impl Drive {
             let cause = "no log segment for the first batch; is the disk full?".to_owned();
             return Err(DriveFault::Fenced { path, cause });
         }
-        // The new count lets later openings pass `check_age`, so the floor must be in its batch.
+        // Once the new count is durable, later openings pass `check_age`. The raised floor must
+        // therefore be written in the same batch.
         if core.options.accepts_loss {
             self.cover_loss()?;
         }
@@ -279,10 +281,10 @@ fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
 }
 
 /// The drive's initial memory of promises and Accepts. After a restart, the memory is complete only
-/// from `now` on. The drive can then state that it never accepted an operation only if the
-/// operation began after `now` by more than the clock skew. The exception is the first opening of a
-/// drive that was formatted with its set. That drive has forgotten nothing, so its memory is
-/// complete for all operations.
+/// from `now` on. For an operation that began before `now` plus the clock skew, the drive cannot
+/// rule out that it has accepted the operation. The exception is the first opening of a drive that
+/// was formatted with its set. That drive has forgotten nothing, so its memory is complete for all
+/// operations.
 fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
     let memory = Promises::new(facts.floor.max(facts.ceiling), now);
     let is_new = open_count == 1 && facts.standing == Standing::Counting;

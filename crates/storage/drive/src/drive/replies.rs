@@ -3,7 +3,7 @@
 //! verifying inline shards, building the pages of scans, and waking the callers.
 //!
 //! A reply is fixed when it is decided, together with the log batch that it has to wait for
-//! (INV-DRIVE-GATE). Its shards are held against reuse from then on.
+//! (INV-DRIVE-GATE). From then on, the space of its shards is not reused until they have been read.
 
 use std::sync::Arc;
 

@@ -31,14 +31,15 @@ use super::{Drive, ReadJob, TICK, run_jobs};
 
 const CAPACITY_BYTES: u64 = 1 << 40;
 
-/// The shortest time between two rounds of maintenance, as for a drive's actor.
+/// The interval between rounds of maintenance, the same as for a drive's actor.
 const TICK_MICROS: u64 = TICK.as_micros() as u64;
 
 /// The most missed rounds that a drive catches up on after it was idle. Erasing a bucket takes
 /// three rounds.
 const MISSED_TICKS_MAX: u64 = 3;
 
-/// A drive, with ways to inspect and damage what it stores. Its methods panic if the drive fails.
+/// A drive, with ways to inspect and damage what it stores. Methods that return no `Result` panic
+/// if the drive fails.
 pub struct SimDrive {
     drive: Drive,
     disk: SimDisk,
@@ -221,8 +222,8 @@ impl SimDrive {
         self.core().uploads.shared.finished.lock().len()
     }
 
-    /// The number of *pins*, with which readers keep shards from being freed: one for each reader's
-    /// lease and each operation in it.
+    /// The number of *pins*, with which readers keep shards from being freed. A reader's lease has
+    /// one pin for each operation that it covers.
     #[must_use]
     pub fn pin_count(&self) -> usize {
         self.core().pins.count()

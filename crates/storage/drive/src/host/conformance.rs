@@ -37,7 +37,7 @@ const UNKNOWN_DRIVE: DriveId = DriveId(0xdead_0000_dead);
 pub struct Rig {
     /// The node under test.
     pub node: Arc<dyn Node>,
-    /// Its drives, at least two, which all serve; shard i of the suite's entries is on drive i.
+    /// Its drives, at least two, all in service. Shard i of the suite's entries is on drive i.
     pub drives: Vec<DriveId>,
     /// A live bucket and the set of the drives.
     pub scope: Scope,

@@ -176,8 +176,8 @@ impl PendingReplies {
         loop {
             let wait = self.check_at.min(self.until);
             let is_over = timeout_at(wait, &mut self.complete).await.is_ok() || wait == self.until;
-            // Checks are at 1, 2, 4, ... times `SIBLINGS_WAIT`. A reply that arrives after the
-            // first check therefore waits for other drives no longer than it took to arrive.
+            // Checks are at 1, 2, 4, ... times `SIBLINGS_WAIT`. So if a reply arrives at time t
+            // after the start, and misses the first check, the caller gets it by 2t.
             self.check_at += self.check_interval;
             self.check_interval *= 2;
             let mut part = self.gather.take();
@@ -260,9 +260,9 @@ mod tests {
         (*place, result.as_ref().err().map(DriveError::class))
     }
 
-    /// Every request gets exactly one reply. A reply that has arrived waits for a late one no
-    /// longer than it took to arrive, or `SIBLINGS_WAIT` if that is longer. One request is answered
-    /// at once, one is dropped after 90 ms, and one misses the deadline.
+    /// Every request gets exactly one reply. A reply that arrives at time t reaches the caller by
+    /// 2t or `SIBLINGS_WAIT`, whichever is later. One request is answered at once, one is dropped
+    /// after 90 ms, and one misses the deadline.
     #[tokio::test(start_paused = true)]
     async fn answers_do_not_wait_for_a_late_one() {
         let (gathering, gather) = PendingReplies::new(DRIVES, None, within(1_000));

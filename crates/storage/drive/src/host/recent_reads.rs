@@ -1,8 +1,8 @@
 //! [`RecentReads`]: decides whether a shard is read with direct I/O or through the page cache.
 //!
 //! Most large objects are read once. Copying them through the page cache costs several times the
-//! CPU of a direct read, and evicts the index and the small objects. So the first read of a range
-//! goes to the device, and only a repeated one fills the page cache.
+//! CPU of a direct read, and evicts the index and the small objects. So the first read of a long
+//! range goes to the device, and only a repeated one fills the page cache.
 //!
 //! From a fast device, a direct read costs no more CPU than a hit in the page cache, and less than
 //! a miss. On such a device, repeated reads are therefore direct too. Speed is measured, because

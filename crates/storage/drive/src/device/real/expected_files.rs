@@ -42,7 +42,8 @@ impl ExpectedFiles {
         }
     }
 
-    /// Runs `call`, which removes the name `from` or renames it to `to`. No check runs meanwhile.
+    /// Runs `call`, which removes the name `from` or renames it to `to`. If `from` is a data file,
+    /// no check runs meanwhile.
     pub(super) fn change_name(
         &self,
         from: &str,

@@ -37,7 +37,7 @@ fn pwritev(file: &File, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize
     let offset = offset.try_into().map_err(io::Error::other)?;
     let count = slices.len().min(PIECES_MAX).try_into().map_err(io::Error::other)?;
     // SAFETY: `IoSlice` has the layout of `iovec`, and there are at least `count` of them. The call
-    // only reads their bytes, which are borrowed for its duration, as the descriptor is.
+    // only reads their bytes, and both the bytes and the descriptor are borrowed for its duration.
     let written = unsafe { libc::pwritev(file.as_raw_fd(), slices.as_ptr().cast(), count, offset) };
     usize::try_from(written).map_err(|_| io::Error::last_os_error())
 }

@@ -134,7 +134,7 @@ impl SimDisk {
         Self { shared: SimShared::of(state) }
     }
 
-    /// The number of calls so far that change or sync something.
+    /// The number of calls so far that change or sync something, except for `create_dir`.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.shared.state.lock().calls
@@ -176,8 +176,8 @@ impl SimDisk {
         self.shared.state.lock().reads
     }
 
-    /// Injects `fault` after `calls` more calls that change or sync something. With 0, the next
-    /// such call gets the fault.
+    /// Injects `fault` after `calls` more of the calls that [`Self::calls`] counts. With 0, the
+    /// next such call gets the fault.
     pub fn plan(&self, calls: u64, fault: InjectedFault) {
         let mut state = self.shared.state.lock();
         state.fault = Some((state.calls + calls, fault));

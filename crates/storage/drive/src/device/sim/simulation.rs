@@ -49,7 +49,7 @@ impl SimDisk {
     }
 
     /// Flips one bit in a written block of the files whose paths contain `part`. Returns the file
-    /// and the offset, or `None` if those files hold only zeros.
+    /// and the offset, or `None` if those files have no readable block with data.
     pub fn corrupt(&self, part: &str, random: &dyn Random) -> Option<(String, u64)> {
         let state = self.shared.state.lock();
         let mut blocks = Vec::new();
@@ -77,7 +77,7 @@ impl SimDisk {
         state.directories.clear();
     }
 
-    /// A hash of all calls that changed or synced something, with their data and in their order.
+    /// A hash of the calls that [`Self::calls`] counts, with their data and in their order.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.shared.state.lock().digest

@@ -274,9 +274,9 @@ impl DriveHandle {
         Self { shared, queue: Arc::default() }
     }
 
-    /// Records a health check (a `Facts` request) that is about to be queued. Returns how long an
-    /// earlier health check has waited without the actor taking any batch, or 0 if there is no such
-    /// check. This needs no lock.
+    /// Records a health check (a `Facts` request) that is about to be queued. If an earlier check
+    /// has arrived since the actor last took a batch, this returns the age of the first such check.
+    /// Otherwise it returns 0. This needs no lock.
     pub(crate) fn begin_health_check(&self, now_micros: u64) -> u64 {
         let checked = &self.queue.checked_micros;
         let earlier = checked.compare_exchange(0, now_micros, Ordering::Relaxed, Ordering::Relaxed);
@@ -310,8 +310,8 @@ impl DriveHandle {
         Err(QueuedRequests { requests, turn: QueueTurn(self.queue.clone()) })
     }
 
-    /// Waits for the lock and processes queued requests. Only the actor calls this, because it
-    /// blocks.
+    /// Waits for the lock and processes queued requests. The wait blocks the thread, so `LocalNode`
+    /// leaves this call to the actor.
     pub fn handle(&self, queued: QueuedRequests, deadline: u64) {
         let QueuedRequests { mut requests, turn } = queued;
         let replies = Replies::with_capacity(requests.len());
@@ -388,7 +388,7 @@ fn deliver_result(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
 /// Writes batches of the log for as long as there are any, on the log's thread.
 async fn write_log(shared: &Arc<SharedDrive>) {
     loop {
-        // Yield, so that threads that are about to process a request get it into this batch. That
+        // Yield, so that other threads can add the records of their requests to this batch. That
         // saves half of the flushes on a busy machine, and costs very little on an idle one.
         holdfast_blocking::yield_now().await;
         let mut next = None;

@@ -1,4 +1,4 @@
-//! [`DriveActor`], the actor that owns one drive from when it is opened until it is released.
+//! [`DriveActor`], the actor that owns one drive from when it is opened until it is closed.
 //!
 //! ```text
 //! LocalNode --a few requests to an idle drive, on the caller's thread--> DriveHandle

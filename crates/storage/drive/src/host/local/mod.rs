@@ -33,7 +33,7 @@ use crate::host::{
 };
 
 /// How long a request waits to be admitted: long enough for a burst to pass, but at most a quarter
-/// of a call's deadline.
+/// of the usual deadline of a call (`limits::CALL_MICROS`).
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
 /// An actor counts as hung if it takes no batch for this long. While a reply is late, the sender of
@@ -79,8 +79,9 @@ impl LocalNode {
         }
     }
 
-    /// Permits for a batch: one for each operation, and the bytes that it brings into the log.
-    /// Health checks need none, because they must get through when the drives are busy or hung.
+    /// Permits for a batch: one for each operation, and the bytes that it brings into the log. A
+    /// batch of only health checks needs none, because the checks must get through when the drives
+    /// are busy or hung.
     async fn admit_batch(
         &self,
         batch: &[(DriveId, DriveRequest)],

@@ -1,5 +1,8 @@
-//! Reads shards of this process's drives. Blocks in the page cache are copied on the reader's
-//! thread when it asks for them. The drive's I/O threads read all others, one chunk ahead.
+//! Reads shards of this process's drives.
+//!
+//! A stream that uses the page cache copies blocks on the reader's thread, until its first cache
+//! miss. All other blocks are read by the drive's I/O threads, one *chunk* (a group of consecutive
+//! blocks) ahead of the reader.
 
 use std::{
     ops::Range,
@@ -106,8 +109,10 @@ struct ChunkSource {
 }
 
 impl ChunkSource {
-    /// Verifies blocks for a reader in this process, while they are in the processor's cache. Other
-    /// nodes verify what reaches them. Corrupt blocks are passed on for the reader to report.
+    /// Verifies blocks for a reader in this process, while they are in the processor's cache. A
+    /// reader on another node verifies the blocks itself. If an excerpt was requested, this
+    /// verifies the block for any reader, and returns only the excerpt. Corrupt blocks are passed
+    /// on for the reader to report.
     fn prepare(&self, first: u64, count: u64, bytes: Bytes) -> Blocks {
         let cut = |excerpt| self.reader.cut_excerpt(first, &bytes, excerpt);
         if let Some(bytes) = self.excerpt.and_then(cut) {

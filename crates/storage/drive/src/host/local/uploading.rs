@@ -36,9 +36,9 @@ const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 /// sent, and few enough drives hang ([`are_few`]).
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Until a node has waited this long, it gives up only its share of the drives that the upload can
-/// do without ([`share_of_spare`]). The node cannot see whether drives of other nodes are stalled
-/// too, and too many would be lost if each node gave up all its stalled drives.
+/// Until an upload has waited this long, this node gives up no more drives than [`share_of_spare`]
+/// allows. The node cannot see whether drives of other nodes are stalled too, and too many would be
+/// lost if each node gave up all its stalled drives.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(TIMEOUT.as_micros() < PROGRESS.as_micros());
@@ -91,7 +91,7 @@ struct ShardQueue {
 #[derive(Default)]
 struct LaneState {
     queue: VecDeque<QueuedBlock>,
-    /// Set when no more blocks follow.
+    /// Receives the shard's result. It is set when no more blocks follow.
     end: Option<oneshot::Sender<ShardEnd>>,
     /// Whether the queue is written even if it is shorter than a run.
     is_urgent: bool,
@@ -193,10 +193,10 @@ async fn write_paused_runs(lanes: Weak<[Arc<ShardQueue>]>) {
     }
 }
 
-/// How many drives a node with `count` targets may give up early: its proportional share of the
-/// drives that an upload of this geometry can do without. The result is 0 if the upload can do
-/// without all of this node's targets. In that case the sender gives up the whole node once enough
-/// other drives are done.
+/// How many drives a node with `count` targets may give up early. An upload can succeed without a
+/// certain number of drives, and each node gets a proportional share of that number, but at least
+/// one. The exception is an upload that can succeed without all of this node's targets. The result
+/// is then 0, because the sender gives up the whole node once enough other drives are done.
 fn share_of_spare(count: usize, shape: &Geometry, quorum: Quorum) -> usize {
     // The version has one data shard fewer for each drive that is already offline.
     let down = quorum.data().saturating_sub(shape.data_shards);

@@ -97,7 +97,8 @@ pub struct NodeLimits {
     /// The minimum length of each of a drive's job queues: see [`Self::waiting_max`].
     pub io_depth: usize,
     /// How long sled, the database of a drive's index, may make no progress before the drive stops
-    /// using it. With `None`, sled is not turned on, and listings use the sorted runs.
+    /// using it. With `None`, the supervisor does not turn sled on. A drive without an index lists
+    /// from its sorted runs.
     pub index_timeout: Option<Duration>,
 }
 
@@ -153,7 +154,7 @@ pub struct NodeConfig {
 /// Returns the progress mark that the nodes store for a drive: see [`DriveOptions::opened_before`].
 pub type KnownProgress = Arc<dyn Fn(DriveId) -> DriveProgress + Send + Sync>;
 
-/// The state of a seat; see the module's drawing.
+/// The state of a seat; see the module's diagram.
 enum SeatStatus {
     Opening,
     Serving { id: DriveId },
