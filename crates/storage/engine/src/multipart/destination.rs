@@ -3,9 +3,10 @@
 //! changed.
 //!
 //! A version's ID follows from the ballot of its write, so it changes when the write is retried.
-//! The upload's record names each register before anything is sent there. By then, the write to the
-//! previous register has been sealed or refused. An interrupted completion therefore leaves exactly
-//! one register to seal, and a finished one names the version that uses its parts (INV-VERSION-6).
+//! The upload's record names each register before anything is sent there. At that point, the write
+//! to the previous register has been sealed or refused. An interrupted completion therefore leaves
+//! exactly one register to seal, and the record of a finished completion names the version that
+//! uses its parts (INV-VERSION-6).
 
 use std::{fmt, sync::Arc};
 

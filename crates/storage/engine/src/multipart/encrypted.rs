@@ -121,7 +121,8 @@ pub(super) async fn reveal_answer(
     key.map_or(Ok(()), |key| encryption::reveal(&key, meta))
 }
 
-/// The parts as ListParts shows them. They have no checksums if the key is not available.
+/// The parts as ListParts shows them. The parts of an encrypted upload have no checksums if the
+/// upload's key is not available.
 pub(super) async fn listed(
     keys: &KeyRing,
     at: &UploadLocator,

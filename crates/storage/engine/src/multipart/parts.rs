@@ -79,7 +79,8 @@ impl UploadParts<'_> {
         puts.map(|(register, candidate)| found_part(&register, candidate)).collect()
     }
 
-    /// The numbers of all parts that still have a register, including open ones, for freeing them.
+    /// The numbers of all parts that still have a register, even one with an unresolved write. The
+    /// caller uses the numbers to free the parts.
     pub(crate) async fn numbers(&self) -> Result<Vec<u16>, StoreError> {
         let left = self.registers(0, limits::PARTS_MAX, &OpenEntryPolicy::Leave).await?;
         left.iter().map(|(register, _)| number_of(register)).collect()

@@ -21,7 +21,7 @@ use prost::Message;
 /// retired.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct UploadRecord {
-    /// When it was created, microseconds since the Unix epoch.
+    /// When the upload was created, in microseconds since the Unix epoch.
     #[prost(uint64, tag = "1")]
     pub(crate) created_micros: u64,
     /// The additional checksum algorithm.
@@ -183,8 +183,8 @@ impl UploadState {
         self
     }
 
-    /// The register and operation that `completion` has recorded last. `None` if it has recorded
-    /// none, or is no longer in progress.
+    /// The register and operation that `completion` has most recently recorded with
+    /// [`Self::with_destination`]. `None` if it has recorded none, or is no longer in progress.
     pub(crate) fn destination(&self, completion: OperationId) -> Option<(VersionId, OperationId)> {
         let operation = self.record.object_operation.as_ref().try_into().ok()?;
         let is_running = self.status.phase() == UploadPhase::Completing(completion);
@@ -226,8 +226,8 @@ pub(crate) fn guard(key: RegisterKey, phase: UploadPhase) -> Guard {
 mod tests {
     use super::*;
 
-    /// Every status survives encoding and decoding, and freezing and reopening leave the upload
-    /// unchanged. Malformed bytes are an error.
+    /// Every status survives encoding and decoding, and an upload that returns to `Open` equals the
+    /// original. Malformed bytes are an error.
     #[test]
     fn every_status_is_stored() {
         let open = UploadState::open(UploadRecord {

@@ -1,9 +1,10 @@
 //! Decides when a node *sweeps*, which frees what finished multipart uploads have left behind. This
 //! module does no I/O.
 //!
-//! The nodes take turns, so that the cluster is swept once an hour. In addition a node *catches up*
-//! after its start and when all drives are back: parts that were kept for an offline drive can be
-//! released then, and the node that completed their upload may be gone.
+//! The nodes take turns, so that the cluster is swept once an hour. A node also *catches up* with
+//! extra sweeps after its start, and when the last offline drive returns. The parts that were kept
+//! for an offline drive can be freed then, but the node that completed their upload may no longer
+//! be running.
 
 use std::time::Duration;
 

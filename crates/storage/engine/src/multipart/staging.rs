@@ -33,7 +33,7 @@ pub(crate) fn draw_staging_id(sets: &Sets) -> OperationId {
 
 /// The metadata of a part that is staged for `version`.
 pub(crate) fn staged_metadata(version: VersionId) -> Bytes {
-    // The first byte keeps drives from reading an ID as a lock record.
+    // The first byte keeps drives from mistaking the version ID for a lock record.
     [&[0][..], &version.0.to_be_bytes()].concat().into()
 }
 
@@ -59,7 +59,8 @@ pub(super) async fn may_be_in_use(upload: UploadParts<'_>) -> Result<bool, Store
     Ok(current.is_some_and(|it| it.entry.parts.iter().any(|part| part.geometry.is_narrow(parity))))
 }
 
-/// Seals the version that the parts were staged for, and returns it; `None` without parts.
+/// Seals the version that the parts were staged for, and returns its ID. Returns `None` if no
+/// staged part is left.
 pub(super) async fn seal_staged(upload: UploadParts<'_>) -> Result<Option<VersionId>, StoreError> {
     let Some(version) = staged_version(upload).await? else { return Ok(None) };
     upload.set.seal(upload.at.stamp, &upload.at.object(), version).await?;

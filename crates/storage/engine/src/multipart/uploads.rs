@@ -1,5 +1,5 @@
-//! Creates and aborts multipart uploads, and writes, reads and lists their parts. The state
-//! machine [`UploadChange`] decides the changes of an upload's phase.
+//! Creates and aborts multipart uploads, and writes, reads and lists their parts. The state machine
+//! [`UploadChange`] decides the changes of an upload's phase.
 
 use std::ops::Range;
 

@@ -1,8 +1,9 @@
 //! CopyObject and UploadPartCopy.
 //!
 //! A copy reads and verifies the source, and stores its own bytes, so keys never share bytes. A
-//! copy of an unencrypted object onto itself only replaces the metadata ([`super::rewrite`]),
-//! unless the bucket has versions, each of which owns its bytes.
+//! copy of an object onto itself goes through [`super::rewrite`] instead, which keeps the stored
+//! bytes where possible. That requires a bucket without versions, and that neither the source nor
+//! the copy is encrypted.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -58,8 +59,8 @@ impl Copies {
         let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
         let attributes = target_attributes(&copy, &meta)?;
-        // An encrypted copy onto the same key must not undo a write that came after the source was
-        // read. The same applies if only the source is encrypted.
+        // If the source or the copy is encrypted, a copy onto the same key must not undo a write
+        // that came after the source was read.
         let is_encrypted = meta.encryption.is_some() || copy.encryption.is_some();
         let replaces_source = onto_itself && copy.source.version.is_none() && is_encrypted;
         let mut conditions = copy.conditions;

@@ -1,5 +1,5 @@
-//! DeleteObject, `DeleteObjects` and lifecycle expiry. `DeleteObjects` runs one operation for each
-//! distinct key, and batches their requests into one message for each node.
+//! DeleteObject, `DeleteObjects` and lifecycle expiry. `DeleteObjects` runs one delete for each
+//! distinct pair of key and version. The requests of concurrent deletes are batched by node.
 //!
 //! | versioning | without a version ID | with one |
 //! |---|---|---|
@@ -66,8 +66,8 @@ impl Objects {
         key: &Bytes,
         is_due: &IsDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        // The note names the expired object, and an operation's content must not change. A retry
-        // therefore deletes only the object that was first found to be due.
+        // The delete's event note names the expired object, and an operation's content must not
+        // change. A retry therefore deletes only the object that was first found to be due.
         let first_due = &OnceLock::new();
         let work = |live: LiveBucket| async move {
             let key = RegisterKey::object(live.stamp.id, key.clone());
@@ -191,7 +191,8 @@ impl Objects {
     }
 
     /// Runs the deletes that have no outcome yet. Different keys run concurrently. The versions of
-    /// one key run one after the other, because they could otherwise time out waiting for its lock.
+    /// one key run one after the other, because they could otherwise time out waiting for the key's
+    /// lock.
     async fn delete_batch(
         &self,
         bucket: &str,
@@ -221,8 +222,8 @@ impl Objects {
         cork::gathered(join_all(deletes)).await.into_iter().collect()
     }
 
-    /// Deletes one key under a stamp. Without a version ID, it writes a tombstone or marker even if
-    /// the key does not exist, so that older writes in flight cannot appear later.
+    /// Deletes one key under a stamp. Without a version ID or conditions, it writes a tombstone or
+    /// marker even if the key does not exist, so that older writes in flight cannot appear later.
     pub(crate) async fn delete_under(
         &self,
         live: &LiveBucket,
@@ -315,7 +316,7 @@ fn due_version<'a>(key: &'a [u8], found: &Candidate, meta: &'a ObjectMeta) -> Du
     }
 }
 
-/// The result of a delete without a version ID, which was written as `version`.
+/// The result of a delete that named no version ID. `version` is the register that it wrote.
 fn marked(live: &LiveBucket, version: VersionId) -> Deleted {
     let delete_marker = live.destination().is_ranked();
     Deleted { version: delete_marker.then_some(version), delete_marker }

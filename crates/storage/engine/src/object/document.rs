@@ -5,9 +5,9 @@
 //! like objects. The first node that reads such a document rewrites it in the background.
 //!
 //! If a set has only one drive, that drive stores the entries of documents twice, but shards only
-//! once. In such a set, the content is therefore *embedded* in the entry's metadata if it fits, so
-//! that it has two copies. Larger sets do not embed it, because every check for a change would send
-//! the content over the network.
+//! once. In such a set, a document that fits is therefore *embedded* in its entry's metadata, which
+//! gives the content two copies. Larger sets do not embed documents, because every check for a
+//! change would send the content over the network.
 
 use std::{
     collections::{BTreeSet, HashMap},

@@ -1,10 +1,10 @@
 //! [`EntryCache`]: the entries of multipart objects that were read recently, with their decoded
 //! records.
 //!
-//! A client loads a large model with thousands of range requests, and the object's entry can have a
-//! megabyte. Every read still queries its quorum, but names the cached entry. Drives that hold that
-//! entry confirm it instead of sending it. An operation and a ballot identify an entry, so nothing
-//! is ever invalidated (INV-CACHE-2).
+//! A client loads a large model with thousands of range requests, and the object's entry can be a
+//! megabyte in size. Every read still queries its quorum, but names the cached entry. Drives that
+//! hold that entry confirm it instead of sending it. An operation ID and a ballot always identify
+//! the same entry, so the cache needs no invalidation (INV-CACHE-2).
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +24,8 @@ const PARTS_MIN: usize = 4;
 /// The memory of one part in all lists of a [`CachedObject`], without its strings.
 const PART_BYTES: usize = 256;
 
-/// The cache's size is the memory for bodies divided by this: 300,000 parts on a node with 16 GiB.
+/// The cache's size is the memory for bodies divided by this. That is enough for 300,000 parts on a
+/// node with 16 GiB.
 const BODY_MEMORY_DIVISOR: usize = 32;
 
 /// The cache is split only into partitions of at least this size, which is enough for several

@@ -31,7 +31,8 @@ pub(super) struct IncomingObject<'a> {
 }
 
 impl<'a> IncomingObject<'a> {
-    /// Receives and encrypts the body. Returns it with the object's record, which has no time yet.
+    /// Receives and encrypts the body. Returns it with the object's record, which has no
+    /// modification time yet.
     pub(super) async fn receive(
         objects: &'a Objects,
         bucket: &LiveBucket,

@@ -45,11 +45,12 @@ pub(super) struct Lists {
 struct FetchedNames<T> {
     items: Vec<(Bytes, T)>,
     next: Option<Bytes>,
-    /// How many keys were left out because their latest version is a delete marker.
+    /// How many keys were left out because their latest version is a delete marker. At least
+    /// [`MARKERS_MAX`] if the drives themselves skipped many such keys.
     markers: usize,
 }
 
-/// A version, and the version marker of the page that follows it.
+/// A version, and the version marker with which a listing continues after that version.
 type MarkedVersion = (ListedVersion, VersionId);
 
 impl Lists {
@@ -96,9 +97,10 @@ impl Lists {
         Ok(VersionPage { versions, prefixes: page.prefixes, next })
     }
 
-    /// The *rank* (position among its key's versions) of the version that a version marker names,
-    /// if the marker is `null` or a foreign ID (one that another store assigned). If that version
-    /// was deleted, its rank is unknown, and the whole key is listed so that nothing is missed.
+    /// The *rank* (position among its key's versions) of the version that a version marker names.
+    /// This lookup is needed if the marker is `null`, or an ID that another store assigned. If that
+    /// version was deleted, its rank is unknown, and the whole key is listed so that nothing is
+    /// missed.
     async fn rank_of_marker(
         &self,
         list: &ListObjects,
@@ -209,9 +211,9 @@ impl Lists {
         Ok(merger.into_page())
     }
 
-    /// The first position from `start` on at which `set` can own a name. In the ranges before it,
-    /// the set has only tombstones of keys that have moved out, and copies of keys that are moving
-    /// in.
+    /// The first position from `start` on at which `set` can own a name. Between `start` and that
+    /// position, the set has only tombstones of keys that have moved out, and copies of keys that
+    /// are moving in.
     fn first_owned(
         &self,
         live: &LiveBucket,

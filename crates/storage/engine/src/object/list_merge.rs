@@ -11,7 +11,7 @@
 //! - INV-LIST-2: a page is truncated only when one more key or prefix was seen, or after
 //!   [`MARKERS_MAX`] deleted keys of a versioned bucket. A truncated page is always full. Only a
 //!   query with `may_end_early` can end before its page is full, and the page then has `resume_at`
-//!   instead.
+//!   instead of `truncated`.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -27,7 +27,8 @@ const FETCH_NAMES_MIN: usize = 16;
 /// The most names to request from a set: a full page, and one to show that it is truncated.
 const FETCH_NAMES_MAX: usize = limits::PAGE_KEYS_MAX + 1;
 
-/// The most names to request in a listing with a delimiter, where many may be skipped.
+/// The most names to request in a listing with a delimiter, where many may be skipped. The limit is
+/// raised after a fetch that found no live name.
 const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
 /// After this many delete markers, a page ends once it is full, or at once with `may_end_early`. A
@@ -81,7 +82,7 @@ impl NameMapping {
 }
 
 /// A name that sorts by key, and then by a version's position among those of its key. It is encoded
-/// like an upload's.
+/// like the name of an upload's register.
 pub(super) fn version_name(key: &[u8], rank: VersionId) -> Bytes {
     RegisterKey::upload_name(key, OperationId(rank.0))
 }
@@ -139,8 +140,8 @@ impl Query {
         if self.after.is_empty() && self.after_name.is_none() {
             return Some(begin);
         }
-        // A common prefix is listed only if it sorts after the marker. If the marker is inside one,
-        // all keys with that prefix are therefore skipped.
+        // A common prefix is listed only if it sorts after the marker. So if the marker begins with
+        // a common prefix, all keys with that prefix are skipped.
         let behind = match (roll_up(&self.after, &self.prefix, &self.delimiter), &self.after_name) {
             (Some(rolled), _) => self.names.position(&prefix_end(rolled)?),
             (None, Some(name)) => self.names.behind(name),
@@ -285,7 +286,8 @@ impl<T> Merger<T> {
         self.markers += count;
     }
 
-    /// Replaces the scans with `sources` new ones, which begin where the slowest one was.
+    /// Replaces the scans with `sources` new ones, which begin at the lowest position of the old
+    /// scans.
     pub(super) fn rewind(&mut self, sources: usize) {
         let position = |source: &SetScan<T>| {
             source.ready.front().map(|(name, _)| name).or(source.next.as_ref()).cloned()
@@ -329,9 +331,9 @@ impl<T> Merger<T> {
     /// beyond the end of the page.
     fn fetches(&self, smallest: Option<&Bytes>) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
-        // The number of a page's names in one set deviates from the average by about its square
-        // root, so a margin of three times that avoids nearly all second rounds. No set has to
-        // supply more than `missing` names, so the limit is capped at `missing` plus an eighth.
+        // Each set has about `share` of the page's names, give or take the square root of `share`.
+        // A margin of three square roots avoids nearly all second rounds. No set has to supply more
+        // than `missing` names, so the estimate is capped at `missing` plus an eighth.
         let share = missing.div_ceil(self.sources.len().max(1));
         let most =
             if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };

@@ -32,8 +32,9 @@ use super::{
     rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
-/// A delete needs two rounds if it first stores the sender's newer object lock, and more only if
-/// other writes interfere.
+/// The most rounds of one delete. A delete needs a second round if it must first store the sender's
+/// newer object lock or an earlier tombstone's event. Further rounds follow if other writes
+/// interfere.
 const ROUNDS_MAX: u32 = 8;
 
 /// The next step after one conditional write.
@@ -106,9 +107,9 @@ impl ReplicaRemoval<'_> {
     }
 
     /// Queues a version for replication back to the other site, after the version's lock has
-    /// refused that site's delete. The other site lost its own changes to the version when it
-    /// deleted its copy. It may have received the version again since, but from before those
-    /// changes arrived here. It therefore needs the version's current state in any case.
+    /// blocked that site's delete. When the other site deleted its copy, it also lost its own
+    /// changes to the version. Any copy that it has received since may lack those changes, so the
+    /// version's current state is sent in any case.
     async fn send_back(&self, live: LiveBucket) -> Result<(), StoreError> {
         if live.settings.get(REPLICATION).is_none() {
             return Ok(());
@@ -145,8 +146,8 @@ impl ReplicaRemoval<'_> {
             Some(found) if found.owes_event() && event_stored != Some(found.entry.operation) => {
                 DraftDecision::Keep(RemovalStep::StoreEvent(Box::new(found.clone())))
             }
-            // Write a new tombstone even if there is one, because an older one could be purged
-            // while a replica of the version is still in flight (INV-REPLICA-3).
+            // Write a new tombstone even if the register already has one, because the old tombstone
+            // could be purged while a replica of the version is still in flight (INV-REPLICA-3).
             _ => DraftDecision::Write(tombstone, done),
         })
     }

@@ -1,5 +1,5 @@
-//! Gives an object a new envelope after a key rotation, so that the current version of the key
-//! ring's key wraps the object's key. The object's body is not touched.
+//! Gives an object a new envelope after a key rotation, so that the object's key is wrapped by the
+//! newest version of its wrapping key in the key ring. The object's body is not touched.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

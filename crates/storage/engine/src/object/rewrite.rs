@@ -155,7 +155,7 @@ pub(super) struct NewMetadata {
 /// What happens to the ETag, the checksum and the list of parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DigestPolicy {
-    /// They stay, as do the version's ID and order: the write is a revision.
+    /// They are kept, as are the version's ID and order: the write is a revision.
     Stay,
     /// They become those of a single PUT, with a checksum of this algorithm. `None` keeps the
     /// object's algorithm.
@@ -218,9 +218,9 @@ impl MetadataRewrite<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Whether the cluster level guarantees that drives notice missing bytes of a revision. Version
-    /// IDs other than `null` exist only from that level on, so such an ID proves the level even if
-    /// this node has not yet read it.
+    /// Whether the cluster has reached `ClusterLevel::VERSIONS`, from which on a drive notices that
+    /// it lacks the bytes that a revision refers to. A version ID other than `null` can exist only
+    /// from that level on, so it proves the level even if this node's cached level is older.
     fn has_level(&self, version: VersionId) -> bool {
         !version.is_null() || self.objects.sets.level() >= ClusterLevel::VERSIONS
     }
@@ -275,7 +275,8 @@ impl MetadataRewrite<'_> {
     }
 }
 
-/// Writes `draft` if the register still holds the operation `read`, and returns whether it did.
+/// Writes `draft` if the register still holds the operation `read`, and returns whether `draft` was
+/// written.
 ///
 /// If the body was uploaded again, the write continues under newer stamps while its key stays in
 /// `set`. Starting over would not work during a move, because the bucket's epoch would rise again

@@ -1,5 +1,5 @@
-//! The engine's implementation of [`ObjectStore`]. Its methods count client operations for
-//! admission control, and delegate to the module that does the work.
+//! The engine's implementation of [`ObjectStore`]. Most of its methods count the client's operation
+//! for admission control, and then delegate to the module that does the work.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -93,8 +93,8 @@ impl ObjectStore for Store {
     }
 
     async fn wait_until_writes_resume(&self) {
-        // Every process reads the registry regularly, so the registry's set is where it first
-        // learns that a backup holds back writes.
+        // Every process reads the registry regularly. A process therefore learns first from the
+        // registry's set that a backup has paused writes.
         let sets = &self.objects.sets;
         if let Ok(set) = sets.at(sets.registry_index()) {
             BackupGate(set).wait_until_writes_resume().await;

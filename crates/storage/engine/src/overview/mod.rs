@@ -1,8 +1,8 @@
 //! Reports for operators: the cluster and its drives, the progress of repairs, and the locations of
 //! an object's shards.
 //!
-//! The cluster view is collected from the drives on each request, and is returned however many of
-//! them are offline.
+//! The cluster view is collected from the drives on each request, and is returned even if drives
+//! are offline.
 
 mod cluster;
 mod footprints;
@@ -71,7 +71,8 @@ impl Overview {
     /// The current state of the cluster.
     #[dyn_async]
     pub async fn cluster(&self) -> ClusterView {
-        // Query the drives, because an idle node gets no refusals that show membership changes.
+        // Fetch the memberships. A node normally learns of a change when a drive refuses one of its
+        // requests, but an idle node may not have sent any.
         self.sets.fetch_memberships().await;
         let request = DriveRequest::Facts;
         let facts = async {
@@ -132,7 +133,8 @@ impl Overview {
     /// Where a version of an object is stored, by default the current one.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`], [`StoreError::BelowQuorum`].
+    /// If the key is too long, the bucket or the version does not exist, or the version cannot be
+    /// read from a quorum. A delete marker counts as [`StoreError::NoSuchKey`].
     #[dyn_async]
     pub async fn locate(
         &self,

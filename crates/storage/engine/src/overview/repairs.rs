@@ -25,8 +25,8 @@ use crate::{
 /// to restore the shard of a body of the largest size.
 const STALL_TIME: Duration = Duration::from_secs(60);
 
-/// A backlog that was not seen for this long is forgotten, so the next one is tracked from the
-/// start.
+/// A backlog that was not seen for this long is forgotten, so the drive's next backlog counts as a
+/// new one.
 const FORGET_TIME: Duration = Duration::from_secs(300);
 
 /// Replaces `FORGET_TIME` once the backlog was seen empty. Under load, a backlog that was empty for
@@ -37,7 +37,8 @@ const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
 /// the counting.
 const CACHE_TIME: Duration = Duration::from_secs(1);
 
-/// The records that are read from each drive. A longer backlog is estimated from them.
+/// The number of records in a page that is read from a drive. A longer backlog is estimated from
+/// one page.
 const SAMPLE_RECORDS: u32 = 256;
 
 /// The most pages of `SAMPLE_RECORDS` that are searched for a repair that can be done now.
@@ -48,7 +49,8 @@ const PAGES_MAX: u32 = 16;
 pub struct PendingRepairs {
     /// The drive's node and path.
     pub drive: String,
-    /// About how many entries it lacks, or holds from interrupted writes.
+    /// The estimated number of entries that the drive lacks, plus its unsettled entries from
+    /// interrupted writes.
     pub repairs: u64,
     /// Whether the backlog has stopped shrinking, so that waiting would not help.
     pub stalled: bool,

@@ -98,9 +98,9 @@ impl DriveShares {
     }
 }
 
-/// Divides the share of one disk between the two drives that use it while their pool is being
-/// *widened* (replaced by a new pool on the same disks), so that both are about as full as the
-/// disk. In the input, each drive has the whole share.
+/// Divides the share of one disk between two drives, so that both are about as full as the disk. In
+/// the input, each drive has the whole share. Two drives use one disk while a pool is being
+/// *widened*: replaced by a new pool on the same disks.
 fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
     let part = |bytes: u64, own: u64, all: u64| {
         (u128::from(bytes) * u128::from(own) / u128::from(all.max(1))) as u64
@@ -156,8 +156,10 @@ fn divide_file_systems<'a>(
     shares
 }
 
-/// The share of an offline drive once it is back and healed. It has its `last` size, or else that
-/// of the smallest of the `others` in its set, and it stores as much as they do.
+/// The share of an offline drive once it is back and healed. `others` are the shares of the online
+/// drives in its set. The drive keeps its `last` size if that is known, and otherwise gets the
+/// smallest size among `others`. It is assumed to store as many bytes as the most used of them, up
+/// to its own size.
 fn estimate(last: Option<DriveSpace>, others: &[DriveSpace]) -> DriveSpace {
     let smallest = others.iter().copied().min_by_key(DriveSpace::shard_space_bytes);
     let size = last.or(smallest).unwrap_or_default();

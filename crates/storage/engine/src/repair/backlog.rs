@@ -34,8 +34,8 @@ pub(super) struct Backlog {
     pub(super) is_long: bool,
     /// Repairs that failed although their drive is up.
     pub(super) failed: Vec<PendingItem>,
-    /// The lowest record count seen while other nodes were responsible for some of the records, and
-    /// when it was first seen.
+    /// The drive's lowest number of repair records, and when that number was first seen. It is
+    /// tracked while other nodes are responsible for some of the records.
     pub(super) fewest: Option<(u64, Instant)>,
 }
 
@@ -57,8 +57,8 @@ impl Backlog {
         *self = Self::default();
     }
 
-    /// Returns the time since the drive's record count last reached a new low. `count` is its
-    /// current value.
+    /// Returns the time since the drive's record count last reached a new low. `count` is the
+    /// current record count.
     pub(super) fn stalled_for(&mut self, count: u64) -> Duration {
         self.fewest.take_if(|(fewest, _)| count < *fewest);
         task::since(self.fewest.get_or_insert((count, task::after(Duration::ZERO))).1)

@@ -1,9 +1,9 @@
 //! Merges the indexes of a set's drives in register order. The result shows what each drive lacks,
 //! and how many intact shards each version has.
 //!
-//! An index has one *line* for each register. A *gap* is a corrupt key range of an index. A drive
-//! holds an entry *whole* if its index shows neither the entry's shard nor a part's shard as
-//! missing.
+//! An index has one *line* for each register. A *gap* is a corrupt key range of an index, although
+//! the type [`Gap`] is also used for other key ranges. A drive holds an entry *whole* if its index
+//! shows neither the entry's shard nor a part's shard as missing.
 
 use std::collections::VecDeque;
 

@@ -14,8 +14,8 @@ use crate::set::{
     draft::{Draft, DraftDecision},
 };
 
-/// The name of the document. It needs no cluster level, because older releases also leave the
-/// documents below `set/` in their set.
+/// The name of the document. It needs no cluster level, because older releases also never move a
+/// document whose name starts with `set/` to another set.
 const DOCUMENT: &str = "set/comparison";
 
 /// The most [`Shortfall`]s in a summary. Further ones are merged into the last one.
@@ -29,10 +29,10 @@ pub(super) struct ComparisonRecord {
     /// The shortfalls that reads, samples and scrubs have found. A finished pass clears them unless
     /// another pass is already needed.
     pub(super) reported: Shortfalls,
-    /// The hybrid time of the set's highest purge floor (see `copies`) at the moment when the set
-    /// was restored from a backup. Later purges raise the floors, but those purges do not explain
-    /// why a drive that was restored from an older copy lacks an entry. An entry above this time
-    /// therefore counts as live. A complete pass clears this field.
+    /// The hybrid time of the set's highest purge floor (see `copies`) when the set was last
+    /// restored with `adminctl drive accept`. An entry above this time counts as live, even if
+    /// later purges have raised the floors: a drive that lacks the entry may have been restored
+    /// from an older copy. A complete pass clears this field.
     pub(super) restored_floor: Option<u64>,
     /// By slot, the hybrid time of the newest entry that a rebuild has left out without proof of
     /// its deletion. The slot does not count as a former holder of entries up to that time
@@ -65,8 +65,8 @@ pub(super) struct PassRecord {
     /// with this pass's counts of healed entries. An operator would otherwise never see those
     /// counts.
     pub(super) is_continued: bool,
-    /// Missing shards that the pass found and no drive had recorded. The registers after `position`
-    /// probably lack shards in the same slots.
+    /// Missing shards that the pass found, and for which no drive had a repair record. The
+    /// registers after `position` probably lack shards in the same slots.
     pub(super) expected: Shortfalls,
     /// The entries that could not be healed.
     pub(super) remaining: Shortfalls,

@@ -138,8 +138,8 @@ impl EntryCopies {
     /// Whether a rebuild must leave the entry out, because it may have been deleted.
     ///
     /// That is the case if there are R witnesses. The replaced drive can no longer be a witness, so
-    /// a single witness is also enough if it is recorded as a holder and fewer than R drives have
-    /// the entry. A drive that only missed the write is not recorded as a holder.
+    /// there is a second case: fewer than R drives have the entry, and at least one witness is
+    /// recorded as a holder. A drive that only missed the write is not recorded as a holder.
     pub(super) fn is_unfit_for_rebuild(&self, quorum: Quorum) -> bool {
         let has_few_holders = self.head.holders.count() < quorum.read();
         self.head.entry.kind != EntryKind::Tombstone

@@ -123,8 +123,8 @@ impl EntryRepair<'_> {
     }
 
     /// Installs a tombstone on the drives of `shards`, after the other drives have purged theirs.
-    /// Returns whether any drive accepted it. The recheck needs no read, because a tombstone cannot
-    /// bring a deleted object back.
+    /// Returns whether any drive accepted the tombstone. The recheck needs no read, because a
+    /// tombstone cannot bring a deleted object back.
     pub(super) async fn reinstall_tombstone(&self, shards: HolderMask) -> Result<bool, StoreError> {
         let all = HolderMask::full(self.set.drives.n());
         let id = OperationId::draw(self.set.drives.random.as_ref());

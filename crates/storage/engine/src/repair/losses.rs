@@ -39,15 +39,15 @@ pub enum LossScope {
     Stored,
     /// The versions whose keys the set owns, so that clients read them from this set.
     Owned,
-    /// Those with too few shards on the drives that respond.
+    /// The versions with too few shards on the drives that respond.
     Short,
     /// Those of [`Self::Short`] that the move in progress must copy to another set.
     Moving,
-    /// Those that have enough shards only with this drive.
+    /// The versions that would have too few shards without this drive.
     Needing(DriveId),
-    /// Those whose newest write has too few shards even with these closed drives. For each drive,
-    /// the map gives the time up to which the drive has recorded changes, or 0 if that time is
-    /// unknown.
+    /// The versions whose newest write has too few shards even with these drives, which are closed
+    /// because they have lost writes. For each drive, the map gives the time up to which the drive
+    /// has recorded changes, or 0 if that time is unknown.
     Accepted(BTreeMap<DriveId, u64>),
 }
 

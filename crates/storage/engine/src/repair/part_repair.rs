@@ -22,7 +22,7 @@ use crate::{
 
 use super::throttle::Throttle;
 
-/// Once the repair of an object has run for this long, the next part that fails ends it. Until
+/// Once the repair of an object has run for this long, it stops at the next part that fails. Until
 /// then, the other parts are still tried.
 const TIMEOUT_MICROS: u64 = 30_000_000;
 

@@ -35,7 +35,7 @@ pub(super) async fn names(buckets: &Buckets) -> BTreeMap<String, String> {
     buckets.names().await.into_iter().map(|(id, name)| (id.to_string(), name)).collect()
 }
 
-/// The newest stamp of each bucket, without that of the registry.
+/// The newest stamp of each bucket, except the registry's own stamp.
 pub(super) fn newest_stamps<'a>(tables: impl IntoIterator<Item = &'a Issued>) -> StampsById {
     let mut merged = Issued::default();
     for table in tables {

@@ -46,7 +46,7 @@ const STEP_MICROS: u64 = 2_000_000;
 /// Keys that are reconciled at once.
 const KEYS_AT_ONCE: usize = 64;
 
-/// One step for one set, in the order in which they are taken.
+/// One step of the command for one set. The variants are in the order in which the steps run.
 #[derive(Clone, Debug)]
 pub enum AcceptStep {
     /// Raises the set's epoch.
@@ -55,8 +55,8 @@ pub enum AcceptStep {
         has_lost_ranges: bool,
     },
     /// Reconciles the next batch of buckets, cluster records and events, from the given position or
-    /// from the start. All sets do this before any objects, whose losses are reported by bucket
-    /// name.
+    /// from the start. All sets finish this step before any set starts `Objects`, because lost
+    /// objects are reported with their bucket's name.
     Records(Option<Bytes>),
     /// The same for objects, uploads and parts.
     Objects(Option<Bytes>),
@@ -177,7 +177,7 @@ async fn reconcile(
         progress.next = Some(hex::encode(last.key.encode_register(last.version)) + "00");
         progress.compared += batch.len() as u64;
         batch.retain(|it| !is_deleted(it) && !reconciliation.is_agreed(it));
-        // An object must refer to its parts on every drive before their registers are deleted.
+        // An object must refer to its parts on every drive before the parts' registers are deleted.
         let keyspaces: Vec<_> = batch.chunk_by(|a, b| a.key.space == b.key.space).collect();
         for keyspace in keyspaces {
             reconcile_keys(&reconciliation, keyspace, progress).await?;

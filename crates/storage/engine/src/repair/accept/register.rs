@@ -29,8 +29,8 @@ use crate::{
 /// the floors of reopened drives.
 const ATTEMPTS: u32 = 8;
 
-/// The drives may also disagree about the buckets' stamps, so requests carry this placeholder,
-/// which drives do not check.
+/// The drives may disagree about the buckets' stamps, so requests carry this placeholder, which
+/// drives do not check.
 const STAMP: BucketStamp = BucketStamp::UNFENCED;
 
 /// The reconciliation of one set's registers.
@@ -112,8 +112,8 @@ impl Reconciliation<'_> {
         Some(LossView::of(&work.route.key, work.version, work.loss?).named(self.names))
     }
 
-    /// Writes the best value to all drives. Returns `false` if it turned out to have too few
-    /// shards, so that the next attempt picks another.
+    /// Writes the value that [`Self::choose`] picks to all drives. Returns `false` if it turned out
+    /// to have too few shards, so that the next attempt picks another.
     async fn attempt(&self, work: &mut RegisterWork) -> Result<bool, StoreError> {
         let set = self.all.set;
         let drawn = set.draw_above(work.floor);

@@ -47,8 +47,8 @@ use super::{
     throttle::Throttle,
 };
 
-/// The most versions in one node's quarantine. Further ones are only counted. Their repair records
-/// lead the healer back to them, so they are added once there is space.
+/// The most versions in one node's quarantine. Further ones are only counted. If such a version has
+/// a repair record, the healer finds it again and adds it once there is space.
 const ENTRIES_MAX: usize = 1_000;
 
 /// A reason is truncated to this many characters.
@@ -104,7 +104,7 @@ impl QuarantinedVersion {
 pub(crate) enum RetryOutcome {
     /// Every drive has its shard.
     Whole,
-    /// It was overwritten or deleted, or its bucket was.
+    /// The version was overwritten or deleted, or its bucket or set is gone.
     Gone,
     /// It stays quarantined for this reason.
     Short(String),
@@ -179,7 +179,8 @@ impl Quarantine {
         self.records.lock().changes
     }
 
-    /// Records that the list is on the node's drives, as it was at this value of [`Self::changes`].
+    /// Records that the list was saved to the node's drives. `changes` is the value of
+    /// [`Self::changes`] for the saved list.
     pub fn note_saved(&self, changes: u64) {
         self.saved.send_replace(Some(changes));
     }

@@ -2,8 +2,9 @@
 //! (INV-MEMBER-9).
 //!
 //! The key then reads as if the write had never happened, so no later check could find the loss.
-//! The report is therefore saved first. It ends when a client writes the key again, when the bucket
-//! is deleted, or with `adminctl quarantine restore`.
+//! The report is therefore saved first. It is removed when a client writes the key again, when the
+//! write turns out to have survived, when the bucket is deleted, or by `adminctl quarantine
+//! restore`.
 
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! Refills the corrupt key ranges of a drive (INV-FILL-1). This is a rebuild of those ranges alone,
-//! and the drive keeps counting for all other keys.
+//! and the drive keeps counting towards read quorums for all other keys.
 //!
 //! The *proof* is the last pass of a rebuild, which checks that nothing is missing.
 //!
 //! A range is *hidden* until its refill begins, and then *open* until it is filled.
 //!
-//! 1. The set gets an epoch above any under which the drive accepted the entries that it has lost,
-//!    and the other drives adopt that epoch.
+//! 1. The set gets a new epoch, which the other drives adopt. It is higher than every epoch under
+//!    which the drive accepted its lost entries.
 //! 2. The drive opens the ranges. It voids its outdated records there, and accepts writes above its
 //!    floor.
 //! 3. The entries that the other drives hold in the ranges are settled and installed.

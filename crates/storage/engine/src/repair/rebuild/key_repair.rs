@@ -28,8 +28,8 @@ use super::Rebuild;
 
 /// The result for one register.
 pub(super) enum RebuildOutcome {
-    /// It is complete on the new drives. The number is the bytes restored to each, or 0 if nothing
-    /// had to be restored.
+    /// It is complete on the new drives. The number is the bytes restored to each drive, or 0 if
+    /// nothing had to be restored.
     Whole(u64),
     /// Every drive has replied, and together they cannot restore what this operation wrote.
     Lost(OperationId, Census, StoreError),
@@ -167,8 +167,8 @@ impl Rebuild {
     }
 
     /// Writes the previous value above an interrupted write (INV-MEMBER-8). This breaks a deadlock:
-    /// readers cannot skip that write until the new drives count, and the new drives cannot count
-    /// until the register can be read.
+    /// readers cannot skip that write until the new drives count towards read quorums, and the new
+    /// drives cannot count until the register can be read.
     async fn abandon(
         &self,
         stamp: BucketStamp,

@@ -1,8 +1,8 @@
 //! Rebuilds new drives (`docs/internals/protocol.md`, "Rebuilding").
 //!
 //! A node's new drives in one set are rebuilt together, in three passes over the indexes
-//! (`RebuildPass`). The last pass is the *proof*. The drives count once it has found nothing
-//! missing under one set epoch (INV-MEMBER-2).
+//! (`RebuildPass`). The last pass is the *proof*. The drives count towards read quorums once the
+//! proof has found nothing missing under one set epoch (INV-MEMBER-2).
 //!
 //! | module | holds |
 //! |---|---|
@@ -57,7 +57,7 @@ use self::{
 use super::{quarantine::Quarantine, stamps::StampCache, throttle::Throttle};
 
 /// `Knobs::rebuilt_at_once` divided by this is the number of ranges that a node scans at once. That
-/// gives one scan for each core.
+/// gives one scan for each core, but at least 2 and at most 64.
 const REGISTERS_PER_SCAN: usize = 8;
 
 /// The rebuilds of a node's drives, and the operator's control of their speed.
@@ -120,7 +120,8 @@ impl Rebuilds {
         });
     }
 
-    /// The progress of every rebuild of this node's drives since the node was started.
+    /// The progress of the latest rebuild of each of this node's drives, including rebuilds that
+    /// have finished since the node was started.
     #[must_use]
     pub fn views(&self) -> Vec<RebuildView> {
         self.views.lock().values().cloned().collect()
@@ -312,8 +313,8 @@ impl Rebuild {
         Ok((epoch, failures))
     }
 
-    /// Runs one pass over `ranges` on this node alone, several at once. A failed range does not
-    /// stop the others.
+    /// Runs one pass over `ranges` on this node alone, several ranges at once. A failed range does
+    /// not stop the others.
     async fn scan(
         self: &Arc<Self>,
         pass: RebuildPass,

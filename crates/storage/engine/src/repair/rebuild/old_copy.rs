@@ -26,9 +26,9 @@ use crate::{
 use super::{Rebuilds, display_name};
 
 impl Rebuilds {
-    /// Whether the set knows every key that one of its drives had at `epoch`. The set may have lost
-    /// keys if it has only one drive, or if an operator has begun to accept a loss since that
-    /// epoch.
+    /// Whether the set knows every key that one of its drives had at `epoch`. Returns false if the
+    /// set has only one drive or is not active. Also returns false while `adminctl drive accept`
+    /// runs, or if that command has begun in the set since `epoch`.
     #[must_use]
     pub fn knows_keys_since(&self, set: SetIndex, epoch: SetEpoch) -> bool {
         self.membership.sets.at(set).is_ok_and(|set| {

@@ -34,8 +34,8 @@ const RESTORE_WORK: u64 = 32 << 10;
 /// The cost of comparing what the drives' indexes show of a register, in the same unit.
 pub(super) const COMPARE_WORK: u64 = 1 << 10;
 
-/// The least work in a range, as a multiple of `Knobs::move_task_bytes`, the size of the smallest
-/// task of a pool move.
+/// The least work in each range but the last, as a multiple of `Knobs::move_task_bytes`. That knob
+/// is the size of the smallest task of a pool move.
 const RANGE_TASKS_MIN: u64 = 4;
 
 /// A large set has between one and two times this many ranges for each node, so that fast nodes can
@@ -49,7 +49,7 @@ pub(super) struct RebuildPlan {
     pub(super) id: u64,
     #[prost(bytes = "vec", repeated, tag = "2")]
     drives: Vec<Vec<u8>>,
-    /// The first register of each range except the first.
+    /// The registers at which the second and later ranges begin.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     bounds: Vec<Bytes>,
     #[prost(uint64, tag = "4")]
@@ -108,7 +108,8 @@ pub(super) struct RangeTask {
     pub(super) revision: u64,
     #[prost(message, required, tag = "7")]
     pub(super) tally: RangeTally,
-    /// Whether the worker is serving clients, whose requests also need the other nodes.
+    /// Whether the worker is serving clients. The other nodes then throttle their repairs too,
+    /// because those clients' requests also use their drives.
     #[prost(bool, tag = "8")]
     pub(super) has_clients: bool,
     /// Why the last worker could not finish the range.

@@ -55,7 +55,7 @@ pub(super) struct ScanFailures {
     /// The first `FAILED_MAX` of them.
     pub(super) registers: Vec<Bytes>,
     pub(super) last_error: String,
-    /// Whether any of them failed for another reason than having to wait for a drive.
+    /// Whether any of them failed for a reason other than having to wait for a drive.
     has_failure: bool,
     /// The new drives that lack any of them.
     pub(super) slots: BTreeSet<usize>,
@@ -209,8 +209,9 @@ impl RangeScan {
         let mut progress = self.rebuild.progress.lock();
         progress.tally.seen += 1;
         let is_restored = matches!(repaired, RebuildOutcome::Whole(1..));
-        // Do not count the work of the urgent pass twice. The margin of a register that it has
-        // restored includes the shards on the new drives, so the threshold includes them too.
+        // Do not count the work of the urgent pass twice. If the urgent pass has restored a
+        // register, its margin now includes the shards on the new drives, so the threshold includes
+        // them too.
         let was_urgent = compared.margin() < self.usual_margin() + self.rebuild.slots.len() as i32;
         let is_credited = is_restored || (self.pass == RebuildPass::All && !was_urgent);
         progress.tally.work += if is_credited { restore_work(compared) } else { COMPARE_WORK };

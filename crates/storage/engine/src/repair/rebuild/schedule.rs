@@ -131,7 +131,7 @@ impl RebuildCheck {
         }
         if member.rebuilding {
             // Recording the finished rebuild raises the set epoch. While the node's other drives
-            // are being rebuilt, that would invalidate their last pass (the proof).
+            // are being rebuilt, a new epoch would invalidate the last pass of their rebuild.
             if self.rebuilding.is_empty() {
                 rebuilds.finish_view(member.drive);
                 let drive = member.drive;

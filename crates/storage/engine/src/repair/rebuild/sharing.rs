@@ -2,7 +2,7 @@
 //!
 //! The node with the new drives, the *owner*, stores a *plan*, which divides the keys into ranges.
 //! The plan and the state of each range are documents in the set (see `plan`). The other nodes take
-//! its ranges, restore them and store their positions. The owner takes ranges only while no other
+//! the ranges, restore them and store their positions. The owner takes ranges only while no other
 //! node does, because working on a range adds reads to the owner's network link, which already
 //! receives every restored shard.
 
@@ -347,7 +347,7 @@ impl PlanOwner<'_> {
             if worker.plan.ready_slots(&self.0.set).is_some() {
                 ready_at = now;
             }
-            // A new drive of another node has gone offline, or was finished.
+            // A new drive of another node has gone offline, or its rebuild has finished.
             if now - ready_at > STALL_TIME {
                 return PlanEnd::Outdated;
             }
