@@ -1,6 +1,6 @@
 //! [`ObjectStore`]: the engine's operations on buckets, objects, uploads and cluster documents.
 //!
-//! All methods give these guarantees (`docs/internals/protocol.md`):
+//! The store gives these guarantees (`docs/internals/protocol.md`):
 //!
 //! - A successful write is durable on a write quorum.
 //! - The operations on one key are linearizable, whichever nodes they are sent to.
@@ -124,7 +124,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// S3: PutObject.
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError>;
 
-    /// Stores a delete marker as another store had it.
+    /// Stores a copy of a delete marker from another store.
     async fn put_replica_marker(
         &self,
         bucket: &str,

@@ -28,9 +28,10 @@ pub const OBJECT_LOCK: &str = "object-lock";
 /// The name of the setting that holds a bucket's quota: a decimal number of bytes.
 pub const QUOTA: &str = "quota";
 
-/// The name of the setting that marks a bucket while it is imported. Only replica writes, which
-/// store versions from another store, change its objects then, and its quota and lifecycle rules do
-/// not apply.
+/// The name of the setting that marks a bucket while it is imported.
+///
+/// During the import, the bucket's objects are changed only by replica writes, which store versions
+/// from another store. The bucket's quota and lifecycle rules do not apply.
 pub const IMPORTING: &str = "importing";
 
 /// The name of the setting that takes the place of [`IMPORTING`] when the import is finished.
@@ -54,15 +55,15 @@ pub const REPLICATION: &str = "replication";
 /// The settings that determine whether a write is stored, how, and where.
 const WRITE_SETTINGS: [&str; 6] = [VERSIONING, OBJECT_LOCK, QUOTA, NOTIFICATION, REPLICATION, SITE];
 
-/// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
+/// Whether a bucket keeps versions. Clients cannot return a bucket to `Unversioned`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Versioning {
     /// Never enabled: each key has only the version `null`, and there are no delete markers.
     #[default]
     Unversioned,
-    /// Each write adds a version, and each delete adds a delete marker.
+    /// Each write adds a version, and each delete without a version ID adds a delete marker.
     Enabled,
-    /// Writes and deletes replace the version `null`. Other versions stay.
+    /// Writes, and deletes without a version ID, replace the version `null`. Other versions stay.
     Suspended,
 }
 

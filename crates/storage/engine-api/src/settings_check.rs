@@ -37,7 +37,7 @@ pub fn check_change(
     check_size(after)
 }
 
-/// Whether the change ends a rejoin, in which a former primary becomes the standby of the new one.
+/// Whether the change ends a rejoin, in which a former primary becomes the new primary's standby.
 /// The bucket's versions that differ from the new primary's have been removed by then, so the
 /// change may also undo versioning and object lock (INV-LOCK-3).
 fn ends_rejoin(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> bool {

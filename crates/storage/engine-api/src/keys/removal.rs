@@ -16,7 +16,8 @@ use super::{
 /// Fails unless [`remove`] can be called.
 ///
 /// # Errors
-/// When the ring has no such key, this node lacks the ring's root key, or the level is too low.
+/// When the ring cannot be read or has no such key, this node lacks the ring's root key, or the
+/// cluster level is too low.
 #[dyn_async]
 pub async fn check_remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
     keys.require_recovery_level().await?;
@@ -28,7 +29,7 @@ pub async fn check_remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> 
 /// Takes all versions of a key out of use. Its name is free afterwards.
 ///
 /// # Errors
-/// As [`check_remove`].
+/// As [`check_remove`], and when the ring cannot be written.
 #[dyn_async]
 pub async fn remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
     let _changing = keys.changing.lock().await;
@@ -45,7 +46,7 @@ pub async fn remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
 /// and how many were not.
 ///
 /// # Errors
-/// When there is no such version, or the KMS is unavailable.
+/// When there is no such version, the KMS is unavailable, or the ring cannot be read or written.
 #[dyn_async]
 pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), StoreError> {
     let _changing = keys.changing.lock().await;
@@ -78,8 +79,8 @@ pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), Store
 /// Fails unless [`reset`] can be called.
 ///
 /// # Errors
-/// When this node can open the ring, when an outage or a refusal of the KMS leaves it unknown
-/// whether the node can, or when the cluster level is too low.
+/// When this node can open the ring, or cannot test that because the KMS is unavailable or refuses
+/// a key. Also when the ring does not exist or cannot be read, or the cluster level is too low.
 #[dyn_async]
 pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
     read_lost(keys).await.map(drop)
@@ -90,7 +91,7 @@ pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
 /// ring.
 ///
 /// # Errors
-/// As [`check_reset`].
+/// As [`check_reset`]. Also when this node has no root key, or the ring cannot be written.
 #[dyn_async]
 pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
     let _changing = keys.changing.lock().await;

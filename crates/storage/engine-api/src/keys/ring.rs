@@ -1,5 +1,5 @@
-//! One node's cache of the key ring and of its unwrapped keys. A request whose key is cached only
-//! takes two read locks.
+//! One node's cache of the key ring and of its unwrapped keys. Looking up a cached key version
+//! takes only two read locks.
 
 use std::{
     collections::HashMap,
@@ -44,8 +44,8 @@ const FAILURE_KEPT: Duration = Duration::from_secs(1);
 /// The operator's settings for the key ring.
 #[derive(Clone)]
 pub struct KeySettings {
-    /// The root keys. The first wraps a new ring and is the target of a rewrap. The others are only
-    /// used for a ring that they already wrap.
+    /// The root keys. The first wraps a new ring and is the target of a rewrap. The others are used
+    /// only for a ring, or for key versions, that they already wrap.
     pub roots: Vec<Arc<dyn RootKey>>,
     /// The key for SSE-S3, if the operator names one.
     pub default_key: Option<String>,

@@ -36,9 +36,9 @@ pub struct RingStatus {
 
 /// A key that the ring needs and a node does not have. Such a node is not ready.
 ///
-/// An outage of the KMS, a denied key, and a key that was changed in the KMS after the node had
-/// used it do not count. These problems affect all nodes at once, and the nodes must keep serving
-/// the other objects.
+/// A key does not count as missing if the KMS is unavailable or denies access to it. Nor does a key
+/// that was changed in the KMS after the node had used it. These problems affect all nodes at once,
+/// and the nodes must keep serving the other objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissingKey {
     /// The cluster secret from which the root key is derived.

@@ -28,8 +28,10 @@ pub enum ChangeKind {
     Repair = 3,
 }
 
-/// Why a write cannot arrive, however often it is retried. A delete need not wait for such a write,
-/// unless the write may be the deleted object under a new name (INV-FEED-9).
+/// Why a write cannot reach its destination, however often it is retried.
+///
+/// A delete is normally sent after all earlier writes. It need not wait for an obstructed write,
+/// unless that write may be a renamed copy of the deleted object (INV-FEED-9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum SendObstacle {
     /// None is known.
@@ -63,8 +65,8 @@ pub struct VersionChange {
     pub is_delete_marker: bool,
     /// The last lock, attribute times and origin of a version that was deleted by its ID.
     pub removed: Option<Box<ObjectMeta>>,
-    /// The time at which a sender found that the version had been deleted, or released with
-    /// `adminctl replicate unblock`, before it reached the destination. 0 if that has not happened.
+    /// When a sender found that the version is *gone*, or 0. A version is gone if it was deleted,
+    /// or given up with `adminctl replicate unblock`, before it reached the destination.
     pub gone_micros: u64,
     /// The order of the current object that a lifecycle rule has deleted or hidden.
     pub expired_order: Option<HybridTime>,
@@ -142,9 +144,9 @@ pub enum SendOutcome {
     Done,
     /// The change is retried later. Other changes are still sent.
     Failed,
-    /// The destination accepts nothing, so it is only probed until it does.
+    /// The destination accepts no changes. It gets only probes until it recovers.
     Unavailable,
-    /// The change is retried later. A full destination is only probed until it accepts a write.
+    /// The change is retried later. A full destination gets only probes until it accepts a write.
     Obstructed(SendObstacle),
     /// The change turns out to need a large body, and moves to [`ChangeQueue::Large`].
     TooLarge,

@@ -89,9 +89,9 @@ impl BucketDestination {
         format!("arn:minio:replication::{}:{}", self.id, self.bucket)
     }
 
-    /// Whether an earlier rule selected a version. A later rule must then send it, even if that
-    /// rule excludes existing objects. `is_existing` means that the version is older than the
-    /// destination.
+    /// Whether an earlier rule covered a version, regardless of tags. A later rule must then send
+    /// it, even if that rule excludes existing objects. `is_existing` means that the version is
+    /// older than the destination.
     #[must_use]
     pub fn is_owed(&self, key: &[u8], is_existing: bool) -> bool {
         self.earlier_prefixes.iter().any(|(prefix, has_existing)| {

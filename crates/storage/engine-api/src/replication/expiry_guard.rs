@@ -19,9 +19,8 @@ use super::{
     progress::{DestinationProgress, DueVersion},
 };
 
-/// The progress of a bucket's destinations is cached this many times as long as it took to read,
-/// but for at least `CACHED_MICROS_MIN` and at most `CACHED_MICROS_MAX`. A long backlog takes long
-/// to read.
+/// The progress of a bucket's destinations is cached for the duration of its read times this
+/// factor, so that a long backlog is read less often. The two constants below limit the result.
 const CACHED_FACTOR: u64 = 10;
 const CACHED_MICROS_MIN: u64 = 1_000_000;
 const CACHED_MICROS_MAX: u64 = 10_000_000;

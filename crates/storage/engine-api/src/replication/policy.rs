@@ -1,13 +1,13 @@
 //! Decides which destinations get a write, from the bucket's settings alone. The table shows, for
-//! each cause of a write, whether the write is sent to the destination of a rule, to a mirror and
-//! to the standby site.
+//! each cause of a write, whether the write can be sent to the destination of a rule, to a mirror
+//! and to the standby site. Rules and mirrors also have filters of their own.
 //!
 //! | Cause | Rule | Mirror | Standby site |
 //! |---|---|---|---|
 //! | A client | yes | yes | yes |
 //! | Lifecycle | no | yes | yes |
 //! | A forced delete | no | no | yes |
-//! | A replica | only a delete that removed something, or met a lock | yes | yes |
+//! | A replica | only a delete that removed a version or that object lock refused | yes | yes |
 
 use std::borrow::Cow;
 
@@ -169,8 +169,8 @@ impl ReplicatedWrite<'_> {
         removal: VersionChange,
     ) -> Option<ReplicationNote> {
         let ReplicationPolicy { config, site, .. } = self.policy;
-        // Mirrors and the standby also get the change of an SSE-C object that is itself not
-        // replicated, because they may have the object that it replaces.
+        // An SSE-C object is not replicated. Its change is still queued for mirrors and the
+        // standby, because they may have the object that was overwritten.
         let mut destinations: Vec<String> = site.iter().map(|it| it.destination.clone()).collect();
         for destination in config.destinations.iter().filter(|it| self.policy.covers(it, key)) {
             let BucketDestination { id, mirror, .. } = destination;

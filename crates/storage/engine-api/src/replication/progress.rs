@@ -52,14 +52,14 @@ impl DestinationProgress {
         *since = since_micros.min(*since);
     }
 
-    /// Whether a change of the version waits in the feed.
+    /// Whether the version counts as unsent according to [`Self::unsent`].
     #[must_use]
     pub fn is_unsent(&self, due: &DueVersion<'_>) -> bool {
         let hashes = [Some(due.version), None].map(|version| hash_of(due.key, version));
         hashes.iter().filter_map(|it| self.unsent.get(it)).any(|since| due.stored_micros >= *since)
     }
 
-    /// Whether the version is old enough to have arrived, unless it is unsent.
+    /// Whether the version is old enough to have arrived. Callers must also check `is_unsent`.
     pub(super) fn covers(&self, due: &DueVersion<'_>) -> bool {
         let promoted = if due.meta.origin.is_some() { self.promoted_micros } else { 0 };
         self.complete_micros.is_some_and(|complete| due.stored_micros < complete.max(promoted))

@@ -1,8 +1,9 @@
 //! Limits the memory that bodies use on this node.
 //!
-//! A request that finds no free memory waits in a queue for about as long as a client would, and
-//! then fails with [`StoreError::Overloaded`]. The number of concurrent requests is limited
-//! elsewhere, in the gateway.
+//! A new request that finds no free memory waits in a queue for about as long as a client would,
+//! and then fails with [`StoreError::Overloaded`]. A request that is already streaming its body
+//! waits without a time limit. The number of concurrent requests is limited elsewhere, in the
+//! gateway.
 //!
 //! Each [`MemoryUse`] has its own pool, so reads never wait for uploads, nor small requests for
 //! large ones. Any request may also take memory from a shared pool, but no request waits for that
@@ -31,9 +32,9 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::knobs::Knobs;
 
-/// A node has one slot for a streamed upload per this many bytes of its memory for bodies. Slots
-/// limit the memory that the pools do not count: streams to other nodes, and the buffers of
-/// decoders and hashes.
+/// Each streamed upload needs a *slot*. A node has one slot per this many bytes of its memory for
+/// bodies. Slots limit the memory that the pools do not count: streams to other nodes, and the
+/// buffers of decoders and hashes.
 const BYTES_PER_SLOT: usize = 6 << 20;
 
 /// [`BYTES_PER_SLOT`] would give a node with little memory too few slots. Such a *small* node has

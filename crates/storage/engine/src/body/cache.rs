@@ -5,16 +5,17 @@
 //! ever invalidated and reads stay linearizable (INV-CACHE-1).
 //!
 //! ```text
-//! absent --read--> being fetched --no space, nobody else wanted it--> remembered --read--> ...
-//!                     |     `--there is space, others waited, or it was remembered--> cached
-//!                     `--failed or cancelled: those that waited read it themselves
+//! absent or remembered --read--> being fetched
+//!     being fetched --there is space, other readers wait, or it was remembered--> cached
+//!     being fetched --none of these--> remembered
+//!     being fetched --failed or cancelled--> not cached; the waiting readers fetch it themselves
 //! ```
 //!
-//! A first read is cached only in free space, or in place of *idle* stripes, which were not read
-//! for [`IDLE_AFTER`]. Otherwise the stripe is only *remembered*: its key is kept, and a second
-//! read caches it. The oldest keys are forgotten once the remembered stripes together are larger
-//! than the cache. A scan of more data than the cache holds therefore evicts nothing that is in
-//! use.
+//! Unless other readers wait for it, a stripe that is read for the first time is cached only in
+//! free space, or in place of *idle* stripes, which were not read for [`IDLE_AFTER`]. Otherwise the
+//! stripe is only *remembered*: its key is kept, and a second read caches it. The oldest keys are
+//! forgotten once the remembered stripes together are larger than the cache. A scan of more data
+//! than the cache holds therefore evicts nothing that is in use.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -126,9 +127,9 @@ impl ReadCache {
         ReadCacheStats { capacity_bytes: self.capacity_bytes, ..self.state.lock().stats }
     }
 
-    /// Whether a small range should be read without the cache, which is the case on its first read,
-    /// or if its blocks are larger than the cache. On a first read the range's key is remembered,
-    /// so that the next read fetches and caches the whole blocks.
+    /// Whether a small range should be read without the cache. That is the case on the first read
+    /// of an uncached range, or if the range's blocks are larger than the cache. On a first read
+    /// the range's key is remembered, so that the next read fetches and caches the whole blocks.
     pub(super) fn bypass_first_read(&self, key: &StripeKey) -> bool {
         if key.memory_bytes() > self.capacity_bytes {
             return true;

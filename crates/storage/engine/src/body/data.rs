@@ -16,7 +16,8 @@ use super::{
 };
 
 /// If memory is free, bodies up to this size are kept until they are written, in case they must be
-/// uploaded again. Others are read back from the drives. Common clients send parts of this size.
+/// uploaded again. Other bodies are read back from the drives in that case. Common clients send
+/// parts of 8 MiB.
 const KEPT_BYTES_MAX: u64 = 8 << 20;
 
 /// The body of an entry that is about to be written.

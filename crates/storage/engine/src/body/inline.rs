@@ -57,11 +57,13 @@ impl<'a> InlineBody<'a> {
         }
     }
 
-    /// Returns `range` of the body. `came` are the shards from the replies to the query. If they
-    /// are too few, other drives are queried. For each drive that is late, one more is queried.
+    /// Returns `range` of the body. `came` has the shards from the replies to the query. If they
+    /// are too few, other drives are queried. If those are late, further drives are queried in
+    /// their place.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read.
+    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read. Also fails if a drive
+    /// refuses the query's bucket stamp or set epoch, or if decoding fails.
     pub(crate) async fn read(
         mut self,
         came: Vec<InlineShard>,

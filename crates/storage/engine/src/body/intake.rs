@@ -1,11 +1,12 @@
 //! Receives a client's bytes, and accounts for their memory until they are encoded.
 //!
-//! Bytes are charged to the shared pool as they arrive. Uploads with partial stripes could fill
-//! that pool and wait for each other forever, so no upload waits for it. An upload that finds the
-//! shared pool full waits for a *reservation* from another pool instead. The reservation covers the
-//! whole rest of the upload's current stripe.
+//! Bytes are charged to the shared memory pool (see `admission`) as they arrive. Uploads with
+//! partial stripes could fill that pool and wait for each other forever, so no upload waits for it.
+//! An upload that finds the shared pool full waits for a *reservation* from another pool instead.
+//! The reservation covers the whole rest of the upload's current stripe.
 //!
-//! Small bodies are also kept while there is memory for them, so that they can be uploaded again.
+//! Small streamed bodies of known length are also *kept* in memory, if enough is free, so that they
+//! can be uploaded again.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -22,8 +23,8 @@ use super::{
     data::KeptBody,
 };
 
-/// Memory is charged in steps of this size, which is that of a connection's buffer. A body that
-/// fits into one step is charged only when it is complete.
+/// Memory is charged in steps of this size, which is that of a connection's buffer. An inline body
+/// that fits into one step is charged only when it is complete.
 const STEP_BYTES: usize = 64 << 10;
 
 /// An inline body takes this many times its size: itself, its shards and their parity.
@@ -59,10 +60,10 @@ pub(super) struct Intake<'a> {
 }
 
 impl<'a> Intake<'a> {
-    /// Waits until the node can take another upload.
+    /// Starts to receive a body. A streamed body first waits for one of the node's upload slots.
     ///
     /// # Errors
-    /// [`StoreError::Overloaded`] when that takes too long.
+    /// [`StoreError::Overloaded`] when the queue for slots is full, or the wait times out.
     pub(super) async fn open(
         bodies: &'a Bodies,
         body: &'a mut BoxBody,

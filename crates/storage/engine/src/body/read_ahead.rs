@@ -1,16 +1,16 @@
 //! Controls how far a GET reads ahead, so that a body is read as fast as its client takes it.
 //!
-//! A body is read in *runs*: byte ranges for each of which streams are opened and memory is
-//! reserved. The first run is the whole requested range, and a client that keeps up needs no other.
+//! A body is read in *runs*: byte ranges that each have their own streams and reserved memory. The
+//! first run is the whole requested range, and a client that keeps up needs no further run.
 //!
 //! If the client does not take a stripe within `client_pause`, the run ends and the buffer is
 //! cleared. The next run starts when the client wants more, and is one block long. Each further run
 //! is twice as long if the client took the last one promptly. Once the client has kept up with a
 //! run that is longer than a stripe, the next run covers all the rest again.
 //!
-//! A paused client therefore holds no memory, no share of the bytes in flight and no stream,
-//! however many clients pause. The body is *pinned* meanwhile: the drives keep its bytes even if it
-//! is overwritten, so the client can continue where it stopped.
+//! A paused client therefore holds no buffer memory, no share of the read-ahead budget and no
+//! stream. The body is *pinned* meanwhile: the drives keep its bytes even if it is overwritten, so
+//! the client can continue where it stopped.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ use super::{
     stripes::{Piece, StripeReader, pieces},
 };
 
-/// The most stripes that one request has in memory: one that the client is taking, one in the
+/// The number of stripes for which a run reserves memory: one that the client is taking, one in the
 /// buffer, one being read, and one in the drives' streams.
 const STRIPES_IN_MEMORY: u64 = 4;
 
@@ -55,7 +55,8 @@ impl Bodies {
     /// block of a large stripe. Every chunk is verified, and all are from the same entry.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read.
+    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read; [`StoreError::Overloaded`]
+    /// when no memory is available.
     pub(crate) async fn open(
         &self,
         scope: BucketStamp,

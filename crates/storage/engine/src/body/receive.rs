@@ -29,7 +29,8 @@ impl Bodies {
     ///
     /// # Errors
     /// The error of the body's stream; [`StoreError::EntityTooLarge`]; [`StoreError::BelowQuorum`]
-    /// when too few drives can take their shards; [`StoreError::Overloaded`].
+    /// or [`StoreError::Full`] when too few drives can take their shards;
+    /// [`StoreError::Overloaded`].
     #[tracing::instrument(name = "set.receive", target = "holdfast_trace", skip_all, fields(set = %self.drives.index, ?key))]
     pub(crate) async fn receive(
         &self,

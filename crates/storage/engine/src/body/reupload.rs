@@ -53,9 +53,9 @@ pub(super) struct UploadPlan {
     pub(super) operation: OperationId,
     /// The size of the body, if it is known.
     pub(super) length: Option<u64>,
-    /// The most data shards to use. Drives that return during the upload allow more data shards,
-    /// which makes each shard smaller. Readers infer from the shard size whether a body is inline,
-    /// so without this limit they could mistake a streamed body for an inline one.
+    /// The most data shards to use. If drives come back online, a restart could use more data
+    /// shards, which makes each shard smaller. Readers infer from the shard size whether a body is
+    /// inline, so without this limit they could mistake a streamed body for an inline one.
     pub(super) width_max: u8,
 }
 

@@ -99,7 +99,7 @@ impl StoredBody {
         }
     }
 
-    /// The request that gives a drive its shard of a part, and the drive's slot. With
+    /// Returns a drive's slot, and the request that gives the drive its shard of a part. With
     /// [`ShardSource::Held`], the request only checks whether the drive has the shard.
     pub(crate) fn repair_part(&self, shard: u8, source: ShardSource) -> (usize, DriveRequest) {
         let repair = RepairPart {

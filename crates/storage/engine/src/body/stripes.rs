@@ -8,7 +8,7 @@
 //!   The late shard can become a source again after it has replied.
 //! - If only part of a stripe is wanted, only the data blocks with wanted bytes are fetched. If one
 //!   of them is late or fails, the stripe is decoded from any k blocks.
-//! - A range of at most half a block is fetched as *excerpts*, which contain only the wanted bytes.
+//! - A range of at most half a block may be fetched as *excerpts*: only the wanted bytes.
 //!
 //! `read_ahead` decides how far to read ahead of the client.
 
@@ -562,9 +562,8 @@ impl StripeReader {
     }
 
     /// Whether slightly late blocks justify reading a spare and the `idle` sources. The client's
-    /// buffer must be empty. Unless the same few shards were also late the last time, the set's
-    /// budget for hedges (see `hedge_budget`) must cover the blocks that the new streams read
-    /// ahead.
+    /// buffer must be empty. The hedge is free if the same few shards were also late the last time.
+    /// Otherwise the set's [`HedgeBudget`] must pay for the blocks that the new streams read ahead.
     fn may_hedge(
         &mut self,
         stripe: u64,

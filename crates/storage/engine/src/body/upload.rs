@@ -197,8 +197,8 @@ impl BodyUpload {
     }
 
     /// Whether the upload must restart. That is the case if too few drives are left to acknowledge
-    /// it. It is also the case if a node was lost, and the loss of one more would leave too few
-    /// shards to read the body back.
+    /// it. It is also the case if [`Self::has_lost_drives`] holds, and the loss of one more node
+    /// could leave too few shards to read the body back.
     fn must_restart(&self) -> bool {
         let open = self.lanes.iter().filter(|lane| lane.stream.is_some());
         let sizes = open.map(|lane| lane.shards.len() as u8);

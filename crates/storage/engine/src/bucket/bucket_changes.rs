@@ -81,8 +81,8 @@ impl RecordContent<'_> {
     }
 }
 
-/// The error for settings that are in the registry but have not reached enough drives. It warns the
-/// client, who can already read them back, that they may not be in effect.
+/// The error for settings that are in the registry but have not reached enough drives. The client
+/// can already read the settings back, so the error warns that they may not be in effect.
 fn unenforced(error: StoreError) -> StoreError {
     let StoreError::BelowQuorum { set, need, have, detail } = error else { return error };
     let consequence = "the new bucket settings are stored, but requests may use the previous \

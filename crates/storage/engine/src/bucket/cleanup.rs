@@ -72,7 +72,7 @@ impl Worker for BucketCleanup {
 /// lacks will never be in the registry again.
 ///
 /// # Errors
-/// When the registry cannot be read.
+/// When the registry cannot be read, or an overdue creation or deletion cannot be completed.
 pub(crate) async fn clean_up(buckets: &Buckets, node: NodeIndex) -> Result<(), StoreError> {
     let mut known: BTreeMap<BucketId, Vec<(SetIndex, usize)>> = BTreeMap::new();
     for set in buckets.sets.all() {

@@ -1,10 +1,10 @@
 //! The cluster document `move`, which has the state of a move between pools: the operator's
 //! settings, the counters, and the leases on the buckets that are being moved.
 //!
-//! A bucket has a lease here from before its first copy until its last window is closed, even if
-//! the lease has expired. The worker that purges tombstones relies on the leases to find the open
-//! windows (INV-MOVE-4). The `moves` module explains moves: a *mover* is the node that holds a
-//! bucket's lease, and a *window* is the range of keys that it is moving.
+//! A *mover* is the node that holds a bucket's lease, and a *window* is the range of keys that it
+//! is moving (see `moves`). A lease is added before any of the bucket's keys are copied. It stays
+//! in the document until the bucket's last window is closed, even if it has expired. The worker
+//! that purges tombstones relies on the leases to find the open windows (INV-MOVE-4).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,7 +29,7 @@ const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct MoveDocument {
-    /// The map that the move leads to. All fields except the settings and leases refer to it.
+    /// The map that the move leads to. [`Self::aim_at`] resets the progress for a newer map.
     #[prost(uint32, tag = "1")]
     pub(crate) goal: u32,
     #[prost(bool, tag = "2")]

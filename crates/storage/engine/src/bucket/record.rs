@@ -53,8 +53,8 @@ pub(crate) struct BucketRecord {
     /// the map that recorded the loss. It is 0 if there is no such loss.
     #[prost(uint32, tag = "14")]
     pub(crate) loss_known: u32,
-    /// As `loss_known`, but set only once the copies of the lost keys were removed from the window
-    /// of the bucket's move (see `moves`).
+    /// The latest loss whose cleanup is finished, identified as in `loss_known`. The cleanup
+    /// removes the copies that an unfinished move between pools had made of the lost keys.
     #[prost(uint32, tag = "15")]
     pub(crate) loss_cleared: u32,
 }

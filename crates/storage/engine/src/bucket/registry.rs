@@ -200,8 +200,8 @@ impl Buckets {
     /// stamp.
     ///
     /// If fewer than W drives of a set reply, a read quorum is enough. Every write quorum includes
-    /// one of those drives, which refuses writes under older settings. The settings thus stay
-    /// readable as long as small objects do.
+    /// one of those drives, which refuses writes under older settings. Reading the settings thus
+    /// needs no more drives of a set than reading a small object.
     pub(crate) async fn settings_in_force(&self, name: &str) -> Result<BucketSettings, StoreError> {
         let record = self.checked(name).await?;
         let settings = record.settings();
@@ -329,7 +329,8 @@ pub(crate) async fn install(
     drives.send_slots(requests, &mut calls);
     let mut have = 0;
     let mut missing = Vec::new();
-    // Slow drives are not waited for. They learn the stamp from the first request that carries it.
+    // Once W drives have the stamp, each further reply is awaited only for `ack_grace`. Slower
+    // drives learn the stamp from the first request that carries it.
     while let Some((_, results)) = match have >= drives.quorum.write() {
         true => calls.next_within(drives.knobs.ack_grace).await,
         false => calls.next().await,

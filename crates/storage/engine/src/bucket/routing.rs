@@ -47,8 +47,8 @@ impl Buckets {
     }
 
     /// The set that owns an object key under the bucket's stamp. This does not wait for a frozen
-    /// window, so the only thing that may be sent to the returned set is the upload of a body.
-    /// Other requests need [`Self::set_of`].
+    /// window, which is safe for the upload of a body. A client's read or write of the key's
+    /// registers needs [`Self::set_of`].
     pub(crate) fn owner(&self, live: &LiveBucket, key: &[u8]) -> &Set {
         self.set_in(map_of(live, key), live.stamp.id, key)
     }

@@ -70,8 +70,8 @@ async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>,
     Ok(sums)
 }
 
-/// The size of a bucket. During a move between pools, the drives' counts include the copies in the
-/// range of keys that is being moved. If the sum `is_too_much`, that range is therefore scanned,
+/// The size of a bucket. During a move between pools, objects in the range of keys that is being
+/// moved may be counted twice. If `is_too_much` returns `true` for the sum, that range is scanned,
 /// and the copies are subtracted.
 pub(super) async fn bytes_of(
     buckets: &Buckets,

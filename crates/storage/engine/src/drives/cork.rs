@@ -2,9 +2,9 @@
 //! a *cork* holds calls back until no further one joins them, and then sends them together.
 //!
 //! ```text
-//! write key 1 --+                        +--> one call to node 1 --replies--> back to each
-//! write key 2 --+--> held by node --+----+
-//! write key n --+    all are waiting?    +--> one call to node 2
+//! write key 1 --+             +--> one message to node 1 --+
+//! write key 2 --+--> cork --> +                            +--> each write gets its own replies
+//! write key n --+             +--> one message to node 2 --+
 //! ```
 //!
 //! Each operation keeps its own exchange with the drives. If it needs another round, that round

@@ -36,8 +36,8 @@ use crate::knobs::Knobs;
 
 use super::{health_view::HealthView, latency::SharedLatencies};
 
-/// Caps the time after which a reply is late, as a multiple of the median threshold of the set's
-/// drives that are up.
+/// Each drive has a latency threshold above which a reply is late (see `latency`). The set's
+/// threshold is capped at this multiple of the median over the drives that are up.
 const SPREAD: u32 = 4;
 
 /// The deadlines for waiting on a drive.

@@ -6,10 +6,10 @@
 //!  any --no progress for long------> stuck --------a probe-------------> up
 //! ```
 //!
-//! A drive that is down, away or stuck is left out of requests. A drive that is away is known not
-//! to serve. A drive that is down or stuck may only be busy, so writers that need it wait a while.
-//! A drive whose device hangs still replies from memory, so a reply does not bring a stuck drive
-//! back. Only a probe does, even if the drive is both stuck and away.
+//! Requests avoid a drive that is down, away or stuck. A drive that is away is known not to serve.
+//! A drive that is down or stuck may only be busy, so writers that need it wait a while. A drive
+//! whose device hangs still replies from memory, so a reply does not bring a stuck drive back. Only
+//! a probe does, even if the drive is both stuck and away.
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveResult};
 use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};

@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 const WINDOW: usize = 256;
 
 /// The samples needed for a threshold. With so few, the threshold is the longest sample, which one
-/// reply in five exceeds. Waiting for more samples would cause even more requests to spare drives.
-/// A node requests few pages of scans from each remote drive, so those samples accumulate slowly.
-/// Until the node has a threshold, it requests every slow page twice.
+/// reply in five exceeds. Each late reply causes a request to a *spare*, an additional drive.
+///
+/// A higher minimum would cause even more such requests. Scans collect samples slowly, and until
+/// they have a threshold, every slow page of a scan is requested twice.
 const SAMPLES_MIN: usize = 4;
 
 /// The quantile is recomputed after this many samples, or after each one while there are few.

@@ -2,8 +2,8 @@
 //! replies.
 //!
 //! A node replies in parts, so a late drive does not hold back the others. Each reply updates the
-//! drive's health and latency statistics. A `Read`, `Scan`, `InstallBucket` or `ListIndex` that is
-//! refused for its set epoch is retried once.
+//! drive's health. Replies to reads and scans also feed its latency statistics. A `Read`, `Scan`,
+//! `InstallBucket` or `ListIndex` that is refused for its set epoch is retried once.
 //!
 //! ```text
 //! requests --one message for each node--> replies, in parts --> health updated --> caller
@@ -235,8 +235,8 @@ impl SetDrives {
         if self.members.epoch() >= current {
             return;
         }
-        // A task takes the lock, because a coordinator stops polling the replies that it no longer
-        // needs. If one of those held the lock, the coordinator's own refresh would never end.
+        // Take the lock in a separate task. A caller may stop polling this future without dropping
+        // it. If the future held the lock, every later refresh would wait forever.
         let drives = self.clone();
         let mut refreshing = TaskGroup::default();
         refreshing.spawn(async move {

@@ -276,9 +276,9 @@ impl SetDrives {
         self.quorum.width(size, self.quorum.away().min(without.count() as u8))
     }
 
-    /// Whether a body should be encoded again before it is acknowledged, because drives have
-    /// stopped taking shards since it got `geometry`, and the loss of a node would now destroy it.
-    /// `holders` are the shards that were stored (INV-QUORUM-4).
+    /// Whether a body should be encoded again before it is acknowledged. Drives may have stopped
+    /// taking shards since `geometry` was picked, so that the loss of one node would now destroy
+    /// the body. `holders` are the shards that were stored (INV-QUORUM-4).
     pub(crate) fn needs_more_parity(
         &self,
         route: &Route,
@@ -368,8 +368,8 @@ impl SetDrives {
     }
 }
 
-/// How many nodes can fail, whichever they are, without taking more than `spare` drives with them.
-/// `nodes` has the node of each drive.
+/// How many nodes can fail in the worst case without the loss of more than `spare` drives. `nodes`
+/// has the node of each drive.
 pub(crate) fn nodes_within(nodes: impl Iterator<Item = impl Ord>, spare: u32) -> u32 {
     let mut by_node = BTreeMap::new();
     nodes.for_each(|node| *by_node.entry(node).or_insert(0) += 1);

@@ -20,7 +20,7 @@ pub(crate) struct Route {
     pub(crate) key: RegisterKey,
     /// The slot of each shard, by shard index.
     pub(crate) slots: Arc<[usize]>,
-    /// For a part, the guard of every Accept, including adoptions: the part's upload must be in a
+    /// For a part, the guard of its Accepts, including adoptions: the part's upload must be in a
     /// phase that allows the change (INV-UPLOAD-1). `None` for all other keys.
     guard: Option<Guard>,
     /// An operation that is known to be chosen. Accepting it again changes nothing, so it needs no
@@ -30,9 +30,9 @@ pub(crate) struct Route {
     heard: Option<HolderMask>,
 }
 
-/// A multipart upload that a completion has *frozen*, so that it accepts no more parts. This has
-/// the guard under which the completion may change parts, and the drives that know of the freeze.
-/// The parts on those drives are final.
+/// A multipart upload that a *completion* (a `CompleteMultipartUpload` request) has *frozen*, so
+/// that the upload accepts no more parts. The struct holds the guard under which the completion may
+/// change parts, and the drives that know of the freeze. The parts on those drives are final.
 #[derive(Clone, Debug)]
 pub(crate) struct FrozenUpload {
     pub(crate) guard: Guard,
