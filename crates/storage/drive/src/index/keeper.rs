@@ -99,7 +99,7 @@ impl IndexBackend {
 struct LateRuns {
     /// The queued runs, oldest first. `None` if no index is being opened or rebuilt.
     awaited: Option<Vec<(Arc<Run>, Lsn)>>,
-    /// The newest run. It may not be in the run set yet, so each rebuild begins by queueing it.
+    /// The newest run. Each rebuild queues it first, because the run set might still lack it.
     last: Option<(Weak<Run>, Lsn)>,
 }
 
@@ -411,9 +411,9 @@ fn reach(set: &RunSet) -> Lsn {
     set.runs().iter().map(|run| run.meta().lsn_max).max().unwrap_or_default()
 }
 
-/// Feeds the merged content of all runs to the index. It skips the recorded corrupt ranges, which
-/// is safe: the index is not used for them, and is rebuilt before they are removed from the drive's
-/// list.
+/// Feeds the merged content of all runs to the index, except for the recorded corrupt ranges.
+/// Skipping them is safe, because scans of a corrupt range do not use the index. The index is
+/// rebuilt before the drive forgets such a range.
 fn feed_all(index: &dyn MetaIndex, set: &RunSet, progress: &AtomicU64) -> Result<(), IndexError> {
     let corruption = Arc::new(set.corruption().clone());
     for span in SPANS {

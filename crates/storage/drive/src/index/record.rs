@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! format u8 = 1 | form u8: 1 value, 2 in runs | lsn u64 | value | checksum 16
-//! checksum = XXH3-128 over key length u32, key and all before it
+//! checksum = XXH3-128 over the key's length (u32), the key, and the record's other fields
 //! ```
 
 use bytes::Bytes;

@@ -27,7 +27,7 @@ pub struct Sampler {
     next: Bytes,
 }
 
-/// A stretch to compare: [`SAMPLE_RECORDS`] records from `start` on, below `end`.
+/// A stretch to compare: up to [`SAMPLE_RECORDS`] records from `start` on, below `end`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Stretch {
     /// The start of the range, inclusive.

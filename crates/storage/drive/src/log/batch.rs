@@ -1,9 +1,9 @@
-//! The header of a batch.
+//! The header of a batch. Each field is shown with its offset, its name, and its type or length.
 //!
 //! ```text
 //!  0 magic 8 "HFBATCH\x01" | 8 drive 16 | 24 generation u64 | 32 number u64 | 40 length u32
 //! 44 records u32 | 48 chain of the batch before 16 | 64 XXH3-128 of the records 16
-//! 80 XXH3-128 of bytes 0..80, 16: this batch's chain value
+//! 80 this batch's chain value 16 (XXH3-128 of bytes 0..80)
 //! 96 the records, `length` bytes, then zeros up to a multiple of 4096
 //! ```
 //!

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// Called once with the reply, possibly on the thread that completes the batch.
 pub type Completion = Box<dyn FnOnce(DriveResult) + Send>;
 
-/// Runs once when the batch is durable, or with the reason why it never will be.
+/// Called once: with `Ok` when the batch is durable, or with an error if the drive is fenced.
 type Waiter = Box<dyn FnOnce(Result<(), DriveError>) + Send>;
 
 #[derive(Default)]

@@ -26,9 +26,9 @@ const MOVE_BYTES: u64 = 40;
 /// The share of a completely live segment. Shares are in units of 1/1024.
 pub(crate) const WHOLE: u16 = 1024;
 
-/// The share above which a segment is *dense*. A dense segment that was started since the drive was
-/// opened is compacted only after one of its shards was dropped. Otherwise a drive that has just
-/// filled up would rewrite its whole log only to reclaim the padding of its batches.
+/// The share above which a segment is *dense*. If the log started a dense segment after the drive
+/// was opened, compaction skips that segment until one of its shards is dropped. Otherwise a drive
+/// that has just filled up would rewrite its whole log only to reclaim the padding of its batches.
 const DENSE: u16 = WHOLE / 10 * 9;
 
 /// The usage of one segment, as a manifest stores it.
@@ -367,8 +367,8 @@ impl SegmentInventory {
         self.free.first().map(|(bytes, _)| *bytes)
     }
 
-    /// The sparsest segment with a number below `id`, a live share of at most `share_max`, and at
-    /// most `live_bytes_max` to move.
+    /// The sparsest segment that is eligible for compaction. Its number must be below `id`, its
+    /// [`Self::rank`] at most `share_max`, and its live bytes at most `live_bytes_max`.
     #[must_use]
     pub(crate) fn sparsest_below(
         &self,
@@ -381,7 +381,8 @@ impl SegmentInventory {
         sparse.map(|(_, other)| *other).find(|other| *other < id && fits(*other))
     }
 
-    /// Whether one of the segments `ids` is empty, or has a live share of at most `share_max`.
+    /// Whether one of the segments `ids` is empty and not yet free, or is eligible for compaction
+    /// with a [`Self::rank`] of at most `share_max`.
     #[must_use]
     pub(crate) fn has_sparse_in(&self, ids: Range<u32>, share_max: u16) -> bool {
         let is_sparse = |id: u32| {

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{batch::HEADER_BYTES, record::Record, replay::SegmentReader, segment::segment_path};
 use crate::device::{Access, BLOCK_U64, Disk, DiskError};
 
-/// Visits the records of a segment's intact batches up to number `upto`.
+/// Visits the records in a segment's intact batches, skipping batches numbered above `upto`.
 pub(crate) fn visit_records(
     disk: &dyn Disk,
     drive: DriveId,

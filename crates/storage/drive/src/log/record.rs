@@ -158,8 +158,8 @@ pub enum Record {
     Corruption(CorruptRange),
     /// The scrub's progress, exact as of this record.
     Scrub(Box<ScrubState>),
-    /// Opens the hidden ranges of registers that were recorded under an older epoch. All earlier
-    /// records of their keys become void.
+    /// Opens the hidden ranges of registers, if they were recorded under a set epoch below `epoch`.
+    /// All earlier records of the keys in those ranges become void.
     Fill {
         /// The set epoch that min(W, n - 1) other drives have adopted.
         epoch: SetEpoch,

@@ -209,7 +209,8 @@ impl ReplayWalk {
         Ok(Some((Batch { header, segment, offset, records }, chain)))
     }
 
-    /// Searches for a batch with a higher number than the next one. Returns its segment and number.
+    /// Searches for a batch whose number is higher than the number that the chain expects next.
+    /// Returns that batch's segment and number.
     fn find_later_batch(&mut self) -> Result<Option<(u32, u64)>, DiskError> {
         let end = self.at;
         let mut begins = self.first.iter().map(|(id, header)| (*id, header.number));

@@ -90,7 +90,8 @@ fn sync_names(disk: &dyn Disk, directory: &str) -> Result<(), DiskError> {
 ///    be able to tell that no batch starts there (INV-LOG-4).
 ///
 /// # Errors
-/// - The device fails, or has no space for the new name. The segment keeps its number.
+/// - There is no space for the new name. The segment keeps its number.
+/// - The device fails. The segment may have either number.
 /// - No file descriptor is left ([`DiskErrorKind::Exhausted`]). The segment has the new number.
 /// - The file is lost ([`DiskError::means_corruption`]).
 pub(crate) fn renumber_segment(

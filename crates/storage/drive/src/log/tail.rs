@@ -25,15 +25,15 @@ use crate::{
 pub struct LostTail {
     /// The number of batches from the gap to the last one that was found. 0 if there is no gap.
     pub batches: u64,
-    /// The encoded keys of the registers that these batches changed. Only intact batches
-    /// contribute.
+    /// The encoded keys of the registers with an Accept or a Settle in one of these batches.
+    /// Corrupt batches are left out, and so are operations whose Accept is replayed before the gap.
     pub registers: BTreeSet<Bytes>,
     /// The segments to erase, each with its first offset and its end.
     extents: Vec<(u32, u64, u64)>,
 }
 
 impl LostTail {
-    /// Reads the log from `start`.
+    /// Reads the log from `start`, and finds the batches after its first gap.
     pub(crate) fn find(
         disk: &Arc<dyn Disk>,
         drive: DriveId,
@@ -76,8 +76,8 @@ impl LostTail {
         Ok(tail)
     }
 
-    /// Notes the registers that a batch changes, except for the operations in `kept`, which were
-    /// accepted before the gap.
+    /// Notes the registers of a batch's Accept and Settle records. It skips the operations in
+    /// `kept`, which were accepted before the gap.
     fn read_batch(
         &mut self,
         reader: &mut SegmentReader,

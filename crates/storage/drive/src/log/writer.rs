@@ -75,7 +75,8 @@ struct PendingBatch {
     number: u64,
     segment: u32,
     file: Arc<dyn DiskFile>,
-    /// Segments that the log has left. The job closes them, because closing can block.
+    /// Segments that the writer has finished or skipped. The job closes them, because closing can
+    /// block.
     left: Vec<Segment>,
     offset: u64,
     room: usize,
@@ -89,7 +90,7 @@ struct PendingBatch {
     opened_at: u64,
 }
 
-/// The end of the log, to which the drive's owner appends.
+/// The end of the log, to which the drive appends records.
 pub(crate) struct LogWriter {
     drive: DriveId,
     generation: u64,
@@ -310,7 +311,7 @@ impl LogWriter {
         !self.in_flight && self.pending.is_empty()
     }
 
-    /// The drive's open count, which every batch carries. No two openings have the same.
+    /// The drive's open count, which every batch carries. It differs for each opening.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.generation
@@ -440,8 +441,8 @@ pub struct BatchOutcome {
     pub number: u64,
     /// Its chain value, or why it failed.
     pub chain: Result<u128, DiskError>,
-    /// The batch's inline shards. They are returned so that the drive's owner can free their memory
-    /// after it has unlocked the drive.
+    /// The batch's inline shards. They are returned so that the receiver of this outcome can free
+    /// their memory after unlocking the drive.
     pub(crate) shards: Vec<(usize, Bytes)>,
 }
 

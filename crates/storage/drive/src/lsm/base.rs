@@ -118,9 +118,8 @@ pub struct BasePage {
 pub struct RemovedKeys {
     /// How many there were.
     pub count: usize,
-    /// Two elements for each stretch of at least `STRETCH_MIN` consecutive removed keys, in
-    /// ascending order: the first key with the count 1, and the last key with the count of all the
-    /// others. The two counts add up to the stretch's length.
+    /// Pairs of a key and a count, in ascending key order. Each stretch of at least `STRETCH_MIN`
+    /// consecutive removed keys adds two pairs: `(first key, 1)` and `(last key, length - 1)`.
     pub marks: Vec<(Bytes, usize)>,
     /// If the removed keys ended the page early, the first key that the page does not cover.
     pub stopped_at: Option<Bytes>,
@@ -296,8 +295,9 @@ impl RunsBase {
         Self { runs, index: None }
     }
 
-    /// The runs, and the index for the scans that it can serve. Single keys always come from the
-    /// runs, where the filters exclude most absent keys and a present one costs one block.
+    /// Uses the runs, and the index for the scans that it can serve. Single keys always come from
+    /// the runs. Their filters rule out most absent keys, and a key that exists costs one block
+    /// read.
     #[must_use]
     pub const fn indexed(runs: Arc<RunStore>, index: Arc<IndexKeeper>) -> Self {
         Self { runs, index: Some(index) }
@@ -352,7 +352,7 @@ impl Base for RunsBase {
             if removed.keys.count >= REMOVED_MAX {
                 return Ok(removed.finish(page, Some(item.key)));
             }
-            // Many removed keys may follow, so they are left to the next page.
+            // End a full page even at a removed key, because many more of them may follow.
             if page.items.len() == limit {
                 page.more = true;
                 break;
@@ -392,8 +392,8 @@ impl Base for RunsBase {
                     page.more = true;
                     break;
                 }
-                // End the page only between keys, because a listing of fronts cannot continue
-                // within a key.
+                // The limit on removed keys does not end the page between two removed versions of
+                // one key, because a listing of fronts cannot continue there.
                 None if removed.is_spent_before(&item.key) => {
                     return Ok(removed.finish(page, Some(item.key)));
                 }

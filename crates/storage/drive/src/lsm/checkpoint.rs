@@ -116,9 +116,8 @@ pub struct Checkpoint {
     /// The usage of the buckets that are not empty. `None` if the usage is unknown, or if the
     /// cluster level is too low for a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
-    /// The [`Footprint`] of each of those buckets, which explains the space that it takes beyond
-    /// its size and the usual parity. A manifest contains footprints only if it also contains
-    /// `usage`.
+    /// The [`Footprint`] of each bucket in `usage`. A footprint explains why a bucket takes more
+    /// space than its size plus the usual parity. A manifest without `usage` has no footprints.
     pub footprints: Option<Vec<(BucketId, Footprint)>>,
 }
 

@@ -36,8 +36,11 @@ pub(crate) struct DigestedKey<'a> {
 }
 
 impl DigestedPage {
-    /// Returns the page unchanged as the error if any register is malformed or not plain, or if the
-    /// page has passed a long stretch of removed keys or was ended early by removed keys.
+    /// Computes the digest's input for `stored`. Returns `stored` as the error in these cases:
+    ///
+    /// - A register is malformed or not plain.
+    /// - The scan has read past a long stretch of removed keys.
+    /// - The scan ended early because it reached its limit on removed keys.
     pub(crate) fn new(stored: BasePage) -> Result<Self, BasePage> {
         let mut input = DigestInput::for_keys(stored.items.len());
         let mut rows = Vec::with_capacity(stored.items.len());

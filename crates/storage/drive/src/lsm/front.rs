@@ -15,8 +15,8 @@ pub(crate) const SCOPE_BYTES: usize = 17;
 /// Bytes of a version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
 
-/// The most versions of one key that a listing returns. A coordinator that needs more versions
-/// reads the key separately.
+/// The most versions of one key, besides `null`, that a front has in a listing. If the engine needs
+/// more versions, it reads the key separately.
 const FRONT_VERSIONS_MAX: usize = 16;
 
 /// Finds the last register of each front, given the registers of a scan in order.

@@ -202,7 +202,7 @@ mod tests {
         Arc::new(Value::Location(LocationRecord::default()))
     }
 
-    /// A base that counts its lookups. Once it is cold, none of its data is in memory.
+    /// A base that counts its lookups. Once its flag is set, `try_get` finds nothing in memory.
     #[derive(Default)]
     struct Counting(AtomicUsize, AtomicBool);
 

@@ -37,8 +37,8 @@ pub struct OpenRefusal {
     pub problem: SeatProblem,
 }
 
-/// The kind of problem that keeps a seat from serving. The reconciler in the `node` crate chooses
-/// its action by this.
+/// The kind of problem that keeps a seat from serving. It determines what the reconciler in the
+/// `node` crate does with the seat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SeatProblem {
     /// No problem, or one that may be temporary: the directory is in use, the disk is full, or the
@@ -65,8 +65,9 @@ impl OpenRefusal {
         Self { reason: reason.into(), problem: SeatProblem::Lasting }
     }
 
-    /// Converts a fault for operators. A full disk fails writes just as a broken one does, so this
-    /// reports a lack of space if `space` has no inodes or less than `segment_bytes` free.
+    /// Converts a fault into a refusal for operators. A full disk fails writes just as a broken
+    /// disk does. A failed write is therefore reported as a lack of space if `space` shows no free
+    /// inodes, or less than `segment_bytes` free.
     fn of(fault: DriveFault, path: &str, space: Option<Space>, segment_bytes: u64) -> Self {
         let cause = match &fault {
             DriveFault::Disk(error) if error.kind == DiskErrorKind::Full => error.to_string(),

@@ -106,8 +106,8 @@ impl SeatView {
         }
     }
 
-    /// The view of a seat whose drive was taken out of service. If `state` is `Offline`, the
-    /// operator is reported as the cause, because all other causes make the drive `Faulty`.
+    /// The view of a seat whose drive was taken out of service. Only an operator's command passes
+    /// `Offline` as the `state`, so the operator is then reported as the cause.
     pub(crate) fn taken_out(seat: &Seat, state: DriveState, reason: &str) -> Self {
         let cause =
             if state == DriveState::Offline { DriveCause::Operator } else { DriveCause::Other };
@@ -211,7 +211,7 @@ pub(crate) struct NodeShared {
     pub bulk_bytes: Arc<Semaphore>,
     /// The sizes of these semaphores, and the node's other limits.
     pub limits: NodeLimits,
-    /// Woken whenever a seat changes.
+    /// Notified by [`Self::set_seat`], which replaces the view of a seat.
     pub changed: Notify,
     routes: RwLock<Arc<DriveRoutes>>,
 }

@@ -42,7 +42,8 @@ impl NodeHandle {
         self.shared.routes().seats.iter().flatten().filter_map(of_seat).collect()
     }
 
-    /// Resolves at the first change of a seat after this call.
+    /// Resolves the next time that the supervisor publishes a seat's state, for example because a
+    /// drive was opened or has failed.
     pub fn changed(&self) -> Notified<'_> {
         self.shared.changed.notified()
     }

@@ -303,7 +303,8 @@ fn is_locked(what: &str) -> bool {
 /// own nothing that other threads wait for.
 ///
 /// # Errors
-/// The error of `work`, [`IndexError::Stalled`], or [`IndexError::Failed`] if `work` panics.
+/// The error of `work`, or [`IndexError::Stalled`] after a timeout. [`IndexError::Failed`] if
+/// `work` panics or its thread cannot be started.
 pub(crate) fn with_idle_timeout<T: Send + 'static>(
     name: &str,
     timeout: Duration,

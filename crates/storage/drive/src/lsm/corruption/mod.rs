@@ -49,8 +49,9 @@ pub use holdfast_drive_api::corruption::{CorruptRange, RepairStage};
 
 use crate::lsm::runs::{CorruptBlockRange, RunId};
 
-/// The number of entries that recording one range may add to the list. The range is cut at the
-/// borders between kinds of records, and may split an existing range in two.
+/// The number of list entries that must be free before a range is recorded. One range can need
+/// several, because it is cut at the borders between kinds of records, and may split an existing
+/// range in two.
 const PIECES_MAX: usize = 4;
 
 impl From<&CorruptBlockRange> for CorruptRange {
@@ -237,8 +238,11 @@ impl CorruptRanges {
         self.ranges = Self::new(ranges).ranges;
     }
 
-    /// Whether adding `range` would change nothing. That is the case if each of its keys is either
-    /// hidden with a ballot and log position at least as high, or void up to the range's position.
+    /// Whether adding `range` would change nothing. For that, each of its keys must meet one of
+    /// these conditions:
+    ///
+    /// - It is in a hidden range whose ballot and log position are at least those of `range`.
+    /// - Its items are void up to the log position of `range`.
     #[must_use]
     pub fn knows(&self, range: &CorruptRange) -> bool {
         let end = range.end_key();

@@ -13,8 +13,8 @@
 //! ranges      [-----)[------)   [-----)[-----)[---)
 //! ```
 //!
-//! A write into a range drops that range from the cache, unless it leaves a settled tombstone of
-//! version `null`. Ranges are short, so the next walk has to reread only a few records.
+//! Writing a value into a range drops that range from the cache, unless the value is a settled
+//! tombstone of version `null`. Ranges are short, so the next walk rereads only a few records.
 //!
 //! A *removed key* is one whose newest record in a memtable or a run has no value, for example
 //! after a purge. Until a merge drops that record, this module counts it as a tombstone. Walks that
@@ -91,7 +91,7 @@ pub(crate) struct UnreadTombstones {
 
 /// What a step of a walk came across.
 pub(crate) enum WalkItem {
-    /// A register that is not deleted.
+    /// A register that the walk does not skip. Its head can still be a tombstone.
     Live(Bytes, Arc<Value>),
     /// The older versions of this register's key are left out.
     Cut(Bytes),
@@ -133,10 +133,11 @@ fn settled_head(value: &Value) -> Option<&Held> {
     record.state.head().filter(|held| held.settled)
 }
 
-/// Whether a walk that skips delete markers may skip the key with this `front`, in which `None`
-/// stands for a cut. The front must be either a single tombstone for which [`is_deleted`] holds, or
-/// a single settled delete marker. Beside the marker, the key may have a `null` version that is
-/// settled and older than the marker.
+/// Whether a walk that skips delete markers may skip a key. `front` has the key's registers, and an
+/// element with the value `None` is a cut. The front must be one of these:
+///
+/// - A single tombstone for which [`is_deleted`] holds.
+/// - A settled delete marker, alone or with an older, settled `null` version.
 ///
 /// A marker is not skipped if a newer version of its key is a tombstone. That tombstone may be the
 /// only sign that a marker on another drive was deleted (INV-LIST-5). A marker whose version is
@@ -216,9 +217,9 @@ impl DeletedRanges {
         }
     }
 
-    /// Takes the new tombstones of a bucket that has enough of them for a range. A bucket that got
-    /// more of them since the last call is passed over until it has [`DEFERRED_TOMBSTONES_MAX`],
-    /// because the keys between the tombstones are often deleted next.
+    /// Takes the new tombstones of a bucket that has enough of them for a range. If a bucket has
+    /// gained tombstones since the last call, it needs [`DEFERRED_TOMBSTONES_MAX`] of them. The
+    /// reason is that the keys between those tombstones are often deleted next.
     pub(crate) fn take_unread(&mut self) -> Option<UnreadTombstones> {
         let at = self.unread.iter().position(|unread| {
             unread.count

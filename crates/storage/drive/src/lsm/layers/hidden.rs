@@ -93,7 +93,8 @@ impl Layers {
         self.met.lock().iter().any(hides)
     }
 
-    /// Notes a corrupt range that a read has found, unless it is already known.
+    /// Notes a corrupt range that a read has found. Does nothing if the range is already known, or
+    /// if [`RANGES_MAX`] ranges are waiting to be recorded.
     pub(crate) fn note_corrupt_range(&self, met: CorruptBlockRange) {
         let mut all = self.met.lock();
         if all.len() < RANGES_MAX && !all.contains(&met) && !self.corruption.knows(&(&met).into()) {

@@ -52,7 +52,8 @@ impl KeyOrder {
         let index = self.leaf_of(key);
         let leaf = &mut self.leaves[index];
         let head = leaf.head_of(key);
-        // Pending items arrive in the order of their keys, and their heads are mostly equal.
+        // Try the leaf's end first. Keys that begin with a timestamp usually arrive in order, and
+        // their heads are mostly equal.
         let is_last = |last: &LeafItem| last.head == head && slots[last.slot].key[..] < *key;
         let at = if leaf.items.last().is_some_and(is_last) {
             leaf.items.len()
@@ -167,7 +168,8 @@ impl OrderLeaf {
     }
 }
 
-/// The number of sorted items that have a lower head, or the same head and are `is_before`.
+/// The number of sorted items with a head below `head`, plus those with an equal head for which
+/// `is_before` holds.
 #[inline]
 fn count_by_head<T, H: Ord + Copy>(
     items: &[T],

@@ -6,10 +6,10 @@
 //! below the memtables: the sorted runs and the index. An *encoded key* is a register's key without
 //! the version at its end.
 //!
-//! No result of a single lookup is evicted during a decision, because a record that is in the log
-//! must be applied without waiting for the device. The block cache cannot ensure that, since it may
-//! drop a block at any moment. A lookup of a key's versions does replace the versions that the
-//! previous such lookup cached.
+//! The result for a single key is never evicted during a decision, because a record that is in the
+//! log must be applied without waiting for the device. The block cache cannot ensure that, since it
+//! may drop a block at any moment. A list of versions, in contrast, is cached for only one encoded
+//! key at a time.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -27,7 +27,7 @@ const SINGLES_MAX: usize = 16;
 /// Bytes of a version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
 
-/// The front of one key by version.
+/// The cached registers of one key, from `null` up to, not including, version `next`.
 #[derive(Default, Debug)]
 struct SeenRegisters {
     /// The encoded key; empty when none was looked up.

@@ -6,9 +6,9 @@
 //! that must be durable before a reply may depend on the value. A *removal* is the record of a
 //! deleted key, which hides the key's values in older runs.
 //!
-//! Once replay is over, lookups never wait for the device. If the base lacks something in memory,
-//! they return [`BaseError::Waits`], and the request is decided again after an I/O thread has
-//! loaded it.
+//! Once replay is over, only [`Layers::scan_blocking`] waits for the device. Other reads return
+//! [`BaseError::Waits`] if the base lacks something in memory. The request is then decided again
+//! after an I/O thread has loaded the data.
 //!
 //! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
@@ -55,12 +55,12 @@ use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
 /// The most records in one page from the base. A page of a listing may need several of these.
 const PAGE_RECORDS: usize = 1024;
 
-/// A scan ends after I/O threads have read this many pages for it. That is well below the number of
-/// times that a request may wait for them.
+/// A scan that may return a partial result ends after I/O threads have read this many pages for it.
+/// That is well below the number of times that a request may wait for those threads.
 pub(crate) const PAGES_MAX: usize = 16;
 
-/// The most times that a page's *budget* doubles, which is the number of removed keys that the page
-/// may read past. For a request that cannot end early, the budget doubles with each page after the
+/// The most times that a page's *budget* doubles. The budget is the number of removed keys that the
+/// page may read past. For a request that cannot end early, it doubles with each page after the
 /// first [`PAGES_MAX`]. The request can then pass ten million removed keys before it reaches its
 /// limit on waits for I/O threads.
 const BUDGET_DOUBLINGS_MAX: usize = 6;
@@ -204,8 +204,8 @@ impl Layers {
         }
     }
 
-    /// The base and its *generation*, for I/O threads. The generation rises whenever the content of
-    /// the base changes.
+    /// The base and its *generation*, for I/O threads. The generation rises when replay ends, when
+    /// a memtable has been flushed, and when the corrupt ranges change.
     #[must_use]
     pub fn base(&self) -> (Arc<dyn Base>, u64) {
         (self.base.clone(), self.generation)
@@ -537,7 +537,7 @@ impl Layers {
     /// page of its own, with [`Page::gap`] set.
     ///
     /// # Errors
-    /// If the base's page has not been loaded yet.
+    /// If the base's page has not been loaded yet or, during replay, cannot be read.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>, wanted: usize) -> Result<Page, BaseError> {
         self.scan_at(Depth::All, start, end, wanted)
     }

@@ -46,7 +46,7 @@ impl<'a> PlainScan<'a> {
     /// Returns `None` if the page needs the general path.
     ///
     /// # Errors
-    /// [`BaseError::Waits`] for the page of the base.
+    /// [`BaseError::Waits`] if an I/O thread must first load a digested page from the base.
     pub(crate) fn read(&self) -> Result<Option<PlainPage<'a>>, BaseError> {
         let Self { layers, wanted: limit, .. } = *self;
         debug_assert!(layers.corruption().is_empty(), "a corrupt range would look empty");

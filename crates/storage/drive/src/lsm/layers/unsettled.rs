@@ -1,12 +1,13 @@
 //! [`UnsettledQueue`]: a memtable's newest pending items of unsettled entries.
 //!
-//! Every Accept adds such an item, and its Settle removes it within about 100 ms. Their keys start
-//! with the time of the Accept, so a queue keeps them in order without the memtable's indexes.
+//! An Accept normally adds such an item, and its Settle removes it within about 100 ms. The items'
+//! keys sort by the time of the Accept, so a queue keeps them in order without the memtable's
+//! indexes.
 //!
-//! A *space* is all keys with the same first byte, and these items have a space of their own. Each
-//! queued item has a later time than the one before it, and than every key of that space in the
-//! memtable's indexes. To keep that true, the memtable first moves all queued items up to a key's
-//! time into its indexes whenever it puts such a key there.
+//! A *space* is all keys with the same first byte, and these items have a space of their own. The
+//! queue is sorted by time, and its items are newer than all keys of that space in the memtable's
+//! indexes. To keep that true, the memtable indexes a key with time T only after it has moved all
+//! queued items up to T into its indexes.
 
 use std::{
     collections::VecDeque,

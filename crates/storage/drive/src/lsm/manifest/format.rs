@@ -16,7 +16,7 @@
 //!           first key blob, last key blob, highest ballot 28
 //!   | corrupt ranges: count varint, each: first key blob, end blob, log position varint,
 //!          highest ballot 28, set epoch varint, standing u8: 0 hidden, 1 open, 2 filled;
-//!          since log position varint, which for a hidden range is as in `CorruptRanges::encode`
+//!          since varint (a hidden range stores another value here: see `CorruptRanges::encode`)
 //!   | scrub state, as in `value::scrub_state`
 //!   | usage: count varint, each: bucket 16, has versions u8, 11 counters varint
 //!   | footprints: count varint, each: bucket 16, 4 counters varint
@@ -28,7 +28,8 @@
 //! `pages.rs` explains pages and patches. `HFMANIF5` has no patches. It stores the length of each
 //! bitmap instead of its page count, so the last page of a volume can be shorter.
 //!
-//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
+//! `lsm::corruption` defines when a corrupt range is *hidden*, *open* or *filled*. The field
+//! `since` is the log position below which the items of an open or filled range are void.
 
 use holdfast_drive_api::{CorruptRange, member::Standing};
 use holdfast_types::{

@@ -23,8 +23,8 @@
 //! 2. Write `new.tmp`, fdatasync it, and read it back from the medium. If it differs, nothing
 //!    changes (INV-MANIFEST-3). A crash leaves `new.tmp`.
 //! 3. Rename it to its number, and fsync the directory. The manifest is now in effect.
-//! 4. Remove the third newest manifest. After a crash, the next open removes it and any unreadable
-//!    ones, before it deletes anything that only they refer to.
+//! 4. Remove the third newest manifest. After a crash, the next open removes that manifest and any
+//!    unreadable manifests. Only then does the drive delete data that those manifests alone need.
 //!
 //! INV-MANIFEST-1: nothing that a retained manifest refers to is modified: its runs, its pages, and
 //! the log from its position on. If the newest is corrupt, the older one and a longer replay
@@ -149,8 +149,8 @@ pub struct ManifestStore {
 }
 
 impl ManifestStore {
-    /// Creates the directory of a new drive. It has no manifest until the first [`Self::store`],
-    /// which also replaces any that an interrupted formatting left.
+    /// Creates the manifest directory of a new drive. The first [`Self::store`] writes the drive's
+    /// first manifest, and removes any manifests that an interrupted formatting left.
     ///
     /// # Errors
     /// [`ManifestError::Disk`].
@@ -170,8 +170,8 @@ impl ManifestStore {
     /// be recomputed: see [`Self::lacks_blocks`] and [`Self::lacks_segments`].
     ///
     /// # Errors
-    /// [`ManifestError::Absent`] on a blank drive, and [`ManifestError::Unreadable`] if no manifest
-    /// can be read.
+    /// [`ManifestError::Absent`] on a blank drive, [`ManifestError::Unreadable`] if no manifest can
+    /// be read, and [`ManifestError::Disk`] if the device fails.
     pub fn open(disk: Arc<dyn Disk>, drive: DriveId) -> Result<(Self, Checkpoint), ManifestError> {
         let mut sequences = list(&*disk)?;
         if sequences.is_empty() {

@@ -102,7 +102,7 @@ impl ManifestStore {
     }
 }
 
-/// The manifests and everything that they refer to, each once.
+/// The manifests and their pages and patches, each once.
 fn named(kept: &[RetainedManifest]) -> BTreeMap<ManifestScrubPosition, SlotSpan<'_>> {
     let mut all = BTreeMap::new();
     for kept in kept {

@@ -72,8 +72,9 @@ impl SegmentPage {
     }
 }
 
-/// Durably writes the groups that differ from the last of the `kept` tables, or whose slots are in
-/// `unread`, the corrupt slots that [`load`] or the scrub found. A short table needs no pages.
+/// Durably writes the groups that differ from the last of the `kept` tables. It also rewrites the
+/// groups stored in `unread`, which are the corrupt slots that [`load`] or the scrub found. A short
+/// table needs no pages.
 ///
 /// # Errors
 /// When the device fails.

@@ -15,7 +15,7 @@ pub struct SlotSpan<'a> {
     pub slots: &'a [u32],
     /// Its total length.
     pub bytes: u32,
-    /// XXH3-128 over drive and bytes.
+    /// XXH3-128 over the drive's ID and the stored bytes.
     pub checksum: u128,
 }
 
@@ -41,7 +41,7 @@ impl SlotSpan<'_> {
     }
 }
 
-/// XXH3-128 over drive and bytes.
+/// XXH3-128 over the drive's ID and `bytes`.
 pub fn checksum(drive: DriveId, bytes: &[u8]) -> u128 {
     let mut hash = Xxh3::new();
     hash.update(&drive.to_bytes());
