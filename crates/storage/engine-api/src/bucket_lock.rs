@@ -55,7 +55,8 @@ impl BucketLock {
         Some(Retention { mode, until_micros: start_micros + days * DAY_MICROS })
     }
 
-    /// Whether [`Self::default_for`] can have returned `retention`, under any configuration.
+    /// Whether [`Self::default_for`] might return `retention` under some configuration. This checks
+    /// only that the retention ends at the time of day at which the version was created.
     #[must_use]
     pub const fn may_be_default(retention: Retention, created_micros: u64) -> bool {
         retention.until_micros % DAY_MICROS == (created_micros - created_micros % 1000) % DAY_MICROS

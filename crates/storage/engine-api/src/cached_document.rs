@@ -57,7 +57,7 @@ pub struct DocumentCopy<T> {
     read_number: u64,
 }
 
-/// The cache of one document. Every access clones the `T`, so that should be cheap.
+/// The cache of one document. Every access clones the `T`, so `T` should be cheap to clone.
 pub struct CachedDocument<T> {
     name: &'static str,
     clock: Arc<dyn Clock>,
@@ -112,7 +112,8 @@ impl<T: Clone + Send + Sync> CachedDocument<T> {
     /// came first. The cached copy shows the change only after the next read.
     ///
     /// # Errors
-    /// The error of `edit`, or why the document cannot be read or written.
+    /// If `edit` fails, if the document cannot be read or written, or if other writers came first
+    /// in all [`ATTEMPTS_MAX`] attempts.
     pub async fn change<R, E: From<StoreError>>(
         &self,
         owner: &impl DocumentOwner<T>,

@@ -56,8 +56,8 @@ impl Algorithm {
         Self::Xxh128,
     ];
 
-    /// The algorithm for a body that is sent without a checksum, as in S3. It takes a twelfth of
-    /// the time of the MD5, which every body needs anyway.
+    /// The algorithm for a body that is sent without a checksum, as in S3. It is twelve times as
+    /// fast as MD5, which every body needs anyway.
     pub const DEFAULT: Self = Self::Crc64Nvme;
 
     /// The algorithm with this S3 name.

@@ -96,8 +96,8 @@ pub struct Event {
     pub headers: BTreeMap<String, String>,
 }
 
-/// The sequencer of an event that is not stored. It is derived from the event's time, because such
-/// an event has no entry whose order could be used.
+/// The sequencer of an event that is not stored. Such an event has no entry whose order could be
+/// used, so the sequencer is derived from the time `micros`.
 #[must_use]
 pub fn sequencer_at(micros: u64) -> String {
     format!("{:016X}{:032X}", HybridTime::from_micros(micros).0, 0)
@@ -125,9 +125,9 @@ pub fn event_headers(meta: &ObjectMeta) -> BTreeMap<String, String> {
 /// Delivers events to notification targets.
 #[dyn_async]
 pub trait EventSink: Send + Sync + 'static {
-    /// Sends events to a target, and returns for each whether the target has it. If the result is
-    /// shorter than `events`, the rest count as not delivered. The feed retries events, so the sink
-    /// does not.
+    /// Sends events to a target, and returns one flag per event, which is true if the event was
+    /// delivered. If the result is shorter than `events`, the rest count as not delivered. The feed
+    /// retries events, so the sink does not.
     ///
     /// An event that the target rejects must not keep the others from being sent. Calls for one
     /// target may overlap.

@@ -26,7 +26,8 @@ const HELD_PER_FREE: usize = 3;
 pub enum RequestPriority {
     /// The request is in the middle of its body, and waits without a time limit.
     Started,
-    /// The request is refused if the queue is full or the wait is too long.
+    /// The request is refused if the wait is too long. It is also refused if the queue is full and
+    /// already has a request of the same user.
     New,
 }
 
@@ -86,7 +87,7 @@ impl UserSlots {
     /// Waits for a slot for the request's user.
     ///
     /// # Errors
-    /// When the queue is full, or the wait is too long.
+    /// When the wait is too long, or the queue is full and already has a request of this user.
     pub async fn take(&self, request: &DriveWaits) -> Result<PoolGrant, AdmissionRefusal> {
         self.0.take(request.user(), 1, RequestPriority::New).await
     }

@@ -47,8 +47,8 @@ impl Decide for ListPending {
         loop {
             // Items in corrupt ranges are left out. The other drives of the set list the same work.
             let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
-            // Advance the key at which listings start (`FirstPending`) after each page, so that a
-            // retry after a wait does not read the page again.
+            // Advance the key at which listings start (`FirstPending`) after each page, so that the
+            // page is not read again if the request waits for the device and is retried.
             has_met_none = has_met_none && advance_first_pending(&mut core.table, space, &page);
             let register_at = if space == REPAIR_SPACE { 1 } else { 9 };
             // Request all registers together, so that one I/O job loads them.
@@ -104,8 +104,8 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
         let cursor = Bytes::from([&[REPAIR_SPACE][..], &register[..]].concat());
         pending.extend(item(&cursor, register, &record));
     }
-    // Remove the registers last, because a request that waits for a lookup is decided again from
-    // the start (INV-WAIT-1).
+    // Take the registers off the list only now, because a request that has to wait for a lookup
+    // runs again from the start (INV-WAIT-1).
     for register in &taken {
         table.new_repairs.remove(register);
     }

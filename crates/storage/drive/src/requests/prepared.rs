@@ -1,5 +1,6 @@
-//! [`PreparedRequest`]: a request, and the work on it that needs no state of the drive. The caller
-//! does that work before the drive is locked, and frees the request after it is unlocked.
+//! [`PreparedRequest`]: a request, with the results of the work that can be done without the
+//! drive's lock. The caller does that work before the drive is locked, and frees the request after
+//! the drive is unlocked.
 //!
 //! A *decision* is one attempt to process a request under the drive's lock. An *encoded key* is a
 //! register's key without the version at its end.

@@ -1,8 +1,9 @@
 //! Scan: a page of a bucket's keys in order, each with its front or all its versions.
 //!
 //! A *gap* is a range that the drive cannot report because of corruption. A *deleted* key still has
-//! a tombstone or a delete marker, whereas a *removed* key has no register left, only a record that
-//! hides it in older runs. An *encoded key* is a register's key without the version at its end.
+//! a tombstone or a delete marker. A *removed* key has no register left, only a record that hides
+//! its values in older sorted runs. A page is *plain* if it has neither deleted nor versioned keys.
+//! An *encoded key* is a register's key without the version at its end.
 
 use std::{ops::Range, sync::Arc};
 
@@ -77,13 +78,13 @@ struct FoundKeys {
     skipped_bytes: usize,
     /// The name and version at which the scan stopped early.
     next: Option<(Bytes, VersionId)>,
-    /// The input of the digest, and whether more keys follow. This is set instead of `keys` if the
-    /// scan asks for a digest and the page is *plain*, that is, has neither deleted nor versioned
-    /// keys.
+    /// The input of the digest, and whether more keys follow. [`Self::read_live`] sets this instead
+    /// of `keys` if the scan asks for a digest and the page is plain.
     digested: Option<(DigestInput, bool)>,
 }
 
-/// A decided scan. Its page or digest is built from it after the drive is unlocked.
+/// The result of a scan. The reply's page or digest is built from this result after the drive is
+/// unlocked.
 pub(crate) struct ScanReply {
     found: FoundKeys,
     drive: DriveId,
@@ -179,7 +180,8 @@ impl FoundKeys {
             match page.next {
                 Some(next) if !self.is_full() => {
                     debug_assert!(next > start, "each scan step advances");
-                    // The end of a corrupt range need not be a key.
+                    // Ignore a decoding error: `next` may be the end of a corrupt range, which need
+                    // not be a valid key.
                     let stop = self.stop_before(&next).ok().flatten();
                     if let Some(stop) = stop.filter(|_| removed >= DELETED_READ_MAX) {
                         return self.stop_at(stop);
@@ -294,8 +296,8 @@ impl FoundKeys {
         self.count > self.limit || self.next.is_some()
     }
 
-    /// Adds a register to its key or, without a value, notes that the key's front ends there.
-    /// Returns `false` if the page is full.
+    /// Adds a register to its key. If `value` is `None`, this only notes that the key's front ends
+    /// before that register. Returns `false` if the page is full.
     fn add(&mut self, register: Bytes, value: Option<Arc<Value>>) -> Result<bool, Rejection> {
         let is_known =
             self.keys.last().is_some_and(|last| key_of(&last.register) == key_of(&register));
@@ -414,9 +416,9 @@ impl FoundKeys {
         }))
     }
 
-    /// The metadata of all entries of `keys` in one buffer, if the scan asks for it. While copying,
-    /// the CPU can wait for several cache misses at once. Copying is therefore faster than sharing
-    /// each entry's buffer.
+    /// The metadata of all entries of `keys` in one buffer, if the scan asks for it. Copying is
+    /// faster than sharing each entry's buffer, because the CPU can overlap the cache misses of the
+    /// copies.
     fn copy_metadata(&self, keys: &[FoundKey]) -> Bytes {
         if !self.scan.metadata {
             return Bytes::new();

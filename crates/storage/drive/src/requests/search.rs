@@ -1,5 +1,5 @@
-//! [`RunSearcher`]: searches the runs for a request before the drive is locked, on the caller's
-//! thread. Any number of callers can do that at once.
+//! [`RunSearcher`]: looks up a request's records in the sorted runs. It works on the caller's
+//! thread, before the drive is locked. Any number of callers can search at once.
 //!
 //! The result only saves some lookups in the *decision*, which processes the request under the
 //! lock. The decision still reads the memtable, and looks up whatever the result lacks. It ignores

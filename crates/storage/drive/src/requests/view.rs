@@ -24,7 +24,7 @@ use crate::{
 
 use super::{Decide, DecideKey, prepared::DerivedFields};
 
-/// A decided Prepare or Read, whose inline shards may still have to be read.
+/// The reply to a Prepare or a Read. Its inline shards may still have to be read.
 pub(crate) struct ViewReply {
     view: KeyView,
     shards: InlineShards,

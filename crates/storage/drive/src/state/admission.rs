@@ -55,8 +55,8 @@ impl Core {
     }
 
     /// Logs a request's set epoch if it is newer, so that the drive refuses older epochs from now
-    /// on. Otherwise, a write that one drive refuses could still be chosen by others
-    /// (INV-MEMBER-1).
+    /// on. Without this step, a write that one drive refuses for its old epoch could still be
+    /// chosen by other drives (INV-MEMBER-1).
     fn adopt_newer_epoch(
         &mut self,
         asked: SetEpoch,

@@ -39,7 +39,7 @@ struct AuditCount {
 /// all records.
 ///
 /// # Errors
-/// A description of the first mismatch.
+/// A description of the first mismatch, or of why the records cannot be scanned.
 pub(crate) fn records(table: &Table) -> Result<(), String> {
     let mut count = AuditCount { parity: table.footprints.parity, ..AuditCount::default() };
     walk(table, &[1], &[LOCATION_SPACE], |key, value| count.register(key, value))?;
@@ -85,7 +85,8 @@ pub(crate) fn taken_blocks(table: &Table, volumes: &VolumeSet) -> Result<(), Str
 /// Checks that no block belongs to two of the shard locations that can still be read.
 ///
 /// # Errors
-/// The first such block, or a corrupt block of a run that no merge has removed yet.
+/// If a block belongs to two locations, or if the scan fails. The scan also fails at a corrupt part
+/// of a sorted run that no merge has removed yet.
 pub(crate) fn claims(table: &Table) -> Result<(), String> {
     let mut count = AuditCount::default();
     walk(table, &[LOCATION_SPACE], &[REPAIR_SPACE], |key, value| count.location(key, value))
@@ -114,7 +115,7 @@ fn walk(
 }
 
 impl AuditCount {
-    /// Checks INV-USAGE-1, unless the drive is still counting.
+    /// Checks the usage of each bucket (INV-USAGE-1), unless the drive is still computing it.
     fn compare_usage(&self, table: &Table) -> Result<(), String> {
         let Some(kept) = table.bucket_usage.saved() else { return Ok(()) };
         let mut counted: BTreeMap<BucketId, BucketUsage> = BTreeMap::new();

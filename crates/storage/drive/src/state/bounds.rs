@@ -16,8 +16,8 @@ const KEYS_MAX: usize = 50_000;
 
 /// Ballots of the writes to existing versions.
 pub(crate) struct BallotBounds {
-    /// The bound of all keys that are in neither `newer` nor `older`. It also covers the writes
-    /// from before the drive opened.
+    /// The minimum bound of every key that has versions. It covers the writes that were evicted
+    /// from `older`, and the writes from before the drive opened.
     floor: Ballot,
     /// The bounds of recently written keys, by the hash of the encoded key. A hash collision can
     /// only raise a bound.
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     /// A key's bound never falls when the key is forgotten, and recent writes do not affect other
-    /// keys. The test writes to more keys than both generations hold.
+    /// keys. The test writes to more keys than `newer` and `older` hold together.
     #[test]
     fn forgotten_keys_are_covered_by_the_floor() {
         let ballot = |n: usize| Ballot { time: HybridTime(n as u64), ..Ballot::ZERO };

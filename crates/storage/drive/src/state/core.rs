@@ -98,14 +98,14 @@ pub(crate) struct Core {
     pub volumes: Arc<VolumeSet>,
     pub uploads: UploadPort,
     pub room: DeviceSpaceState,
-    /// Newly deleted buckets, which `Erasing` has not queued yet.
+    /// Newly deleted buckets, which `maintenance::erasing` has not queued for removal yet.
     pub deleted_buckets: Vec<BucketId>,
     pub unsynced: Unsynced,
     /// Whether a scrub pass is needed to find lost shards, for example because a file with live
     /// shards was lost.
     pub wants_scrub: bool,
-    /// Set while writes wait for a log segment: the time at which they began to wait or, if later,
-    /// at which the last batch was written.
+    /// The time at which writes began to wait for a log segment. Each batch that is written
+    /// meanwhile resets it to the current time. `None` if no write is waiting.
     pub log_blocked_since: Option<u64>,
     /// How far the drive had got when its previous incarnation ended.
     pub previous: crate::progress_mark::DriveProgress,
@@ -119,10 +119,10 @@ impl Core {
         self.identity.drive
     }
 
-    /// Whether the drive keeps those keys of a corrupt range whose values it can prove to be
-    /// current (INV-FILL-3). The only drive of a set always does. Other drives do so from
-    /// [`ClusterLevel::INTEGRITY`] on, because below that level their node can still be rolled back
-    /// to the previous release.
+    /// Whether the drive keeps the intact keys of a corrupt range (INV-FILL-3). A key is intact if
+    /// the drive can prove that its value is current. The only drive of a set always keeps them.
+    /// Other drives do so from [`ClusterLevel::INTEGRITY`] on, because below that level their node
+    /// can still be rolled back to the previous release.
     pub(crate) fn keeps_intact_keys(&self) -> bool {
         self.options.is_only_drive || self.level >= ClusterLevel::INTEGRITY
     }

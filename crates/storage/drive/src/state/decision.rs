@@ -1,4 +1,4 @@
-//! The outcome of deciding a request, and the log batch that its reply must wait for.
+//! The outcome of processing a request, and the log batch that its reply must wait for.
 
 use holdfast_drive_api::DriveReply;
 use holdfast_register::Refusal;

@@ -76,8 +76,8 @@ fn of_corruption(core: &Core) -> Option<String> {
     })
 }
 
-/// Warns that the ballot at which all keys count as promised is in the future, because clocks were
-/// once ahead (INV-REG-7).
+/// Warns that the time of the drive's floor is in the future, because clocks were once ahead
+/// (INV-REG-7).
 fn of_clocks(core: &Core) -> Option<String> {
     let ahead = core.promises.floor.time.micros().saturating_sub(core.clock.wall_micros());
     (ahead > limits::CLOCK_SKEW_MICROS_MAX).then(|| {

@@ -22,10 +22,10 @@ const PROMISES_MAX: usize = 100_000;
 
 /// The default limit on remembered accepts: about 70 MB, regardless of the length of the keys.
 ///
-/// A fast drive reaches the limit before the oldest accepts expire, and evicts them. For keys in
-/// the same group as an evicted accept (see [`GROUPS`]), it then replies "unknown" about operations
-/// that are at least as old as that accept. Such replies are rare, because writers ask about their
-/// operations within seconds.
+/// A fast drive reaches the limit before the oldest accepts expire, and evicts them. An eviction
+/// affects one group of keys (see [`GROUPS`]). For those keys, the drive replies "unknown" about
+/// operations that are at least as old as the evicted accept. Such replies are rare, because
+/// writers ask about their operations within seconds.
 pub(crate) const REMEMBERED_MAX: usize = 400_000;
 
 /// The number of groups that keys are hashed into. Each group notes the latest accept that was
@@ -36,7 +36,8 @@ const GROUPS: usize = 4096;
 /// each map must stay small.
 const PARTS: usize = 256;
 
-/// The lowest limit on remembered accepts, and the capacity that the maps never shrink below.
+/// The lowest limit on remembered accepts, and the combined capacity below which the maps of
+/// `Promises::last` are not shrunk.
 const ROOM_MIN: usize = 1024;
 
 /// The most expired accepts that one call removes, which takes a few milliseconds.
@@ -122,7 +123,7 @@ impl Promises {
     }
 
     /// Fills in a key's promise in `state`, and its remembered accepts with ballot times from
-    /// `since` on.
+    /// `since` on. Only the key's latest [`MEMORY_MAX`] accepts are considered.
     pub fn complete(&self, key: &[u8], since: HybridTime, state: &mut KeyState) {
         state.promise = self.promises.get(key).copied().unwrap_or_default();
         let key = self.id(key);
@@ -324,8 +325,8 @@ mod tests {
         assert!(left <= 8 * ROOM_MIN, "room for {left}");
     }
 
-    /// `complete_at` finds an accept exactly if the key's complete memory has it. The test uses one
-    /// key whose ballots arrive out of order, and some of whose shards are lost.
+    /// `complete_at` finds an accept if and only if `complete` reports it. The test uses one key
+    /// whose ballots arrive out of order, and some of whose shards are lost.
     #[test]
     fn an_accept_is_known_among_those_as_late() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
@@ -368,8 +369,8 @@ mod tests {
         }
     }
 
-    /// For a key with 1,000 accepts, only the last `MEMORY_MAX` are reported, so a busy key costs
-    /// its writers no more than other keys. An accept whose shard was lost is not reported.
+    /// For a key with 1,000 accepts, only the last `MEMORY_MAX` are reported, which limits the cost
+    /// of a busy key. An accept whose shard was lost is not reported.
     #[test]
     fn of_a_busy_key_the_last_accepts_are_told() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());

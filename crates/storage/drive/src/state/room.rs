@@ -11,10 +11,11 @@
 //! | repair | 1/4 | healing, rebuilding, shards of interrupted writes, new buckets |
 //! | record | 1/8 | large records of the cluster |
 //!
-//! The space below the lowest floor is for deletes, adoptions that add no shard, small records of
-//! the cluster, compaction, runs, manifests and spare segments. Free segments beyond the spare ones
-//! count as free bytes. Below the volume floor, free blocks of volumes are returned to the file
-//! system.
+//! *Records of the cluster* are entries that add no object data, such as cluster documents and
+//! events. The space below the lowest floor is for deletes, adoptions that add no shard, small
+//! records of the cluster, compaction, runs, manifests and spare segments. The log keeps a few
+//! empty segments as spares, and any further empty segments count as free bytes. Below the volume
+//! floor, free blocks of volumes are returned to the file system.
 //!
 //! INV-SPACE-1: the floors rise with the size of the runs, so there is always space for a merge of
 //! all runs, which turns deletes into free space. The device's free bytes are measured every
@@ -51,8 +52,8 @@ impl SpaceClass {
             return Self::Essential;
         }
         match space {
-            // Documents may use the reserve because there are only a few: memberships, users, the
-            // lifecycle calendar.
+            // Documents may use the reserve because there are only a few, such as the memberships
+            // and the users.
             Keyspace::Document => Self::of_record(entry),
             // Events may use the reserve, because a delete is acknowledged only after its event is
             // stored.
@@ -125,8 +126,9 @@ impl Core {
         self.room.device.free_bytes < floor + self.volumes.least_bytes()
     }
 
-    /// Whether the file system is short of space, and free blocks can return to it only by emptying
-    /// volumes, because holes cannot be punched.
+    /// Whether volumes must be emptied to return space to the file system. That is the case if
+    /// holes cannot be punched and the file system is either short of space or shared with another
+    /// drive.
     pub(crate) fn must_empty_volumes(&self) -> bool {
         (self.is_tight() || self.shares_disk()) && !self.volumes.can_punch()
     }
@@ -147,8 +149,8 @@ impl Core {
     }
 
     /// The free blocks that a drive on a shared disk returns to the file system, in bytes. The
-    /// drive may keep more free blocks than one step of growth adds. Otherwise, it would punch out
-    /// the blocks that it has just added.
+    /// limit on the free blocks that it keeps is larger than one step of volume growth, so that it
+    /// does not return blocks that it has just added.
     fn bytes_to_share(&self) -> u64 {
         if !self.shares_disk() {
             return 0;
@@ -218,10 +220,11 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a range has been opened while keeping its provably current keys, but no manifest
-    /// records that yet. The previous release ignores the log record that opens such a range, so a
-    /// rollback now would lose new writes to it. This can be true only if the set has a single
-    /// drive and the cluster level is below `ClusterLevel::INTEGRITY`.
+    /// Whether the drive has opened a corrupt range to requests, but the last manifest still hides
+    /// that range. The range has kept the keys whose values are provably current. The previous
+    /// release ignores the log record that opens such a range, so a rollback now would lose new
+    /// writes to it. The result can be true only if the set has a single drive and the cluster
+    /// level is below `ClusterLevel::INTEGRITY`.
     fn is_opening_range(&self) -> bool {
         let mut hidden = self.saved.last.corruption.of_data().filter(|range| range.is_hidden());
         self.options.is_only_drive

@@ -39,10 +39,10 @@ pub(crate) fn record_of(core: &Core, met: &CorruptBlockRange) -> Option<Record> 
 
 /// Removes stale shard locations after a replay over corrupt blocks.
 ///
-/// Replay can miss the release of a location if it cannot read the register. Two cases reveal that:
-/// a later record gave the same blocks to another shard, or their volume has been removed, which
-/// happens only to an empty volume (INV-VOL-3). If the stale location stayed, moving or dropping it
-/// would free blocks that are in use (INV-VOL-1).
+/// Replay can miss the release of a location if it cannot read the register. A location is known to
+/// be stale if a later record gave its blocks to another shard. It is also stale if its volume has
+/// been removed, because only empty volumes are removed (INV-VOL-3). If the stale location stayed,
+/// moving or dropping it would free blocks that are in use (INV-VOL-1).
 pub(crate) fn disown(
     table: &mut Table,
     volumes: &VolumeSet,
@@ -73,8 +73,8 @@ pub(crate) fn disown(
     Ok(())
 }
 
-/// Visits all shard locations of a drive that is opening. This includes the current ones in corrupt
-/// ranges, because the drive will use them again (INV-FILL-3).
+/// Visits all shard locations of a drive that is opening. Locations in corrupt ranges are included
+/// if their values are provably current, because the drive will use them again (INV-FILL-3).
 pub(super) fn visit_locations(
     table: &Table,
     runs: &RunSet,

@@ -1,7 +1,8 @@
 //! [`Saved`]: the drive's last stored manifest. [`StateFiles`]: the handles through which jobs on
 //! I/O threads write manifests, runs and the index.
 //!
-//! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
+//! A corrupt key range is *hidden* while requests for its keys fail. It is later *opened*, so that
+//! it can be written again (see `lsm::corruption`).
 
 use std::sync::Arc;
 
@@ -110,8 +111,8 @@ pub(crate) struct Saved {
     pub last: Checkpoint,
     /// A replay from either manifest needs no log segment below this number.
     pub first_segment: u32,
-    /// The hidden ranges whose *intact keys* (those with provably current values) are in runs that
-    /// both manifests name (INV-FILL-3).
+    /// The hidden ranges whose intact keys have been copied into runs that both manifests list
+    /// (INV-FILL-3). A key is *intact* if its value is provably current.
     pub copied: Vec<CorruptRange>,
     /// The total size of the newest manifest's runs.
     run_bytes: u64,

@@ -1,9 +1,10 @@
 //! Recomputes the usage of volume blocks and log segments when a drive opens with a corrupt
 //! manifest page.
 //!
-//! A drive keeps two manifests. They share the *pages* that store this usage outside the manifest
-//! files, so one bad sector can affect both. The usage at the manifest's log position follows from
-//! the shard locations in the runs, and replay then adds the later changes (INV-MANIFEST-2).
+//! A drive keeps two manifests. The usage is stored outside the manifest files, in *pages* that
+//! the two manifests share, so one bad sector can affect both. The usage at the manifest's log
+//! position follows from the shard locations in the runs, and replay then adds the later changes
+//! (INV-MANIFEST-2).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,7 +30,8 @@ struct SpaceAccount {
 /// unreadable. This scans all shard locations.
 ///
 /// # Errors
-/// If the scan fails or finds a new corrupt block, because the free blocks are then unknown.
+/// If the scan fails or finds a new corrupt block, because the free blocks are then unknown. Also
+/// if the log segments cannot be listed.
 pub(crate) fn complete(
     checkpoint: &mut Checkpoint,
     manifests: &ManifestStore,
@@ -50,8 +52,8 @@ pub(crate) fn complete(
     let mut account = SpaceAccount::default();
     visit_locations(&table, &runs.set(), |_, record| account.add(&record.location))
         .map_err(|error| uncounted(error.to_string()))?;
-    // Only newly found corruption is an error. The locations that a recorded range has lost are
-    // never used again.
+    // Only newly found corruption is an error. Locations that were lost in an already recorded
+    // corrupt range are never used again.
     if let Some(met) = table.layers.take_found_corruption().pop() {
         let cause = "neither its manifests nor its runs record which blocks are in use";
         return Err(uncounted(format!(

@@ -169,8 +169,8 @@ impl RegisterRecord {
         gone
     }
 
-    /// Sets the shard status `Missing` in each entry that claims the operation's shard, as its own
-    /// shard or as that of a part. No entry is removed, so the result is always empty.
+    /// Sets the shard status `Missing` in the operation's own entry, and in each settled multipart
+    /// entry that has the operation as a part. No entry is removed, so the result is always empty.
     pub fn lose(&mut self, operation: OperationId) -> Vec<Held> {
         for held in &mut self.state.entries {
             if claims_shard(held, operation) {
@@ -238,7 +238,8 @@ impl RegisterRecord {
     }
 }
 
-/// Whether the entry says that the operation's shard is here, as its own or as a part's.
+/// Whether the entry says that this drive has the operation's shard. That is the entry's own shard
+/// or, if the entry is settled, the shard of one of its parts.
 fn claims_shard(held: &Held, operation: OperationId) -> bool {
     let is_own = held.entry.operation == operation && held.shard == ShardStatus::Present;
     is_own || lacks_by_part(held, operation)

@@ -1,7 +1,7 @@
 //! Turns the bytes of an arriving shard into verified blocks that `O_DIRECT` can write.
 //!
-//! A whole block that is already in aligned memory, as those from this node's encoder are, is used
-//! without a copy. Other bytes are copied once, and verified while they are in the CPU cache.
+//! A whole block in aligned memory can be used without a copy. This node's encoder produces such
+//! blocks. Other bytes are copied once, and verified while they are in the CPU cache.
 
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_drive_api::DriveError;

@@ -1,14 +1,15 @@
-//! Returns free blocks to the file system by punching holes, and allocates them again.
+//! Returns free blocks to the file system by punching holes, and *fills* holes again with
+//! `fallocate`.
 //!
-//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. A *run* is a
-//! range of consecutive blocks, not a sorted run.
+//! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if the drive's allocator may not
+//! hand it out. A *run* is a range of consecutive blocks, not a sorted run.
 //!
 //! ```text
 //! free --taken, then punched--> hole --fallocate--> free
 //! ```
 //!
 //! Only free blocks are punched, so a hole destroys no data that INV-VOL-1 protects. A hole counts
-//! as taken until it is allocated again, so no write needs new file system space (INV-VOL-5).
+//! as taken until it is filled, so no write needs new file system space (INV-VOL-5).
 //!
 //! Holes are not recorded. When a drive opens, all free blocks of a sparse volume count as holes.
 //! These *assumed holes* may still occupy space, and are punched again in the background. A crash
@@ -23,10 +24,10 @@ use crate::{
 
 use super::{VolumeSet, leaf::LEAF_BLOCKS, maps::USEFUL_RUN_BLOCKS};
 
-/// The most ranges that one step punches or allocates, because uploads may be waiting for it.
+/// The most ranges that one step punches or fills, because uploads may be waiting for it.
 const RANGES_PER_STEP: usize = 256;
 
-/// The size of the shortest run that any shard can use.
+/// A run of at least this size is long enough for every upload.
 const USEFUL_RUN_BYTES: u64 = USEFUL_RUN_BLOCKS as u64 * BLOCK_U64;
 
 impl VolumeSet {
@@ -81,8 +82,8 @@ impl VolumeSet {
         }
     }
 
-    /// Allocates up to `bytes` of the holes that are long enough for any shard. Returns whether it
-    /// allocated any. The caller holds `resizing`.
+    /// Fills up to `bytes` of the holes that are long enough for every upload. Returns whether it
+    /// filled any. The caller holds `resizing`.
     pub(super) fn fill_holes(&self, bytes: u64) -> Result<bool, DiskError> {
         let mut left = bytes / BLOCK_U64;
         let mut volumes = BTreeSet::new();

@@ -1,5 +1,4 @@
-//! [`Leaf`]: records which of 65,536 consecutive blocks are taken, in the more compact of two
-//! forms.
+//! [`Leaf`]: records which of 65,536 consecutive blocks are taken, as a list or as a bitmap.
 //!
 //! Here, a *block* is a 4 KiB unit of a volume, and is *taken* if it is allocated. A *run* is a
 //! range of consecutive blocks, not a sorted run.

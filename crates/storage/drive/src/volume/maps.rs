@@ -284,7 +284,7 @@ impl VolumeMaps {
     }
 
     /// The leaves of a volume that may equal those of `blocks`, but are separate copies. Only their
-    /// counts are compared, so the caller has to compare their content.
+    /// numbers of taken blocks are compared, so the caller has to compare their content.
     #[must_use]
     pub(crate) fn unshared(&self, volume: u32, blocks: &VolumeBlocks) -> Vec<(usize, Arc<Leaf>)> {
         let leaves = self.maps.get(&volume).map_or(&[][..], |map| map.taken.leaves());

@@ -3,10 +3,10 @@
 //!
 //! This module owns the files in `volumes/`, and the in-memory map of their blocks. In that map, a
 //! *block* is a 4 KiB unit of a volume, not the checksummed block of a shard. A block is *taken* if
-//! it is allocated. It is *recorded* if the drive's records assign it to a shard, which follows
-//! from the log and the manifest, never from the index. In this module, a *run* is a range of
-//! consecutive blocks, not a sorted run. A volume is *closed* if nothing may be allocated in it,
-//! because it is being emptied. It is *lost* if its file is gone or corrupt.
+//! it is allocated. It is *recorded* if the drive's records assign it to a shard. The recorded
+//! blocks are derived from the log and the manifest, never from the index. In this module, a *run*
+//! is a range of consecutive blocks, not a sorted run. A volume is *closed* if nothing may be
+//! allocated in it, because it is being emptied. It is *lost* if its file is gone or corrupt.
 //!
 //! - INV-VOL-1: blocks are reused only after the record that freed them is durable and no reader is
 //!   using them.
@@ -103,11 +103,11 @@ struct Inner {
 pub struct VolumeSizes {
     /// Bytes of the first volume.
     pub first: u64,
-    /// Each new volume is twice as large as the largest so far, up to this size. Larger volumes
-    /// mean fewer files, but more data to move before one can be removed. It should be at most a
-    /// few percent of the drive.
+    /// The size limit of a volume. Up to this limit, a new volume is twice as large as the largest
+    /// existing one, if there is enough space. Larger volumes mean fewer files, but more data to
+    /// move before one can be removed. The limit should be at most a few percent of the drive.
     pub max: u64,
-    /// Bytes of the file system that stay free (INV-SPACE-1).
+    /// Bytes of the file system that new volumes for clients' data leave free (INV-SPACE-1).
     pub reserve: u64,
 }
 
@@ -375,9 +375,8 @@ impl VolumeSet {
         })
     }
 
-    /// Calls `add` to get more free blocks. It skips the call if it can reopen a closed volume
-    /// instead, or if another thread is resizing the volumes, in which case it waits for that
-    /// thread.
+    /// Calls `add` to get more free blocks. If a volume is closed, this reopens it instead. If
+    /// another thread is resizing the volumes, this only waits for that thread.
     fn grow_by(&self, add: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
         if self.reopen_closed_volumes() {
             return Ok(());

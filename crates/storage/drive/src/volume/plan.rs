@@ -227,8 +227,8 @@ impl Fullness {
         self.sparsest_that_fits(SPARSE_PERCENT_FULL, u32::MAX, true, barred)
     }
 
-    /// The sparsest volume that is not empty or `barred`, and whose shards fit into the others. Its
-    /// taken blocks must be at most `percent` percent of its size, and number at most `moved`.
+    /// The sparsest volume that is not empty or `barred`, and whose shards fit into the others. The
+    /// volume must be at most `percent` percent full, and have at most `moved` taken blocks.
     fn sparsest_that_fits(
         &self,
         percent: u8,

@@ -339,9 +339,9 @@ impl ShardReader {
         file.try_read_at(at, buffer.as_mut()).ok()?.then(|| buffer.freeze())
     }
 
-    /// Verifies a block, and returns an *excerpt*, a range of its payload, with its own checksum.
-    /// `None` if the block is corrupt, or if the excerpt is empty, is the whole payload, or extends
-    /// beyond the payload.
+    /// Verifies a block, and returns the range `excerpt` of its payload with a checksum of that
+    /// range. `None` if the block is corrupt, or if the excerpt is empty, is the whole payload, or
+    /// extends beyond the payload.
     pub(crate) fn cut_excerpt(&self, block: u64, sealed: &[u8], excerpt: Excerpt) -> Option<Bytes> {
         let payload = open_block(&self.salt, block, sealed).ok()?;
         let is_proper = |part: &&[u8]| (1..payload.len()).contains(&part.len());

@@ -6,8 +6,8 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::device::{DiskError, DiskFile};
 
-/// Lets concurrent callers share one fdatasync. A caller returns only after a sync that began after
-/// its call, so that the sync covers its writes.
+/// Lets concurrent callers share one fdatasync. To cover the caller's writes, a call succeeds only
+/// through a sync that started later than the call.
 #[derive(Default)]
 pub(crate) struct SyncGroup {
     state: Mutex<SyncState>,

@@ -10,8 +10,8 @@
 //! 5. That record is flushed.
 //! 6. A later checkpoint writes the shard's location to a sorted run.
 //!
-//! The blocks that are allocated and freed here are the 4 KiB units of a volume. The blocks that
-//! are verified and written are the larger, checksummed blocks of a shard.
+//! *Block* has two meanings here. Allocating and freeing work on the 4 KiB units of a volume.
+//! Verifying and writing work on the larger, checksummed blocks of a shard.
 
 use std::{
     collections::{HashMap, VecDeque},

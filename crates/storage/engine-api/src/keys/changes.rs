@@ -1,7 +1,9 @@
 //! Changes of the key ring.
 //!
-//! The parent module defines *current*, *lost*, *unprotected* and *exposed* key versions, and what
-//! it means to *open* the ring.
+//! A key's *current* version is the one that new objects use. A version is *lost* if an operator
+//! has declared its root key lost, and *active* if it is neither lost nor removed. It is
+//! *unprotected* if a publicly known root key wraps it, and *exposed* if it was ever unprotected.
+//! To *open* the ring is to unwrap its versions with the root key.
 //!
 //! A node can read a write of the ring that was never acknowledged, but that write can still
 //! disappear when one drive is lost. Adding a key version therefore takes two writes: the first
@@ -51,7 +53,8 @@ impl KeyRing {
     /// and does not exist yet, it is created.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchKmsKey`], or why the key cannot be unwrapped.
+    /// [`StoreError::NoSuchKmsKey`] if the key does not exist. Other errors if the cluster level is
+    /// too low, the ring cannot be read or updated, or the key cannot be unwrapped.
     #[dyn_async]
     pub async fn check(&self, name: &str) -> Result<(), StoreError> {
         self.for_writing(name).await.map(drop)
@@ -87,7 +90,8 @@ impl KeyRing {
     /// Creates a key. Returns `false` if it exists already.
     ///
     /// # Errors
-    /// When the name is invalid, the cluster level is too low, or this node cannot open the ring.
+    /// When the name is invalid, the cluster level is too low, the root key fails to create a
+    /// version, or this node cannot read, open or write the ring.
     #[dyn_async]
     pub async fn create(&self, name: &str) -> Result<bool, StoreError> {
         if !is_key_name(name) {
@@ -110,10 +114,10 @@ impl KeyRing {
     }
 
     /// Adds a version to a key, which all nodes use for new objects within five seconds. Returns
-    /// how many versions the key has.
+    /// how many active versions the key has.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchKmsKey`], or when this node cannot open the ring.
+    /// [`StoreError::NoSuchKmsKey`] if the key does not exist. Otherwise as [`Self::create`].
     #[dyn_async]
     pub async fn rotate(&self, name: &str) -> Result<usize, StoreError> {
         let _changing = self.changing.lock().await;
@@ -136,11 +140,12 @@ impl KeyRing {
 
     /// Wraps the ring with the first configured root key. One write rewraps the versions, and a
     /// second records that the previous root key is no longer needed. `Lost` key versions that can
-    /// be unwrapped become active again. The caller ensures that every node has that root key.
+    /// be unwrapped become active again. The caller ensures that every node has the new root key.
     ///
     /// # Errors
-    /// When a KMS is unavailable, no version can be unwrapped, or one cannot be wrapped. The ring
-    /// is unchanged then.
+    /// When a root key is missing, a KMS is unavailable, no version can be unwrapped, or a version
+    /// cannot be wrapped. The ring is unchanged in those cases. Reading or writing the ring can
+    /// fail too.
     #[dyn_async]
     pub async fn rewrap(&self) -> Result<Rewrapped, StoreError> {
         let _changing = self.changing.lock().await;
@@ -188,7 +193,9 @@ impl KeyRing {
     /// an earlier root key. Keys that exist keep their current version.
     ///
     /// # Errors
-    /// When the bytes are not a ring, or this node lacks the root key of either ring.
+    /// When the bytes are not a ring, the cluster level is too low, or this node cannot open one of
+    /// the two rings. Also when a version cannot be wrapped, or the cluster's ring cannot be read
+    /// or written.
     #[dyn_async]
     pub async fn import(&self, exported: &[u8]) -> Result<Rewrapped, StoreError> {
         let exported = RingDocument::from_bytes(exported).map_err(invalid)?;
@@ -229,8 +236,8 @@ impl KeyRing {
         Err(self.document.contended())
     }
 
-    /// Whether a version was ever stored unprotected, and this node has a real root key with which
-    /// to create a replacement.
+    /// Whether a version was ever stored unprotected, and this node has a secret root key with
+    /// which to create a replacement.
     fn must_replace(&self, name: &str, id: KeyVersionId) -> bool {
         let Some(ring) = self.document.last_read().and_then(|known| known.content) else {
             return false;

@@ -105,8 +105,9 @@ impl Table {
     }
 
     /// Whether the entry's shard location already counts a reference from this register. That is
-    /// the case if the register was lost in a corrupt range and is now being refilled. Only its own
-    /// register refers to an object's shard, so an existing reference must be from there.
+    /// the case if the register was lost in a corrupt range and is now being refilled. Only one
+    /// register can refer to an object's shard, so an existing reference must be from this
+    /// register.
     fn is_reference_counted(&self, register: &Bytes, held: &Held) -> Result<bool, BaseError> {
         let operation = held.entry.operation;
         let is_object = register.first() == Some(&(Keyspace::Object as u8));
@@ -165,8 +166,8 @@ impl Table {
             return Ok(false);
         }
         if location.is_none() {
-            // The shard's index was lost with its location. Restore it from the register, because
-            // the record that heals a part contains no index.
+            // The shard's index was lost with its location. Restore the index from the register,
+            // because the record that heals a part contains no index.
             record.shard = self.register(register)?.0.shard_of(operation).unwrap_or(record.shard);
         }
         self.usage.scrub.found(!record.corrupt);
@@ -208,7 +209,7 @@ impl Table {
     }
 
     /// As [`Self::change`], in place if possible. A Settle keeps the register's newest entry, so
-    /// the usage and the footprint of its bucket stay the same.
+    /// `bucket_usage` and `footprints` need no update.
     fn settle(
         &mut self,
         register: &Bytes,

@@ -156,8 +156,8 @@ impl UsageCounts {
     ) -> Result<(), LatestLookupError> {
         let Some(cursor) = self.cursor.clone() else { return Ok(()) };
         let page = layers.scan(&cursor, Some(&OBJECTS_END), PAGE)?;
-        // An object is counted with the first page that reaches its key. The page may end among
-        // that key's versions, so the latest version is looked up separately.
+        // An object is counted with the first page that reaches its key. A page may end among a
+        // key's versions, so the latest version of the page's last key is looked up separately.
         let last =
             page.next.as_ref().and_then(|next| RegisterKey::decode(&mut Reader::new(next)).ok());
         let last = last.map(|key| Bytes::from(key.encode())).filter(|key| *key >= cursor);

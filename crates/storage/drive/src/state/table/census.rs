@@ -14,11 +14,11 @@
 //! ```
 //!
 //! Unlike the *recount*, which recreates lost shard locations, the census only corrects existing
-//! locations. It cannot be part of the recount, because it must wait until all registers are
-//! refilled and the shards whose locations were lost are healed. Unlike the *tally*, which
-//! recomputes the drive's counters, it frees no space. It ends before the tally starts, so that the
-//! tally finds the blocks of the removed locations unreferenced. `maintenance::recount` runs all
-//! three scans, and explains why they are separate.
+//! locations. The census runs later than the recount: the other drives must first restore the lost
+//! registers, and the shards whose locations were lost. Unlike the *tally*, which recomputes the
+//! drive's counters, the census frees no space. It ends before the tally starts, so that the tally
+//! finds the blocks of the removed locations unreferenced. `maintenance::recount` runs all three
+//! scans, and explains why they are separate.
 
 use std::collections::HashMap;
 

@@ -1,10 +1,10 @@
 //! [`Footprints`]: the [`Footprint`] of each bucket on this drive, and where its narrow versions
 //! are.
 //!
-//! A *footprint* explains the space that a bucket takes beyond its size and the usual parity.
-//! Footprints are counted like the usage (see `bucket_usage`). When they are unknown, a separate
-//! *walk* over all objects restores them, because a manifest may contain the usage and no
-//! footprints.
+//! A *footprint* is a set of sums over a bucket's versions. The sums show why the bucket takes more
+//! space than its data and the usual parity need. Footprints are counted like the usage (see
+//! `bucket_usage`). When they are unknown, a separate *walk* over all objects restores them,
+//! because a manifest may contain the usage and no footprints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

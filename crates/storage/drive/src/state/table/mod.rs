@@ -1,10 +1,10 @@
 //! [`Table`]: the durable state of a drive, which is its registers, shard locations and pending
 //! items, and the counters that follow from them.
 //!
-//! Log records change it through [`Table::apply`], both when a request is decided and when the log
-//! is replayed (INV-DRIVE-REPLAY). After corruption, three scans repair it: the *recount* recreates
-//! shard locations and pending items, the *census* corrects reference counts, and the *tally*
-//! recomputes the counters.
+//! Log records change it through [`Table::apply`], both when a request is processed and when the
+//! log is replayed (INV-DRIVE-REPLAY). After corruption, three scans repair it: the *recount*
+//! recreates shard locations and pending items, the *census* corrects reference counts, and the
+//! *tally* recomputes the counters.
 
 mod apply;
 mod bucket_usage;
@@ -115,8 +115,7 @@ pub struct Table {
     pub usage: ShardSpaceUsage,
     /// How much each bucket contains.
     pub(crate) bucket_usage: UsageCounts,
-    /// The sums that explain the space which each bucket takes beyond its size and the usual
-    /// parity.
+    /// Sums that show why each bucket takes more space than its data and the usual parity need.
     pub(crate) footprints: Footprints,
     /// The census, while one is in progress.
     pub census: Option<CensusWalk>,
@@ -288,9 +287,9 @@ impl Table {
         }
     }
 
-    /// As [`Self::ready_for`], for an Accept that has no parts and replaces no entry. During the
-    /// current decision, the caller must already have looked up the register. If the entry has
-    /// data, it must have looked up the shard's location too.
+    /// As [`Self::ready_for`], for an Accept that has no parts and replaces no entry. The caller
+    /// must have looked up the register in the current attempt at the request. If the entry has
+    /// data, the caller must have looked up the shard's location too.
     ///
     /// # Errors
     /// As [`Self::ready_for`].
@@ -298,8 +297,8 @@ impl Table {
         self.bucket_usage.prepare(&self.layers, register)
     }
 
-    /// As [`Self::ready_for`], for a Settle. The caller must have looked up `record` during the
-    /// current decision.
+    /// As [`Self::ready_for`], for a Settle. The caller must have looked up `record` in the current
+    /// attempt at the request.
     ///
     /// # Errors
     /// As [`Self::ready_for`].

@@ -1,5 +1,5 @@
-//! Applies `Record::Named`, which recreates the shard locations and pending items that follow from
-//! one register (INV-FILL-2).
+//! Applies `Record::Named`, which recreates the location records and pending items of one register
+//! (INV-FILL-2).
 //!
 //! The *recount*, a scan of all registers after corruption (`maintenance::recount`), logs this
 //! record. Only keys in the corrupt ranges that are being recounted are recreated, and the

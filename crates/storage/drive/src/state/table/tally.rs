@@ -12,9 +12,9 @@
 //! ```
 //!
 //! The *recount* recreates lost shard locations, and the *census* corrects their reference counts.
-//! The tally changes no shard location, and is the only one of the three that frees space. It
-//! cannot be part of the recount, because it must wait until all registers are refilled and the
-//! shards whose locations were lost are healed. It follows the census, if one is needed, so that it
+//! The tally changes no shard location, and is the only one of the three that frees space. It runs
+//! later than the recount: the other drives must first restore the lost registers, and the shards
+//! whose locations were lost. The tally also follows the census, if one is needed, so that it
 //! counts no location that the census removes. `maintenance::recount` runs all three scans, and
 //! explains why they are separate.
 

@@ -5,8 +5,8 @@ use holdfast_drive_api::scrub::ShardCount;
 
 use crate::value::LOCATION_SPACE;
 
-/// Counts the shards that a pass still *owes*, that is, has yet to read. The count is always exact,
-/// because every change of a shard location updates it.
+/// Counts the shards that a pass still *owes*, that is, has yet to read. Every change of a shard
+/// location is reported here, so the count is exact unless a sorted run is corrupt.
 ///
 /// ```text
 /// locations by key:   covered   |  current step  |  owed
@@ -111,8 +111,8 @@ mod tests {
         Bytes::copy_from_slice(&[LOCATION_SPACE, n])
     }
 
-    /// However locations are added and removed during a pass, at its end it owes exactly the live
-    /// locations that it skipped (INV-SCRUB-1).
+    /// At its end, a pass owes exactly the live locations that it skipped, even if locations were
+    /// added and removed meanwhile (INV-SCRUB-1).
     ///
     /// The test changes locations at random between the steps of a pass, which skips some of them
     /// in every second round. The state for a restart is checked too.

@@ -4,9 +4,9 @@
 //! Idle --started or due--> Shards --all shards read--> Runs --all runs read--> Idle
 //! ```
 //!
-//! A pass proves that it was complete with its [`Ledger`], which counts the shards that it has yet
-//! to read (INV-SCRUB-1). The count starts at the drive's live shards. The code that adds or drops
-//! a shard ahead of the pass adjusts the count, and the pass subtracts each shard that it reads. A
+//! The [`Ledger`] shows whether a pass was complete. It counts the shards that the pass has yet to
+//! read (INV-SCRUB-1). The count starts at the drive's live shards. The code that adds or drops a
+//! shard ahead of the pass adjusts the count, and the pass subtracts each shard that it reads. A
 //! remainder at the end means that shards were missed, for whatever reason, and the pass is
 //! incomplete. A new shard does not count if the pass has already gone past its key.
 //!
@@ -35,7 +35,8 @@ pub const RATE_DEFAULT: u64 = 16 << 20;
 pub const RATE_MAX: u64 = 64 << 30;
 
 /// The rate that reads `bytes` in five sevenths of the interval between passes. The rest of the
-/// interval is a margin for new data and restarts.
+/// interval is a margin for new data and restarts. The result is kept between [`RATE_DEFAULT`] and
+/// [`RATE_MAX`].
 #[must_use]
 pub(crate) fn rate_for(bytes: u64, every_micros: u64) -> u64 {
     let rate = u128::from(bytes) * 7 * 1_000_000 / (5 * u128::from(every_micros.max(1)));
@@ -112,7 +113,8 @@ impl ScrubState {
         }
     }
 
-    /// Counts a corrupt shard that the scrub or a reader has found, unless it was known already.
+    /// Counts a corrupt shard that the scrub or a reader has found, if the corruption is new and a
+    /// pass is in progress.
     pub fn found(&mut self, is_new: bool) {
         self.pass.found += u64::from(is_new && self.phase != ScrubPhase::Idle);
     }
