@@ -377,10 +377,8 @@ impl RepairJob for ReencodeJob {
     }
 
     fn stall(&self) -> Option<String> {
-        let mut obstacle = String::new();
         let reencoder = self.reencoder.upgrade()?;
-        let set = &reencoder.uploads.sets.every()[self.set.get()];
-        reencoder.report(set, |view| obstacle.clone_from(&view.obstacle));
+        let obstacle = reencoder.views.lock().get(&self.set)?.obstacle.clone();
         Some(obstacle).filter(|obstacle| self.last.versions > 0 && !obstacle.is_empty())
     }
 }
