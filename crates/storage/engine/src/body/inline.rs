@@ -184,7 +184,8 @@ impl<'a> InlineBody<'a> {
                 Err(error) => {
                     let slot = route.slot_of(held.shard.0);
                     tracing::warn!(
-                        set = %drives.index, drive = %drives.address(slot), %error, "rotten"
+                        set = %drives.index, drive = %drives.address(slot), %error,
+                        "an inline shard is corrupt"
                     );
                     self.failures.push((slot, error.to_string()));
                     self.suspect(held.shard.0);
