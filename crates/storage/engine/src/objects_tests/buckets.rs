@@ -35,6 +35,14 @@ async fn leave_record(engine: &Engine, record: &BucketRecord) {
     engine.sets().first().update(scope, key, VersionId::NULL, decide).await.expect("all drives up");
 }
 
+/// Marks the bucket as being deleted, like a process that dies before its second listing.
+pub(super) async fn begin_deletion(engine: &Engine) {
+    let live = engine.store.buckets.record("b").await.unwrap().unwrap();
+    let deleting = marked(live, engine.sets().now_micros());
+    leave_record(engine, &deleting).await;
+    engine.store.buckets.install_stamp(deleting.stamp()).await.unwrap();
+}
+
 /// Two engines see the same bucket through its creation, its deletion and its recreation.
 #[tokio::test(start_paused = true)]
 async fn a_bucket_lives_once_and_every_node_sees_it() {
@@ -103,10 +111,7 @@ async fn overdue_transitions_are_completed_by_whoever_meets_them() {
     tokio::time::sleep(std::time::Duration::from_secs(16)).await;
     put(&engine, "b", "k", b"x").await.expect("the creation was completed");
 
-    let live = engine.store.buckets.record("b").await.unwrap().unwrap();
-    let deleting = marked(live, engine.sets().now_micros());
-    leave_record(&engine, &deleting).await;
-    engine.store.buckets.install_stamp(deleting.stamp()).await.unwrap();
+    begin_deletion(&engine).await;
     let begun = crate::task::after(std::time::Duration::ZERO);
     put(&engine, "b", "k2", b"x").await.expect("the deletion was reverted: there is a key");
     assert!(begun.elapsed().as_secs() >= 14, "the mark was left to who set it until overdue");
@@ -114,10 +119,7 @@ async fn overdue_transitions_are_completed_by_whoever_meets_them() {
     for key in ["k", "k2"] {
         remove(&engine, "b", key).await.unwrap();
     }
-    let live = engine.store.buckets.record("b").await.unwrap().unwrap();
-    let deleting = marked(live, engine.sets().now_micros());
-    leave_record(&engine, &deleting).await;
-    engine.store.buckets.install_stamp(deleting.stamp()).await.unwrap();
+    begin_deletion(&engine).await;
     assert_eq!(put(&engine, "b", "k", b"x").await, no_such_bucket());
 }
 

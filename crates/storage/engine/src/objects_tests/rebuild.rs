@@ -142,6 +142,20 @@ async fn all_nodes_restore_both_drives_of_a_node_from_one_read() {
     scene.check().await;
 }
 
+/// INV-MEMBER-2. The deletion is reverted, because the bucket is not empty.
+#[tokio::test(start_paused = true)]
+async fn a_bucket_is_rebuilt_although_its_deletion_had_begun() {
+    let scene = Scene::filled().await;
+    buckets::begin_deletion(&scene.client).await;
+    scene.lose_node().await;
+    let nodes = scene.start_all().await;
+    sleep(Duration::from_secs(20)).await;
+    scene.client.store.buckets.settled("b").await.unwrap();
+    finished(&nodes[3]).await;
+    assert!(scene.new_shards() >= OBJECTS, "{}", scene.new_shards());
+    scene.check().await;
+}
+
 /// At its own rate, the owner would need several minutes.
 #[tokio::test(start_paused = true)]
 async fn an_owner_that_has_not_read_the_level_yet_shares_its_rebuild() {

@@ -44,7 +44,7 @@ impl StampCache {
 }
 
 /// Runs `work`, and retries if the bucket or the set has changed. Returns `None` if the bucket is
-/// deleted or being deleted.
+/// deleted. A bucket that is only being deleted is not skipped, because it may become live again.
 pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreError>>>(
     set: &Set,
     stamps: &StampCache,
@@ -56,7 +56,7 @@ pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreE
     let mut attempts = 0;
     loop {
         let scope = stamps.of(key);
-        if scope.phase != BucketPhase::Live {
+        if scope.phase == BucketPhase::Deleted {
             return Ok(None);
         }
         let route = drives.route(key)?;

@@ -56,7 +56,8 @@ impl Rebuild {
         let mut rounds = 0;
         loop {
             let stamp = self.stamps.of(&compared.key);
-            if stamp.phase != BucketPhase::Live {
+            // A bucket that is being deleted becomes live again if it is not empty.
+            if stamp.phase == BucketPhase::Deleted {
                 return Ok(RebuildOutcome::Skipped);
             }
             match self.repair_under(stamp, compared).await {

@@ -116,7 +116,7 @@ async fn shards_needed(
             Ok(_) => return None,
             Err(error) => match check_scope(&error) {
                 Err(StoreError::BucketChanged { current })
-                    if current.phase != BucketPhase::Live =>
+                    if current.phase == BucketPhase::Deleted =>
                 {
                     return Some(0);
                 }
