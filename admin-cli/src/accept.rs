@@ -211,8 +211,8 @@ impl AcceptRun {
 
     /// Returns the keys that are lost with the corrupt ranges. This must run before the ranges are
     /// closed, while the drives can still name the keys. A new plan is requested, because the
-    /// confirmed plan may be incomplete. It lacks the keys of any range that was found just before
-    /// it was made.
+    /// confirmed plan may be incomplete. A plan does not list the keys of a range that has only
+    /// just been found to be corrupt.
     async fn find_lost_keys(&self, confirmed: &AcceptPlan) -> Result<Vec<LossView>, ClientError> {
         let mut sets = self.plan(false).await?.sets;
         sets.retain(|set| confirmed.sets.iter().any(|it| it.set == set.set));

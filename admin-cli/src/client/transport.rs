@@ -48,8 +48,8 @@ pub(crate) fn open_transport(
     Ok((HttpClient::new(connector), endpoint))
 }
 
-/// `ca` is a PEM file or a node's certificates directory. Only the source of an import is reached
-/// through a proxy, because a shell's proxy for the internet must not cut off the cluster.
+/// `ca` is a PEM file or a node's certificates directory. The proxy variables apply only to the
+/// source of an import, because a proxy for the internet may be unable to reach the cluster.
 pub(crate) fn open_connector(ca: Option<&Path>, role: ServerRole) -> Connector {
     let env = |name: &str| std::env::var(name).ok();
     let (proxies, ca_hint) = match role {

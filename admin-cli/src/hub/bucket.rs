@@ -157,7 +157,7 @@ impl HubBucket {
     }
 
     /// Makes a repository local by deleting the marker that lets pull-through fetch into it.
-    /// Returns whether there was such a marker.
+    /// Returns whether it was a pull-through repository.
     pub(super) async fn stop_pull_through(
         &self,
         repository: &Repository,
@@ -182,9 +182,9 @@ impl HubBucket {
         Ok(true)
     }
 
-    /// Aborts the multipart uploads that killed or failed commands have left. Each command leaves
-    /// only a few, so one page of the listing is enough. A failure only wastes space, so it is
-    /// reported as a warning.
+    /// Aborts the multipart uploads below `prefix`. An interrupted command leaves only a few, so
+    /// one page of the listing is enough. A failure only wastes space, so it is reported as a
+    /// warning.
     pub(super) async fn abort_uploads(&self, prefix: &str) {
         let aborting = async {
             let xml = self.get("", &[("uploads", ""), ("prefix", prefix)]).await?;

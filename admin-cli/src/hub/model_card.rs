@@ -27,7 +27,8 @@ pub(super) async fn read_metadata(
     Ok(ModelMetadata::from_info(&top_level_strings(&String::from_utf8_lossy(&card)).into()))
 }
 
-/// The top-level fields of the header that have a scalar value, up to its first syntax error.
+/// The top-level fields of the header that have a scalar value. Empty and null values are left out,
+/// and parsing stops at the first syntax error.
 fn top_level_strings(card: &str) -> Map<String, Value> {
     let header = card.trim_start_matches('\u{feff}').trim_start().strip_prefix("---");
     let header = header.and_then(|rest| rest.split_once("\n---")).unwrap_or_default().0;

@@ -1,9 +1,7 @@
 //! Stores a commit, in three steps. A command that is killed after any of them can be repeated.
 //!
-//! A commit's *list* is the stored document that names its files.
-//!
 //! 1. The files. The hub does not serve them yet.
-//! 2. The commit's list. The commit can now be loaded by its ID.
+//! 2. The commit's *list*, a document that names its files. The commit can now be loaded by its ID.
 //! 3. The tag.
 
 use std::collections::BTreeSet;
@@ -162,11 +160,12 @@ impl CommitDraft<'_> {
         Ok((merged, copied_bytes))
     }
 
-    /// Deletes the files in the commit's directory that a killed import with other patterns has
-    /// left. Clients that read `s3://` directly would otherwise load them.
+    /// Deletes leftovers in the commit's directory. They come from an interrupted import that
+    /// selected other files. Clients that read `s3://` directly would otherwise load them.
     async fn delete_leftovers(&self, prefix: &str, list: &CommitList) -> Result<(), CallError> {
         let Self { bucket, repository, .. } = *self;
-        // Nodes may be fetching the other files of a pulled-through commit.
+        // Keep the uploads of an `on_demand` commit, because nodes may be fetching its remaining
+        // files from another hub.
         if !list.on_demand {
             bucket.abort_uploads(prefix).await;
         }
@@ -188,9 +187,8 @@ impl CommitDraft<'_> {
     }
 }
 
-/// Returns `wanted` as the commit ID, unless that ID was ever published with other files. In that
-/// case it returns a hash of the paths and contents, because clients cache the file list of a
-/// commit.
+/// Returns `wanted` as the commit ID, unless the repository records other files under that ID.
+/// Clients may have cached those files, so the ID is then a hash of the new paths and contents.
 async fn choose_commit(
     repo: RepoStore<'_>,
     list: &CommitList,

@@ -1,8 +1,8 @@
 //! Stores the files of a commit in its directory. A file is copied within the cluster if the
 //! repository already has its content, and is read from the source otherwise.
 //!
-//! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
-//! the files that a writer needs from being deleted.
+//! A commit's *list* is the stored document that names its files. A *hold* is an object that
+//! protects a commit's files from deletion while the commit is written.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

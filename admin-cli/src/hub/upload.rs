@@ -19,7 +19,8 @@ use super::{
     header_text,
 };
 
-/// The part size for copies inside the cluster. It keeps each request short, and cheap to retry.
+/// The part size for copies inside the cluster, unless that would need too many parts. This size
+/// keeps each request short, and cheap to retry.
 const COPY_PART_BYTES: u64 = 64 << 20;
 
 /// The name and value of the header that makes a write conditional.
@@ -105,8 +106,8 @@ impl FileUpload<'_> {
         match self.bucket.check_content(&self.key, self.file).await {
             Ok(ObjectContent::Intact(etag)) => Ok(Some(etag)),
             Err(error) if error.is_transient() => Err(error),
-            // The object is replaced if it differs, is missing, or fails with an error that is not
-            // transient, as after the loss of its key.
+            // The object must be written again if it differs, is missing or is permanently
+            // unreadable, for example because its encryption key is lost.
             _ => Ok(None),
         }
     }

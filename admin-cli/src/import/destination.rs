@@ -193,7 +193,7 @@ impl DestinationBucket<'_> {
         }
     }
 
-    /// Frees the parts that an interrupted pass has left below a prefix.
+    /// Aborts all multipart uploads below a prefix, to free the parts of an interrupted import.
     pub(super) async fn abort_uploads(&self, prefix: &str) -> Result<(), CallError> {
         let list = self.call(Method::GET).query("uploads", "").query("encoding-type", "url");
         let list = list.optional("prefix", prefix);

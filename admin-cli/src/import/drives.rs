@@ -27,8 +27,8 @@ use md5::{Digest as _, Md5};
 use super::details::{SourceDetails, parse_tags};
 use crate::client::ClientError;
 
-/// For an import from drives, the bucket setting that records the import has this prefix followed
-/// by MinIO's deployment ID, in place of a source URL.
+/// The scheme of the source URL that a bucket records for an import from drives. MinIO's deployment
+/// ID follows it.
 pub(super) const DRIVES_SCHEME: &str = "drives:";
 
 /// A page ends after the key that brings it to this many versions.

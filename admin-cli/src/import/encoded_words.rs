@@ -9,8 +9,8 @@ use super::details::{METADATA_PREFIX, metadata_bytes};
 /// Decodes the values of user metadata in `details`.
 ///
 /// A client may have uploaded the encoded form itself. A value is therefore decoded only if the
-/// listing shows the decoded text, or, where the listing shows no value, if the metadata is too
-/// long to have been uploaded in its encoded form.
+/// listing shows the decoded text. If the listing lacks the value, the size decides: the value is
+/// decoded if the encoded metadata is too long to have been uploaded.
 pub(super) fn decode_metadata(details: &mut VersionDetails, listed: Option<&VersionDetails>) {
     let is_too_long = metadata_bytes(details) > USER_METADATA_BYTES_MAX;
     for (name, value) in &mut details.headers {

@@ -21,8 +21,8 @@ pub(super) struct RecordedImport {
 }
 
 impl RecordedImport {
-    /// Reports that a pass skips this finished bucket. That is a problem if the drives have changed
-    /// since, and a warning otherwise.
+    /// Reports that a pass skips this finished bucket. The command fails if the bucket is known to
+    /// have changed on the drives, and only warns otherwise.
     pub(super) async fn check(&self, drives: Option<&MinioDrives>, report: &ImportReport) {
         let subject = FindingSubject::bucket(&self.mark.bucket);
         let unknown = "skipped, because its import is finished; later changes at the source are \

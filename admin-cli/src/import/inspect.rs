@@ -35,7 +35,8 @@ enum SubresourceReply {
 }
 
 impl SourceBucket<'_> {
-    /// The current details of a version, by a HEAD request.
+    /// The current details of a version. If the source is a server, this sends a HEAD request, and
+    /// may also request the tags and the lock.
     pub(super) async fn details(
         &self,
         version: &SourceVersion,

@@ -1,5 +1,6 @@
 //! One pass over the keys of a bucket. It handles the keys in either side's version listing, then
-//! those of `--keys`, and then those that differ in ListObjectsV2. It stores no state.
+//! those of `--keys`, and then those that differ in ListObjectsV2. No state is saved between
+//! passes.
 //!
 //! A *local source* is MinIO's drives or the output of `holdfastd salvage`.
 
@@ -158,7 +159,7 @@ impl<'a> KeysPass<'a> {
         });
     }
 
-    /// Looks a key up at the source, and synchronizes it. Returns whether the source has the key.
+    /// Looks a key up at the source, and synchronizes it. Returns whether the lookup found the key.
     async fn look_up(
         &self,
         key: &str,
@@ -260,7 +261,8 @@ impl<'a> KeysPass<'a> {
     }
 
     /// Reports the copied keys that the source's listing omits. Such a listing may also omit keys
-    /// that were never copied, which is a problem for `verify` unless `--keys` names keys.
+    /// that were never copied. `verify` therefore fails, unless `--keys` names keys for this pass
+    /// or `--accept-unknown keys` is given.
     fn report_unlisted(&self, has_named_keys: bool) {
         let unlisted = self.unlisted.take();
         for key in &unlisted {

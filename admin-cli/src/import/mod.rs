@@ -173,8 +173,7 @@ pub(crate) async fn run(
     Ok((job.report.close(json)?, is_clean))
 }
 
-/// Whether the source argument is a directory, given as a path or with the `salvage:` prefix that
-/// marks use.
+/// Whether the source argument is a directory, given as `PATH` or `salvage:PATH`.
 fn is_salvage(source: &str) -> bool {
     source.starts_with(SALVAGE_SCHEME)
         || (!source.contains("://")

@@ -21,7 +21,8 @@ use super::{
     transfer::{BodyTransfer, TransferOutcome},
 };
 
-/// After this many versions in a row have run out of retries, a server is assumed to be down.
+/// After this many versions in a row have run out of retries, a server is assumed to be down. The
+/// exception is a source that still serves a listing.
 const FAILURES_IN_A_ROW_MAX: u32 = 8;
 
 /// The storage classes whose objects are on the source's own drives.

@@ -44,7 +44,8 @@ pub(super) fn has_one_latest(versions: &[SourceVersion]) -> bool {
 }
 
 /// Whether a noncurrent delete marker and a noncurrent version have the same time, so that only
-/// their positions in a listing can order them.
+/// their positions in a listing can order them. Rows with a version ID from Holdfast are ignored,
+/// because such an ID contains the order.
 pub(super) fn has_tied_marker(versions: &[SourceVersion]) -> bool {
     let times = |of_markers: bool| -> BTreeSet<u64> {
         let noncurrent = versions.iter().filter(|it| !it.is_latest && it.id.order().is_none());

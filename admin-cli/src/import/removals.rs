@@ -18,7 +18,7 @@ use super::{
     source::SourceBucket,
 };
 
-/// The most removals that wait in memory. This many are a mass deletion in a bucket of any size.
+/// The most removals that wait in memory. Reaching this number always counts as a mass deletion.
 const WAITING_MAX: usize = 100_000;
 
 pub(super) struct PendingRemovals<'a> {

@@ -2,7 +2,7 @@
 //!
 //! SeaweedFS walks its directories until a page is full, sorts the page, and continues after its
 //! highest key. The walk reaches `a/b` before `a-b`, and both before `a`. A page that ends at `a/b`
-//! therefore lacks the other two, and the next page skips them.
+//! therefore lacks the other two, and the next page skips them because they sort before `a/b`.
 
 use holdfast_remote::s3::{CallError, ListedPage, PageMarker};
 

@@ -93,7 +93,7 @@ impl ImportSource {
         let mut source = Self { access, is_minio, is_seaweedfs, shows_all_details: false, catalog };
         source.catalog = source.read_catalog().await?;
         let account = source.minio_info("accountinfo").await?;
-        // For an access key of a user, MinIO reports the user's policy and not that of the key.
+        // For a service account, MinIO reports the parent user's policy, which may allow more.
         source.shows_all_details =
             account["AccountName"] == access_key && allows_all_reads(&account["Policy"]);
         Ok(source)

@@ -1,5 +1,5 @@
-//! Imports the settings of a bucket. They are compared by their meaning instead of their text, and
-//! set through their S3 operations.
+//! Imports the settings of a bucket. They are compared by their meaning instead of their text. Most
+//! are set through their S3 operations; quotas and MinIO's policies use admin requests.
 
 use bytes::Bytes;
 use holdfast_remote::s3::{CallError, S3Call, ServerRole, XmlElement, expect_root};
@@ -41,7 +41,7 @@ const UNIMPORTED_SETTINGS: [(&str, &str); 4] = [
     ("logging", "BucketLoggingStatus"),
 ];
 
-/// The imported settings that MinIO does not have.
+/// The settings for which it is not an error if MinIO does not implement the operation.
 const NOT_IN_MINIO: [&str; 2] = ["ownershipControls", "cors"];
 
 const NOTIFICATION: &str = "notification";

@@ -132,7 +132,8 @@ pub(super) struct SourceBucket<'a> {
     pub(super) local: Option<BucketInFiles>,
     /// Its `VersioningConfiguration`.
     pub(super) versioning: XmlElement,
-    /// False only if the source says that the bucket has no object lock.
+    /// False if the bucket has no versioning, or if the server reports that object lock is not set
+    /// or not implemented.
     pub(super) may_have_locks: bool,
     /// The values of `--accept-unknown`.
     pub(super) acceptable: &'a [UnknownKind],

@@ -25,7 +25,8 @@ use super::{
 /// Parts of one object that are requested at once.
 const PARTS_AT_ONCE: usize = 8;
 
-/// The part size that is used if the sizes of the source's parts are unknown.
+/// The part size that is used if the sizes of the source's parts are unknown. It is raised for an
+/// object that would need too many parts.
 const PART_BYTES: u64 = 64 << 20;
 
 /// The outcome of a copy.

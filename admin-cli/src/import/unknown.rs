@@ -1,5 +1,5 @@
-//! The kinds of facts that a source can leave unknown. Each kind fails a command unless
-//! `--accept-unknown` names it.
+//! The kinds of facts that a source can leave unknown. `--accept-unknown` turns the problems of a
+//! kind into warnings.
 
 use clap::ValueEnum;
 

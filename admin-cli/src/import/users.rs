@@ -32,8 +32,8 @@ pub(super) struct UsersPass<'a> {
     pub(super) since_micros: u64,
     pub(super) acceptable: &'a [UnknownKind],
     pub(super) prunes: bool,
-    /// Whether the *cut-over* (a `finish` without `--bucket`) has happened, after which differences
-    /// are only reported.
+    /// Whether differences are only reported because the *cut-over* (a `finish` without `--bucket`)
+    /// has happened. It is always false for `verify` and with `--update-users`.
     pub(super) is_finished: bool,
 }
 

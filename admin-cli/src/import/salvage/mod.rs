@@ -1,8 +1,8 @@
 //! Uses the output of `holdfastd salvage` as the source (`docs/salvage.md`).
 //!
-//! A directory can have the reports of several *runs*, which may each have selected other buckets
-//! or prefixes. The newest run that lists a key, or whose selection includes the key, decides that
-//! key's state.
+//! A directory can have the reports of several *runs*, which may each have selected a different
+//! bucket or prefix. The newest run that lists a key, or whose selection includes the key, decides
+//! that key's state.
 //!
 //! | module | holds |
 //! |---|---|
@@ -32,8 +32,8 @@ use super::{
     unknown::UnknownKind,
 };
 
-/// For an import from a salvage, the bucket setting that records the import has this prefix
-/// followed by the directory, in place of a source URL.
+/// The scheme of the source URL that a bucket records for an import from a salvage. The salvage's
+/// directory follows it.
 pub(super) const SALVAGE_SCHEME: &str = "salvage:";
 
 /// The most keys in one page of a listing.
@@ -42,7 +42,7 @@ const PAGE_KEYS: usize = 500;
 /// The target directory of a salvage.
 pub(super) struct SalvageOutput {
     pub(super) root: PathBuf,
-    /// The finished runs, newest first.
+    /// The finished runs, newest first. The list ends at the first run that selected all buckets.
     runs: Vec<SalvageRun>,
     buckets: BTreeMap<String, SalvagedSettings>,
 }

@@ -130,7 +130,8 @@ impl SalvageRun {
     }
 
     /// Whether this run cancels what older runs say about a key that it does not list. It does so
-    /// if its selection includes the key, or if it has moved the key's file to `replaced`.
+    /// if its selection includes the key, or if it has moved the key's file to its `replaced`
+    /// directory.
     pub(super) fn overrules(&self, bucket: &str, key: &str) -> bool {
         let replaced = format!("{}/replaced/{bucket}/{key}", self.path.display());
         self.selects(bucket, key) || fs::metadata(replaced).is_ok_and(|it| it.is_file())
