@@ -45,7 +45,7 @@ type SizesSource = Arc<dyn Fn() -> SizesView + Send + Sync>;
 
 /// The configuration that the daemon passes to [`Admin`].
 pub struct AdminConfig {
-    /// The store, without any request's permissions.
+    /// The store. Calls to it are not checked against a caller's permissions.
     pub store: Arc<dyn ObjectStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
@@ -59,7 +59,7 @@ pub struct AdminConfig {
     pub level: Option<Arc<dyn LevelControl>>,
     /// The pools. Without it, pool commands get `NotImplemented`.
     pub pools: Option<Arc<dyn PoolControl>>,
-    /// The reports of the nodes. Without it, there are none.
+    /// The reports of the nodes. Without it, no node can be queried.
     pub reports: Option<Arc<dyn NodeReports>>,
     /// The site and its verifier. Without it, requests about replication get `NotImplemented`.
     pub local_site: Option<Arc<LocalSite>>,
@@ -71,12 +71,13 @@ pub struct AdminConfig {
     pub hub: Option<Arc<HubNode>>,
     /// The limits and sizes of this node.
     pub sizes: SizesSource,
-    /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
+    /// Hosts and ports of the other nodes. The replay guard rejects a request that is signed for
+    /// one of them, unless it has a ticket (see `replay_guard`).
     pub other_nodes: NodeHosts,
     /// The admin requests without a ticket (see `replay_guard`) that were already received, here or
     /// by a peer.
     pub seen_admin_requests: Arc<SeenAdminRequests>,
-    /// The other nodes. They are notified of a request without a ticket before it is carried out.
+    /// The other nodes. The replay guard notifies them before it admits a request without a ticket.
     pub replay_peers: Vec<Arc<dyn ReplayPeer>>,
 }
 

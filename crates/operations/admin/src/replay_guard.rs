@@ -1,6 +1,6 @@
-//! Ensures that an admin request is carried out only once, however often it is sent. Otherwise, a
-//! captured request could be replayed to any node for the 15 minutes in which its signature is
-//! valid. There are two mechanisms:
+//! Ensures that an admin request that changes something is carried out only once, however often it
+//! is sent. Otherwise, a captured request could be replayed to any node for the 15 minutes in which
+//! its signature is valid. There are two mechanisms:
 //!
 //! - A *ticket* is a random token that a node issues for one request. The request is rejected if
 //!   it is sent to any other node, sent a second time, or sent after the node has restarted.
@@ -10,7 +10,7 @@
 //!
 //! A node forgets the signatures when it restarts, and the nodes that still know them may be
 //! unreachable. A node therefore also rejects a request without a ticket that was signed before its
-//! process started, is addressed to another node, or is dated in the future.
+//! process started, is addressed to another node, or is dated more than 5 seconds ahead.
 
 use std::{
     collections::HashMap,
@@ -45,8 +45,8 @@ const AHEAD_MICROS_MAX: u64 = 5_000_000;
 /// The most signatures that are remembered, and likewise the most tickets.
 const KNOWN_MAX: usize = 65_536;
 
-/// The part of [`KNOWN_MAX`] that callers other than root can fill. Every user can send requests
-/// about their own access keys, and must not be able to lock root out that way.
+/// The number of entries at which this node stops admitting callers other than root. Every user can
+/// send requests about their own access keys, and must not be able to lock root out that way.
 const NON_ROOT_ENTRIES_MAX: usize = KNOWN_MAX / 2;
 
 /// A set of tickets or signatures, each of which expires.
@@ -114,8 +114,8 @@ impl SeenAdminRequests {
 /// Another node of the cluster, which is notified of a request before it is carried out here.
 #[dyn_async]
 pub trait ReplayPeer: Send + Sync + 'static {
-    /// Sends a signature to the node, and returns whether it already knew it. Returns false if the
-    /// node is unreachable.
+    /// Sends a signature to the node, and returns true if the node has already seen the signature
+    /// or has no space for it. Returns false if the node is unreachable.
     async fn knows(&self, order: &str) -> bool;
 }
 
@@ -208,8 +208,8 @@ impl ReplayGuard {
                 format!("this admin request was signed for {host}; send it there"),
             ));
         }
-        // The signature covers the host, so the same command sent to each node by name counts as
-        // separate requests. Changing something that it does not cover, such as the number of
+        // The signature covers the host, so the same command addressed to two nodes counts as two
+        // requests. Changing something that the signature does not cover, such as the number of
         // spaces in a header, does not create a new request.
         require_new(self.orders.0.add(order, SIGNATURE_MICROS, room))?;
         // Each node remembers the signature before it notifies the others. If two nodes get the
@@ -294,8 +294,8 @@ mod tests {
     }
 
     /// Goal: a captured request that went through a load balancer cannot be replayed at another
-    /// node. Method: two nodes, one of which notifies the other; the request is sent to both, in
-    /// both directions.
+    /// node. Method: two nodes, one of which notifies the other; each node gets a request that the
+    /// other has already admitted.
     #[test]
     fn an_order_is_carried_out_by_one_node() {
         let clock = ManualClock::at(NOW_MICROS);

@@ -1,8 +1,9 @@
 //! Restarts or stops the processes of all nodes.
 //!
-//! If no single node is needed for writes, the nodes restart one at a time. Each waits until the
-//! previous node serves requests again. Otherwise all restart at once, which causes one short
-//! outage. The node that got the request restarts last, so that it can report on all the others.
+//! If writes can continue with any one node offline, each node restarts only after the previous one
+//! serves requests again. If writes cannot continue, all nodes restart at once, which causes one
+//! short outage. The node that got the request restarts last, so that it can report on all the
+//! others.
 //!
 //! ```text
 //! POST service?action=restart --> node 2 restarts, is ready --> node 3 ... --> this node
@@ -26,8 +27,7 @@ use crate::{
 };
 
 /// The longest wait for a node to serve requests again, after which the remaining nodes are not
-/// restarted. It also limits the wait until the cluster can work without the node that restarts
-/// next.
+/// restarted. The same limit applies to the wait until a node can safely stop.
 const BACK_WAIT: Duration = Duration::from_secs(120);
 
 /// The polling interval during those waits.

@@ -28,8 +28,8 @@ pub(crate) enum AdminApi {
     /// `/minio/admin/holdfast/v1/`, for the requests of adminctl and the console that may have a
     /// body.
     Body,
-    /// `/minio/admin/VERSION/`, or `/minio/` before `kms/`, for MinIO's clients. A path of one
-    /// segment may end with a slash.
+    /// `/minio/admin/VERSION/`, for MinIO's clients. A path that starts with `kms/` may also have
+    /// the prefix `/minio/`. A path of one segment may end with a slash.
     Minio,
     /// Like [`Self::Minio`], for routes whose paths must not end with a slash.
     MinioExact,
@@ -44,8 +44,7 @@ pub(crate) enum RouteAccess {
     Action(&'static str),
     /// Callers that may perform this action on the bucket.
     OnBucket(&'static str),
-    /// Any signed request. The action depends on the user or key concerned, so the handler checks
-    /// it.
+    /// Any signed request. If the request needs a permission, the handler checks it.
     Signed,
     /// Only the other site, with the access key that the two sites share.
     SiteLink,

@@ -124,7 +124,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "import/finish", Action("admin:ImportBucketMetadata"), Checked =>
         routes::import::finish(admin, request).await?;
 
-    // Repair. Healing and the quarantine concern only the node that gets the request.
+    // Repair. The status, pause and rate of healing concern only the node that gets the request.
     GET "repairs", Action("admin:ServerInfo"), Repeatable =>
         json(&admin.view()?.repairs_before_stop(request.required("node")?).await);
     GET "heal", Action("admin:Heal"), Repeatable => json(&admin.view()?.heal().await);

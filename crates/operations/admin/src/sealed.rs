@@ -1,9 +1,9 @@
 //! The encrypted bodies of MinIO's admin API. The password is the caller's secret key, so only the
-//! caller can read and write them. In this module, to *seal* is to encrypt and to *open* is to
-//! decrypt.
+//! caller and the cluster can read and write them. In this module, to *seal* is to encrypt and to
+//! *open* is to decrypt.
 //!
 //! ```text
-//! 32 bytes of salt | 1 byte: the kind | 8 bytes of nonce | pieces of up to 16 KiB, each with its tag of 16 bytes
+//! 32-byte salt | 1-byte kind | 8-byte nonce | pieces of up to 16 KiB, each plus a 16-byte tag
 //! ```
 //!
 //! | kind | key derivation from password and salt | cipher |
@@ -41,7 +41,8 @@ const ARGON_LANES: u32 = 4;
 
 const PBKDF2_ROUNDS: u32 = 8192;
 
-/// The most keys that are derived at once. Each takes 64 MiB, and a CPU for tens of milliseconds.
+/// The most keys that are derived at once. With Argon2id, each takes 64 MiB, and a CPU for tens of
+/// milliseconds.
 const DERIVED_AT_ONCE: usize = 2;
 
 /// The key derivation and cipher of a body.

@@ -28,8 +28,8 @@ use crate::{
     route_table::ROUTES,
 };
 
-/// The routes that administrators other than root can still use at a site that serves only root
-/// (INV-SITE-8), so that they can run `adminctl site rejoin`.
+/// While a site serves only root (INV-SITE-8), these routes stay open to other administrators, so
+/// that they can run `adminctl site rejoin`.
 const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_admin/v1/site/rejoin"];
 
 /// Makes `gateway` serve the admin APIs.

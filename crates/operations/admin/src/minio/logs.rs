@@ -1,6 +1,5 @@
 //! `log`: the last lines of the nodes' logs, followed by new ones, as one JSON object each. The
-//! response stays open like that of a trace, because `mc` requests everything again as soon as it
-//! ends.
+//! response stays open, because `mc` requests all lines again as soon as a response ends.
 
 use std::{future::ready, sync::Arc};
 

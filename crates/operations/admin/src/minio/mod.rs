@@ -1,9 +1,9 @@
 //! MinIO's admin API (`/minio/admin/v3/...` and `/v4/...`), for `mc` and other programs that were
 //! written for MinIO.
 //!
-//! Requests are signed like S3 requests, but without a region. Responses are JSON, and those that
-//! may contain secrets are encrypted with the caller's secret key ([`crate::sealed`]). An
-//! unsupported call gets status 501 with a sentence that names the alternative, which `mc` prints
+//! Requests are signed like S3 requests, but without a region. Most responses are JSON. Some, such
+//! as those with settings or new credentials, are encrypted with the caller's secret key
+//! ([`crate::sealed`]). An unsupported call gets status 501 with an explanation, which `mc` prints
 //! ([`refusals`]).
 //!
 //! | module | serves |
@@ -96,7 +96,8 @@ impl Admin {
     }
 }
 
-/// Rejects other versions of the admin API. Newer clients then retry with an older one.
+/// Rejects a version of the admin API that is not in [`VERSIONS`]. Newer clients then retry with an
+/// older one.
 pub(crate) fn check_version(path: &str) -> AdminResult<()> {
     let call = path.strip_prefix("/minio/admin/").and_then(|rest| rest.split_once('/'));
     if path.starts_with("/minio/kms/") || call.is_some_and(|(it, _)| VERSIONS.contains(&it)) {

@@ -149,8 +149,8 @@ fn pool_document(admin: &Admin, view: &PoolsView, status: &PoolStatus) -> Value 
     })
 }
 
-/// Adding a pool counts as a rebalance, because it moves data too. MinIO needs a separate rebalance
-/// for that.
+/// Whether the latest pool command is a rebalance. Adding a pool counts as one because, unlike in
+/// MinIO, it also moves data.
 fn is_rebalance(view: &PoolsView) -> bool {
     matches!(view.command.as_str(), "rebalance" | "add")
 }

@@ -72,8 +72,8 @@ pub(crate) async fn set(
     if request.is_true("update") {
         let old = select(admin, &wanted.bucket, Some(&target.arn)).await?.remove(0);
         wanted.id = Some(old.id.clone());
-        // Without new credentials the address stays too, so that the stored keys never sign a
-        // request to a new address.
+        // An update without new credentials keeps the old address, so that the stored keys never
+        // sign a request to a new address.
         if !request.is_true("creds") {
             wanted.endpoints.clone_from(&old.endpoints);
             wanted.access_key.clone_from(&old.access_key);

@@ -86,7 +86,7 @@ pub(crate) async fn resync_status(
     let mut targets = Vec::new();
     for destination in select(admin, bucket, arn).await? {
         let Some(job) = verifier.last_repair(&destination.id).await? else { continue };
-        // The job only queues changes, so its end does not mean that they have arrived.
+        // The job only queues changes, so they may reach the destination after it has ended.
         let has_arrived = verifier.recovery_point(&destination.id).await.micros().is_some();
         let state = match job.state {
             JobState::Done if has_arrived => "Completed",

@@ -1,5 +1,5 @@
 //! The settings that `mc admin config` and `mc idp` read. Nodes are configured by flags and
-//! environment variables at startup, so only notification targets can be changed while they run.
+//! environment variables at startup. These commands can change only notification targets.
 
 use std::collections::BTreeMap;
 
@@ -157,8 +157,8 @@ async fn node_settings(admin: &Admin) -> AdminResult<BTreeMap<String, String>> {
     })
 }
 
-/// `set-config-kv` and `del-config-kv`, which change notification targets. The only other line that
-/// is accepted sets the region to its current value.
+/// `set-config-kv` and `del-config-kv`, which change notification targets. A line that sets the
+/// region to its current value is ignored, and any other setting is refused.
 pub(crate) async fn change(
     admin: &Admin,
     request: &AdminRequest<'_>,

@@ -53,8 +53,8 @@ impl FileEdits<'_> {
         reduced.policies.retain(|spec| {
             let is_kept = self.reduce_policy(spec, directory);
             // A policy that an administrator has deleted is dropped from the file's lists of
-            // policies, unless it has a Deny. A list that still names a deleted policy makes the
-            // file fail, instead of granting the list's other policies without that Deny.
+            // policies, unless it has a Deny. In that case it stays listed and applying the file
+            // fails, so that nobody gets the other policies without the Deny.
             if !is_kept
                 && directory.policy(&spec.name.value).is_none()
                 && Policy::stored(&spec.policy.json).is_ok_and(|policy| !policy.has_deny())

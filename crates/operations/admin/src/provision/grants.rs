@@ -1,9 +1,10 @@
 //! Finds and withdraws the access that remains from *omitted* fields: those that a provisioning
 //! file once had and no longer has.
 //!
-//! A grant is reported only while the cluster still has the value from the file. If an account has
-//! another secret key, or a bucket another policy, an administrator has taken it over. A policy or
-//! group membership with a Deny is never withdrawn, because that could widen access.
+//! A grant is reported only while the cluster still has the value from the file. If a secret key or
+//! bucket policy differs from that value, an administrator has changed it, so the account or policy
+//! is left alone. A policy or group membership with a Deny is never withdrawn, because that could
+//! widen access.
 
 use holdfast_engine_api::StoreError;
 use holdfast_iam::{

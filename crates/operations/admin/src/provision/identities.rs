@@ -221,8 +221,8 @@ impl IdentityEditor<'_> {
         &name.value
     }
 
-    /// The secret key to store; `None` if it is unchanged, because storing it again would end the
-    /// user's sessions.
+    /// The secret key to store; `None` if it is absent or unchanged. Storing the same key again
+    /// would end the user's sessions.
     fn new_secret(&self, name: &str, wanted: Option<&SecretText>, exists: bool) -> Option<Secret> {
         let secret = wanted?.0.as_str();
         let is_stored = exists && self.directory.has_secret(name, secret);

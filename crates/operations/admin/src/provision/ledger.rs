@@ -1,8 +1,9 @@
-//! The cluster document that records the applied files, so that a restart applies only changes.
+//! The *ledger* is the cluster document that records the applied provisioning files, so that a
+//! restart applies only changes.
 //!
-//! It also holds a lease, because all nodes start at once: without one, a slow node could undo a
-//! change that a user made after the first node became ready. See
-//! docs/internals/format/directory.md.
+//! It also holds a lease, so that only one node applies a file at a time. Otherwise, when all nodes
+//! start at once, a slow node could undo a change that a user made after the first node became
+//! ready. See docs/internals/format/directory.md.
 
 use std::time::Duration;
 
@@ -75,7 +76,7 @@ impl ProvisionLedger<'_> {
         }
     }
 
-    /// Keeps the lease, and returns only when it is lost.
+    /// Keeps renewing the lease. Returns only when the lease is lost or a renewal fails.
     pub(super) async fn renew(&self, lease: u64) -> AdminError {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;

@@ -49,7 +49,7 @@ pub enum ProvisionOutcome {
 
 /// Applies a file, given as its name and manifest, even if it was applied before. The `action` says
 /// what to do with the access that earlier files granted and that is no longer listed. Without a
-/// file, this only carries out that action.
+/// file, only `action` is carried out.
 pub(crate) async fn apply(
     admin: &Admin,
     file: Option<(Option<&str>, &Manifest)>,
@@ -119,7 +119,7 @@ async fn apply_part(
             buckets.push(BucketPlan::from_stored(admin, &bucket, stored).await?);
         }
     }
-    // Each attempt reduces the manifest again, so that it does not undo a concurrent revocation.
+    // A retried write works out the edits again, so that it does not undo a concurrent revocation.
     let edit_users = |directory: &mut Directory, now: u64| {
         let reduced = edits.map(|edits| edits.identities(manifest, directory));
         identities::edit(directory, reduced.as_ref().unwrap_or(manifest), now)
@@ -151,7 +151,8 @@ async fn apply_part(
 /// `node` identifies the node across restarts and sites.
 ///
 /// # Errors
-/// When the manifest is invalid, or the cluster is unavailable.
+/// When the manifest is invalid, the cluster is unavailable, or another node takes over the
+/// provisioning.
 #[dyn_async]
 pub async fn apply_at_startup(
     admin: &Admin,

@@ -1,4 +1,4 @@
-//! Adds a destination to a bucket, or changes the one that has the same address.
+//! Adds a destination to a bucket, or changes the one that has the same ID or address.
 //!
 //! A *resync* compares all objects with the destination, and sends those that it lacks.
 
@@ -41,8 +41,7 @@ pub(crate) struct DestinationRequest {
     pub(crate) prefix: Option<String>,
     /// For a mirror, whether it deletes objects.
     pub(crate) deletes: Option<bool>,
-    /// Whether a mirror treats the copies that another source has written to the remote bucket as
-    /// if this source had written them.
+    /// Whether a mirror adopts the copies that another source wrote to the remote bucket.
     pub(crate) take_over: bool,
     /// For a rule, whether the deletion of versions is left out of replication.
     pub(crate) no_deletes: Option<bool>,
@@ -252,8 +251,9 @@ impl DestinationRequest {
         }
     }
 
-    /// Adds a rule for the destination unless a matching one exists, because changing the access
-    /// key must not widen what is replicated.
+    /// Adds a rule for the destination unless one matches the request's prefix. Without a prefix,
+    /// any rule of the destination matches, so that changing the access key does not widen what is
+    /// replicated. Also applies `no_deletes` to the matching rules.
     fn configure_rules(&self, rules: &mut Vec<ReplicationRule>, id: &str) {
         let is_meant = |rule: &ReplicationRule| {
             rule.destination == id && self.prefix.as_ref().is_none_or(|it| *it == rule.prefix)

@@ -15,8 +15,8 @@ use crate::operations::Admin;
 /// If nothing fails, a write is reported only after it has waited this long.
 const SLOW_SECONDS: u64 = 300;
 
-/// Says what the destination's deletes wait for, and what the operator can do. They wait for an
-/// unfinished repair or, if the destination is failing or slow, for the oldest unsent write. Errors
+/// Says what the destination's deletes wait for, and what the operator can do. The text names an
+/// unfinished repair job or, if the destination is failing or slow, the oldest unsent write. Errors
 /// from the feed are ignored here, because the recovery point's status reports them.
 pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<String> {
     if view.waiting > 0 && waits_for_repair(admin, view).await {
@@ -87,8 +87,9 @@ pub(crate) async fn unblock(
     admin.require_bucket(bucket).await?;
     let mut destination = RemoteDestination::clone(&stored);
     let released = expire.then_some(&mut destination.released);
-    // The recovery point ignores unsendable versions under a *waived* path. This needs the cluster
-    // level, because an older node would show that point without warning of the missing versions.
+    // The recovery point ignores unsendable versions under a *waived* path. Waiving needs cluster
+    // level `GROWTH`, because an older node would show the recovery point without warning of the
+    // missing versions.
     let waives = admin.store.level() >= ClusterLevel::GROWTH;
     let waived = waives.then_some(&mut destination.waived);
     for paths in released.into_iter().chain(waived).chain([&mut destination.unblocked]) {

@@ -1,9 +1,9 @@
 //! Operations on the destinations of replication (`docs/replication.md`).
 //!
-//! A destination is stored twice: with its address and keys in a cluster document, and by ID in its
-//! bucket's settings, where writes find it. It is added to the document first and removed from it
-//! last. After an interrupted command the destination is therefore still listed, and the command
-//! can be repeated.
+//! A destination is stored twice: a cluster document has its address and keys, and its bucket's
+//! settings have its ID, which writes look up. Adding a destination changes the document first, and
+//! removing one changes the document last. After an interrupted command the destination is
+//! therefore still listed, and the command can be repeated.
 //!
 //! | module | holds |
 //! |---|---|
@@ -38,8 +38,8 @@ use http::StatusCode;
 pub(crate) use self::status::status;
 use crate::operations::Admin;
 
-/// The state of all destinations. Also removes the destination of a deleted bucket, once it has
-/// received the bucket's last deletes. One node calls this regularly.
+/// The state of all destinations. Also removes the destination of a deleted bucket, once that
+/// destination has received the bucket's last deletes. One node calls this regularly.
 ///
 /// # Errors
 /// When the store does not respond.

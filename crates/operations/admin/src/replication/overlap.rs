@@ -9,8 +9,8 @@ use super::unusable;
 use crate::operations::Admin;
 
 /// Checks a destination that is to get the keys under `prefix`. This finds an overlap only if both
-/// destinations use the same address for the server; the sender also checks the source of each
-/// object that it replaces.
+/// destinations have an endpoint or a known remote bucket ID in common. As a second safeguard, the
+/// sender checks the source of each object that it replaces.
 pub(super) async fn check(admin: &Admin, new: &RemoteDestination, prefix: &str) -> AdminResult<()> {
     let own = new.remote_key(prefix);
     for other in admin.destinations.all() {

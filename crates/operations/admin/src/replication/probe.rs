@@ -1,4 +1,4 @@
-//! Checks a destination before it is stored, with requests that leave nothing behind.
+//! Checks a destination before it is stored, with requests that create no objects.
 
 use std::time::Duration;
 
@@ -25,8 +25,9 @@ const NOT_S3: &str = "the server does not respond like S3; check the port, and h
 const NO_REPLICAS: &str = "the server does not accept replicas, as only MinIO and Holdfast from \
                            cluster level 4 do; `adminctl replicate mirror` works with any server";
 
-/// Returns the destination with its kind and remote IDs, or the cause and fix of its failure. The
-/// requests stay under the source's `prefix`, to which the access key may be limited.
+/// Returns the destination with its kind and remote IDs, or the cause and fix of its failure.
+/// Listings and test writes use only the remote keys for `prefix`, because the access key may be
+/// limited to them.
 pub(super) async fn probe(
     admin: &Admin,
     destination: RemoteDestination,

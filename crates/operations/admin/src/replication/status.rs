@@ -32,7 +32,8 @@ pub(crate) async fn status(
     status_within(admin, bucket, Duration::ZERO).await
 }
 
-/// As [`status`], but sends no request to a destination that was checked within `max_age`.
+/// As [`status`], but skips the check of a remote bucket's identity if the last one was within
+/// `max_age`.
 pub(super) async fn status_within(
     admin: &Admin,
     bucket: Option<&str>,

@@ -1,4 +1,5 @@
-//! What waits for each destination and why, from which `adminctl status` derives the remedy.
+//! Reports why changes or expiring versions wait for a destination. `adminctl status` uses the
+//! cause to suggest a fix.
 
 use holdfast_diagnosis::{DestinationWaitCause, DestinationWaitView, HeldVersionView};
 use holdfast_engine_api::replication::{SendObstacle, VersionChange};

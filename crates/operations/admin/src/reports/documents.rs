@@ -25,7 +25,7 @@ pub fn one<T: Serialize + 'static>(
     stream::once(async move { document(&value.await?) }).boxed()
 }
 
-/// The secrets of a node. They are redacted in its reports, wherever they appear.
+/// The secrets of a node. [`Self::redact_report`] hides them in string values and errors.
 #[derive(Clone, Default)]
 pub struct Secrets(Vec<String>);
 

@@ -11,10 +11,10 @@ use super::{ReportStream, documents::one};
 /// A report waits this long for the KMS. adminctl waits longer for the report.
 const REFRESH_WAIT: Duration = Duration::from_secs(12);
 
-/// A status page does not wait longer for the ring than this, because drives may be offline.
+/// The time limit for reading the key ring in [`status`]. Offline drives can delay the read.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
 
-/// The node's root keys and problems, after it has unwrapped all keys again.
+/// The node's root keys and problems, after it has tried to unwrap all keys again.
 pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
     let node = node.to_owned();
     one(async move {
@@ -80,7 +80,7 @@ fn old_root(status: &RingStatus) -> Option<&String> {
     status.previous_root.as_ref().or(old)
 }
 
-/// The node's problems with the ring, the worst first, each with its fix.
+/// The node's problems with the ring, the worst first. Most messages include a fix.
 #[must_use]
 pub fn warnings(status: &RingStatus) -> Vec<String> {
     let unready = "not ready, now or after its next restart";

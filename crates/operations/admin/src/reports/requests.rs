@@ -17,8 +17,8 @@ use tokio::sync::{
 
 use crate::reports::{ReportStream, documents};
 
-/// The most requests that are queued for one reader, which takes a few megabytes. A reader that
-/// falls further behind misses requests.
+/// The most requests that are queued for one reader. A full queue takes a few megabytes. A reader
+/// that falls further behind misses requests.
 const WAITING_MAX: usize = 4096;
 
 /// The pause before reconnecting to an unreachable node.
@@ -35,8 +35,9 @@ pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportS
     stream::unfold(documents, next).boxed()
 }
 
-/// Filters the requests without ever waiting for the reader, so that requests that the filter
-/// rejects neither fill the queue nor count as missed. Ends when the reader is dropped.
+/// Queues the requests that pass the filter, and counts them as missed if the queue is full. It
+/// never waits for the reader, because unfiltered requests would be lost meanwhile. Ends when the
+/// reader is dropped.
 async fn forward_requests(
     mut requests: broadcast::Receiver<Arc<RequestView>>,
     node: String,

@@ -1,6 +1,7 @@
-//! `/_admin/v1/drive/accept`, the steps of `adminctl drive accept` (INV-ACCEPT-1). A GET returns
-//! the [`AcceptPlan`], which covers all sets if it has `restored=true`. A POST takes one step and
-//! returns its [`AcceptProgress`]:
+//! `/_admin/v1/drive/accept`, the steps of `adminctl drive accept` (INV-ACCEPT-1). That command
+//! returns drives to service although they have lost writes. A GET returns the [`AcceptPlan`],
+//! which covers all sets if the request has `restored=true`. A POST takes one step and returns its
+//! [`AcceptProgress`]:
 //!
 //! | `step=` | Other parameters | Effect |
 //! |---|---|---|
@@ -8,7 +9,7 @@
 //! | `open` | `set`, `drives` | Opens the named drives as they are |
 //! | `begin` | `set`, `empty`, `ranges` | Raises the epoch, and gives up corrupt key ranges |
 //! | `records`, `objects` | `set`, `empty`, `from` | Reconciles the next batch of registers |
-//! | `close-ranges` | `set`, `empty`, `epoch` | Lets drives count again for the given-up ranges |
+//! | `close-ranges` | `set`, `empty`, `epoch` | Lets drives join read quorums in given-up ranges |
 //! | `buckets` | | Checks the records of all buckets |
 //! | `restored` | | Ends the backup, and cuts a restored cluster off from its original |
 //! | `finish` | `set`, `empty` | Starts the checks of the shards, and removes the marks |

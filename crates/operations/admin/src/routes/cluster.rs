@@ -1,4 +1,5 @@
-//! Drives, sets, quotas and the cluster level.
+//! Handlers for drives, sets, repair, object locations, quotas, the leading-slash setting and the
+//! cluster level.
 
 use holdfast_s3_gateway::admin::{
     AdminRequest,

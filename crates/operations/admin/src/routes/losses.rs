@@ -31,7 +31,8 @@ use crate::{
 
 /// Lists the versions in the erasure set `set` that a command would give up. `scope` names a
 /// [`LossScope`]. With `scope=needing`, the parameter `drives` is one drive's ID. With
-/// `scope=accepted`, it is a comma-separated list of `ID:MICROS`.
+/// `scope=accepted`, it is a comma-separated list of `ID:MICROS`: a drive, and the time up to which
+/// it has recorded changes.
 pub(crate) async fn of_set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
     let wrong = |name: &str| invalid("InvalidArgument", format!("{name} is not valid"));
     let finder = admin.view()?.losses().ok_or_else(|| not_implemented("this admin API path"))?;

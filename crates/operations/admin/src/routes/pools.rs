@@ -1,4 +1,4 @@
-//! Pool management.
+//! Pool management and backups.
 
 use std::time::Duration;
 

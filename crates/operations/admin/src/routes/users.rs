@@ -1,5 +1,6 @@
 //! Users, groups, policies and access keys. A change is a [`UserAdminCommand`] as JSON, and returns
-//! one line of text or a new secret. With `format=json`, the line is the field `message`.
+//! one line of text or a new secret. With `format=json`, the line is returned in the JSON field
+//! `message`.
 //!
 //! The *directory* is the cluster document with all users, groups, policies and access keys.
 

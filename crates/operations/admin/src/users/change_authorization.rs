@@ -2,7 +2,8 @@
 //!
 //! A change needs the action that MinIO's policies use for it. As an exception, users may create,
 //! see, change and remove their own access keys, and change their own password, unless a policy
-//! denies it. Only root can change root's keys.
+//! denies it. An automated job that signs in with an OpenID token still needs the action to change
+//! its keys. Only root can change root's keys.
 //!
 //! Restricted credentials, which expire or have a limiting policy, cannot make a change that may
 //! grant permissions, whatever the user's policies allow. Otherwise they could create a key, user
@@ -29,7 +30,7 @@ use super::{
     refusal,
 };
 
-/// The kind of access to access keys that a request needs.
+/// Whether a request reads or changes access keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyAccessKind {
     Look,
@@ -88,8 +89,8 @@ fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
     permissions.for_operation(operation, (expires_micros != 0).then_some(seconds))
 }
 
-/// Whether a change cannot grant anything. Removing a policy or a group membership can grant
-/// access, because the policies that are lost may contain a Deny.
+/// Whether a change is of a kind that can only revoke access. Removing a policy or a group
+/// membership is not, because the policies that are lost may contain a Deny.
 const fn only_revokes(change: &Change) -> bool {
     matches!(
         change,
@@ -300,7 +301,7 @@ mod tests {
 
     use super::*;
 
-    /// The action that each kind of change requires is one that policies can name.
+    /// Each of these changes requires an action that policies can name.
     #[test]
     fn changes_need_known_actions() {
         let (access_key, user, policies) = ("k".to_owned(), "u".to_owned(), Vec::new());

@@ -20,8 +20,8 @@ use super::{UserAdmin, change_authorization, refusal, settings_of};
 /// The prefix of bucket and object resources in policies.
 const ARN: &str = "arn:aws:s3:::";
 
-/// Evaluates a hypothetical request. Callers may query their own access, and need `admin:GetPolicy`
-/// to query that of others.
+/// Evaluates a hypothetical request. A query is about the caller by default. If it names a user or
+/// asks about anonymous access, the caller needs `admin:GetPolicy`.
 pub(crate) async fn decide(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -102,8 +102,8 @@ fn asked(decision_query: &DecisionQuery) -> AdminResult<(&'static str, &str, &st
     Err(invalid("InvalidArgument", format!("{} applies to {wrong}", action.name)))
 }
 
-/// The permissions of the hypothetical request. It has the TLS status of the real request and,
-/// unless the query gives one, its client address.
+/// The permissions of the hypothetical request. The TLS status comes from the real request. So does
+/// the client address, unless the query gives one.
 fn simulate(
     asker: &Permissions,
     caller: Caller,

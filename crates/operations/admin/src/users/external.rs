@@ -66,8 +66,8 @@ impl UserLookup<'_> {
         Ok(self.directory.parent(name))
     }
 
-    /// Resolves the user whose access is to change. Users that the directory has a record of are
-    /// also found while the LDAP server is down, and after they were deleted there.
+    /// Resolves the user whose access is to change. A user with a record in the directory is found
+    /// even if the LDAP server is down or no longer has the user.
     pub(crate) async fn subject(&self, name: &str) -> AdminResult<Parent> {
         let external = self.directory.external();
         let parent = self.directory.parent(name);
@@ -187,8 +187,8 @@ pub(crate) async fn resolve_user(
     })
 }
 
-/// Builds the change that revokes a user's temporary credentials. For an unknown OpenID user, it
-/// applies the change at once and then returns an error.
+/// Builds the change that revokes a user's temporary credentials. From cluster level 5, if the name
+/// is that of an unknown OpenID user, this applies the change at once and then returns an error.
 pub(crate) async fn end_sessions_of(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,

@@ -8,9 +8,9 @@
 //! | module | holds |
 //! |---|---|
 //! | [`change_authorization`] | the authorization of changes, and of access to keys |
-//! | [`order`] | changes that belong together |
+//! | [`order`] | a list of changes that is applied atomically |
 //! | [`external`] | the LDAP and OpenID users that requests name |
-//! | [`import`] | users that a cluster has exported |
+//! | [`import`] | exporting and importing users |
 //! | [`source_ldap`] | how the source of an import used LDAP |
 //! | `reset` | new secret keys after a lost cluster secret |
 //! | [`views`] | the directory as adminctl shows it |

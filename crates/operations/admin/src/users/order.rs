@@ -30,7 +30,8 @@ pub(crate) enum TransactionPrecondition {
     EnabledUser(String),
     /// The access key belongs to this owner.
     KeyOf(String, Parent),
-    /// The OpenID user has no access keys from a client other than this one.
+    /// The OpenID user has no access keys from any other client (an application that is registered
+    /// at the provider).
     KeysFromClient(Parent, String),
 }
 

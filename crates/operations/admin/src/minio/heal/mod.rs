@@ -5,7 +5,7 @@
 //! ```text
 //! POST heal/B/P ---> a run begins: list, locate and heal each object --> locate again
 //!                                                                                    |
-//! POST heal/B/P?clientToken=T ---> items found since, `running` ... `finished`  <----+
+//! POST heal/B/P?clientToken=T ---> the next results,  `running` ... `finished`  <----+
 //! ```
 //!
 //! A run queries every drive, so it also heals shards that have no repair record.
@@ -33,7 +33,7 @@ use self::work::HealWork;
 use super::refusals;
 use crate::operations::Admin;
 
-/// The name of this kind of job, followed by the names of its arguments.
+/// The name of this kind of job. The next three constants name its arguments.
 const HEAL: &str = "heal";
 const PREFIX: &str = "prefix";
 const RECURSIVE: &str = "recursive";
@@ -108,8 +108,8 @@ impl Settings {
     }
 }
 
-/// Whether a request does more than poll or start a dry run. A dry run with `forceStart` or
-/// `forceStop` does more, because it may stop a run that heals.
+/// Whether a request may change something. Polls and dry runs do not, except for a dry run with
+/// `forceStart` or `forceStop`, which may stop a run that heals.
 pub(crate) fn has_effect(request: &AdminRequest<'_>, body: &[u8]) -> bool {
     let is_forced = request.is_true("forceStop") || request.is_true("forceStart");
     request.value("clientToken").is_empty()

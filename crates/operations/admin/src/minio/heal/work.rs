@@ -1,5 +1,5 @@
-//! The heal job. It locates and heals every version, and then checks again where the shards are for
-//! the versions that lacked some.
+//! The heal job. It locates the shards of each version, and heals the version unless this is a dry
+//! run. If shards were missing, it then locates them again.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

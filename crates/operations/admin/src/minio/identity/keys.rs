@@ -1,6 +1,7 @@
 //! The access keys of users, which MinIO calls service accounts, and temporary credentials.
 //!
-//! Users may see and change their own keys. [`change_authorization`] checks the owner of a key.
+//! By default, users may see and change their own keys. [`change_authorization`] checks the owner
+//! of a key.
 
 use bytes::Bytes;
 use holdfast_iam::Dialect;

@@ -9,11 +9,11 @@
 //! | `ldap` | the policies and keys of LDAP users |
 //! | `openid` | the keys of OpenID users |
 //! | `account` | the caller's permissions |
-//! | `exchange` | all of it as an archive |
+//! | `exchange` | export and import of users, groups, policies and keys |
 //!
-//! Changes are authorized where they are carried out, in [`crate::users`]. Reads are authorized by
-//! the route table, except those of access keys and of a single user or account, because users may
-//! see their own.
+//! Changes are authorized in [`crate::users`], after any check in the route table. Most reads are
+//! authorized by the route table. Reads of access keys, a single user or the caller's account are
+//! left to their handlers, because users may see their own.
 
 pub(crate) mod account;
 pub(crate) mod exchange;

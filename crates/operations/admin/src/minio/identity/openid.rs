@@ -23,7 +23,8 @@ pub(crate) async fn list_keys(
     let mut parents: Vec<Parent> = if request.is_true("all") || !named.is_empty() {
         keys::check_lists_all(request).await?;
         let users = external.users().filter(|(name, _)| {
-            // The record of a user who lost all policies has no `jwt:sub`.
+            // Match the subject in the name (`ISSUER/SUBJECT`), because the record of a user who
+            // lost all policies has no `jwt:sub` claim.
             let has_subject = |subject: &&str| name.ends_with(&format!("/{subject}"));
             named.is_empty() || named.contains(name) || named.iter().any(has_subject)
         });

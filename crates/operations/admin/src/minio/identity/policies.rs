@@ -85,8 +85,8 @@ struct Association {
     group: String,
 }
 
-/// Attaches or detaches policies. Attaching policies that are already attached returns an error,
-/// which newer clients treat as success.
+/// Attaches or detaches policies. If all policies to attach are already attached, this returns an
+/// error, which newer clients treat as success.
 pub(crate) async fn attach(
     admin: &Admin,
     request: &AdminRequest<'_>,
