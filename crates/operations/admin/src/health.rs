@@ -44,7 +44,7 @@ pub struct ClusterHealth {
 
 #[derive(Default)]
 struct ClusterViewCache {
-    /// The last view, and the time at which a check took it from its task.
+    /// The last view, and the time at which its task finished computing it.
     last: Option<(u64, Arc<ClusterView>)>,
     /// When the last wait for a view ended.
     asked_at: Option<u64>,
@@ -116,7 +116,7 @@ impl ClusterHealth {
 }
 
 /// Responds with 200 if every set can serve the reads or writes. With `stops`, the drives of `node`
-/// do not count.
+/// do not count, and no version may become unreadable without them.
 fn judge(view: &ClusterView, node: &str, check_kind: HealthCheckKind) -> Response<()> {
     let HealthCheckKind { is_read, stops } = check_kind;
     let goes_on = view.stopped_sets(is_read, stops.then_some(node)).is_empty()
@@ -258,7 +258,7 @@ mod tests {
         }
     }
 
-    /// Goal: frequent anonymous checks cause no work for the drives. Method: many checks within a
+    /// Goal: frequent anonymous checks share one query of the drives. Method: many checks within a
     /// second, and one after it.
     #[tokio::test(start_paused = true)]
     async fn one_view_serves_many() {

@@ -65,7 +65,8 @@ impl Admin {
     ///
     /// # Errors
     /// When a node would be unable to open the rewrapped ring; the ring is then unchanged. Also
-    /// when a key was skipped that the KMS may still have; the other keys are then rewrapped.
+    /// when a key was skipped although the KMS may still have it; the other keys are then
+    /// rewrapped. Errors of the store and the KMS are returned too.
     #[dyn_async]
     pub async fn rewrap_key_ring(&self) -> AdminResult<String> {
         let keys = self.key_ring()?;
@@ -85,9 +86,9 @@ impl Admin {
         )
     }
 
-    /// Returns the ID of the preferred root key, after every node has unwrapped a probe with it.
-    /// Comparing IDs is not enough, because a node may be configured for Vault but unable to use
-    /// it.
+    /// Returns the ID of the preferred root key, after the nodes have unwrapped a throwaway key
+    /// with it. With `ignores_offline`, offline nodes are skipped. Comparing IDs is not enough,
+    /// because a node may be configured for Vault but unable to use it.
     pub(crate) async fn shared_root_key(
         &self,
         status: &RingStatus,

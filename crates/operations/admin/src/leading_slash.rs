@@ -43,7 +43,7 @@ pub(crate) async fn confirm(admin: &Admin, bucket: &str) -> Result<(), StoreErro
     checked
 }
 
-/// Fails while older nodes would keep the setting, but not apply it.
+/// Fails if the cluster level still admits older nodes, which would ignore the setting.
 pub(crate) async fn check_level(admin: &Admin) -> Result<(), StoreError> {
     admin.store.require_level(ClusterLevel::GROWTH, "dropping leading slashes").await
 }

@@ -33,7 +33,7 @@ use super::{
 const CALL_SECONDS: u64 = 20;
 const BYTES_PER_SECOND_MIN: u64 = 100_000;
 
-/// The time after which the other URLs of a site are tried beside its first.
+/// The time after which the other URLs of a site are tried in parallel with its first URL.
 const OTHER_URLS_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) const REQUEST_CONTEXT: &str = "site request";
@@ -73,7 +73,7 @@ pub(super) enum StandbyRequest {
     DocumentRevision(String),
     PutDocument(DocumentUpdate),
     PutBucket(BucketUpdate),
-    /// Deletes a bucket whose settings have this ID.
+    /// Deletes the named bucket, provided that its settings still have this ID.
     RemoveBucket(String, OperationId),
     CreateKey(String),
     RecoveryPoint(Option<u64>),
@@ -95,7 +95,7 @@ pub(super) struct StandbySummary {
 pub(super) struct StandbyBucket {
     /// The ID of the standby's settings.
     pub(super) revision: OperationId,
-    /// The ID of the primary's settings that they copy.
+    /// The ID of the primary's settings from which the standby's settings were copied.
     pub(super) source: String,
     pub(super) identity: Option<String>,
 }
@@ -138,7 +138,7 @@ pub(super) struct LinkMessage {
     #[serde(default)]
     pub(super) promoted_micros: u64,
     pub(super) content: Value,
-    /// The sender's report. A reply has one only if its request had one.
+    /// The sender's report. A reply has a report only if the request had a report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) report: Option<SiteReport>,
 }
@@ -282,9 +282,9 @@ impl SitePeer {
         Ok(expect_root(&xml, "LocationConstraint").map_err(failure)?.text)
     }
 
-    /// Reads the error of a site that is not paired with this one. Returns the last message in it
-    /// if that site has replaced this primary and then left the pair. Otherwise, it fails with what
-    /// is known about that site.
+    /// Reads the error of a site that is not paired with this one. If that site has replaced this
+    /// primary and then left the pair, the error contains its last message, which is returned as
+    /// the reply to a [`LinkRequest::Hello`]. All other cases fail with an explanation.
     fn read_last_message(&self, error: &str, is_hello: bool) -> Result<LinkMessage, StoreError> {
         let body = error.rsplit(' ').next().and_then(|word| hex::decode(word).ok());
         let last = body.and_then(|body| decrypt(&self.keys, LEAVING_CONTEXT, &body).ok());
@@ -312,7 +312,8 @@ impl SitePeer {
     }
 }
 
-/// Follows the role in a message of the site that `paired` names, and returns the new state.
+/// Updates this site's state from the other site's message, and returns the new state. `paired` is
+/// this site's state before the message.
 pub(super) async fn observe(
     site: &LocalSite,
     paired: &SiteState,

@@ -61,7 +61,7 @@ pub struct LocalSite {
 }
 
 impl LocalSite {
-    /// The role with its recovery point.
+    /// The site's status for operators, including its role and recovery point.
     ///
     /// # Errors
     /// When the store does not respond.
@@ -76,8 +76,7 @@ impl LocalSite {
         Box::pin(self.progress.view(&state, &history, &self.bucket_destinations())).await
     }
 
-    /// Whether the other site runs a release that applies the revocations of access that were made
-    /// at its standby.
+    /// Whether the other site's release can take over the revocations of access made at a standby.
     ///
     /// # Errors
     /// When the store does not respond.

@@ -47,7 +47,8 @@ pub(super) async fn report(site: &LocalSite, state: &SiteState) -> Result<SiteRe
     Ok(current(site, state).await?.report(site.bucket_destinations()))
 }
 
-/// Follows the report of a site with this role and term, and returns the new state.
+/// Records the other site's report, and returns this site's updated state. `role` and `term` are
+/// those of the other site.
 pub(super) async fn observe(
     site: &LocalSite,
     before: &SiteState,
@@ -81,7 +82,7 @@ pub(super) async fn observe(
     site.state().change(&follow).await
 }
 
-/// Fails with the operator's choices if the primary has this loss.
+/// Fails if the primary has a `loss`. The error lists the operator's choices.
 pub(super) fn check_primary(loss: Option<&SiteLoss>) -> Result<(), StoreError> {
     let Some(loss) = loss else { return Ok(()) };
     let steps = if loss.cause == LossCause::Restore {
@@ -101,7 +102,7 @@ pub(super) fn check_primary(loss: Option<&SiteLoss>) -> Result<(), StoreError> {
     )))
 }
 
-/// Fails while the standby has this loss.
+/// Fails if the standby has a `loss`.
 pub(super) fn check_standby(loss: Option<&SiteLoss>) -> Result<(), StoreError> {
     let Some(loss) = loss else { return Ok(()) };
     Err(refused(format!(

@@ -13,7 +13,8 @@ use super::{
     losses,
 };
 
-/// Creates each bucket that the standby has and no client deleted, with its ID and settings.
+/// Recreates the buckets that only the standby has and that no client deleted, with their IDs and
+/// settings. Does nothing unless this site is a primary with a recorded loss.
 ///
 /// # Errors
 /// When either site does not respond.

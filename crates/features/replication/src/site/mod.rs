@@ -1,7 +1,7 @@
 //! A primary site and its read-only standby (`docs/standby.md`).
 //!
 //! A command changes the stored role, and may apply it to the buckets at once. The worker then does
-//! all that the role needs, in steps that can be repeated and that two nodes can take at once.
+//! the remaining work of that role. Its steps are safe to repeat, and to run on two nodes at once.
 //! Objects travel through the feed.
 //!
 //! A *term* numbers the period in which one site is the primary. A *switch* is a planned exchange
@@ -79,7 +79,7 @@ fn wrong_role(state: &SiteState, fix: &str) -> StoreError {
     refused(format!("this cluster is {}; {fix}", state.role.description()))
 }
 
-/// An error's text, without the prefix that those of [`refused`] have.
+/// An error's text, without the prefix that `Display` adds to an error from [`refused`].
 fn message_of(error: StoreError) -> String {
     if let StoreError::InvalidRequest { message } = error { message } else { error.to_string() }
 }

@@ -73,7 +73,9 @@ const FIRST_SEND_MAX: Duration = Duration::from_secs(3);
 /// `gives_up_other` lets it demote a former partner that has become independent.
 ///
 /// # Errors
-/// When the other cluster is unreachable or refuses.
+/// When this cluster's level or role does not allow pairing, the URLs or keys are invalid, the
+/// store fails, or the other cluster is unreachable or refuses. Also when the standby cannot call
+/// this cluster back; the sites are then paired nevertheless.
 #[dyn_async]
 pub async fn add(
     site: &LocalSite,
@@ -194,7 +196,8 @@ async fn send(
 /// Becomes the standby of the cluster that asks.
 ///
 /// # Errors
-/// When this cluster belongs to another pair, or is not empty and was never paired with that one.
+/// When the store fails, or this cluster cannot become the requester's standby. For example, it may
+/// belong to another pair, be the primary, or have data that the operator has not given up.
 #[dyn_async]
 pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, StoreError> {
     if asked.cluster == site.config.cluster {

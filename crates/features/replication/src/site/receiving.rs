@@ -126,7 +126,8 @@ async fn apply(
     Ok(Value::Null)
 }
 
-/// Stores a recovery point that accounts for this site's losses up to the position `resynced`.
+/// Stores the recovery point from the primary. A known point also clears this site's losses up to
+/// the position `resynced`, because the primary has sent that data again.
 async fn store_point(
     site: &LocalSite,
     state: &SiteState,

@@ -24,8 +24,8 @@ use super::{
 };
 
 /// Returns the names of the standby's buckets (`there`) that can be deleted now, given the
-/// primary's buckets (`here`). The other deleted buckets wait for earlier writes, which also hold
-/// the recovery point back.
+/// primary's buckets (`here`). A deleted bucket is left out while it waits for earlier writes. The
+/// recovery point waits for the same writes.
 ///
 /// If the primary lacks a bucket that no client deleted, this records a loss and fails.
 pub(super) async fn find_due(
@@ -61,9 +61,11 @@ pub(super) async fn find_due(
         }
     }
     // The writes to a recreated bucket wait for the old bucket's deletion, so that deletion must
-    // not wait for them. They delay only later deletions. An unsent write whose version is gone
-    // counts as unsent until later writes have arrived (see `DeleteBarrier`). Those may be writes
-    // to a recreated bucket, so gone writes are ignored too if there is such a bucket.
+    // not wait for them. They delay only later deletions.
+    //
+    // A write is *gone* if its version was deleted or given up before it was sent. It stays in the
+    // feed until later writes have arrived (see `DeleteBarrier`), which may be writes to a
+    // recreated bucket. So if any bucket is recreated, gone writes are ignored too.
     let buckets = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
     let has_recreated = buckets.iter().any(|name| here.contains_key(name));
     let mut ignored = IgnoredWrites { buckets, gone: has_recreated };
@@ -91,9 +93,10 @@ pub(super) async fn find_due(
     Ok(due)
 }
 
-/// Returns the time up to which a repair has queued writes that all deletions must wait for, or
-/// `u64::MAX` while the repair may find more. It also returns `u64::MAX` if the standby has just
-/// reported a loss, because the repair for that loss starts only at the end of the worker's round.
+/// Returns the time up to which a repair has queued writes. All deletions must wait for those
+/// writes. The time is `u64::MAX` while the repair may find more. It is also `u64::MAX` if the
+/// standby has just reported a loss, because the repair for that loss starts only at the end of the
+/// worker's round.
 async fn repair_horizon(site: &LocalSite, state: &SiteState) -> Result<u64, StoreError> {
     let history = losses::current(site, state).await?;
     if history.peer.loss.as_ref().is_some_and(|loss| loss.position > history.resynced) {
@@ -107,8 +110,9 @@ async fn repair_horizon(site: &LocalSite, state: &SiteState) -> Result<u64, Stor
 ///
 /// A client may have moved objects out of that bucket, and later into a recreated one. The new
 /// copies cannot arrive before the deletion, so for a while the standby would have no copy at all.
-/// That is ruled out if every earlier write has arrived, including the ignored ones. Otherwise this
-/// suspends the recovery point, and returns true once the standby knows that it has none.
+/// That is ruled out if every earlier write has arrived, including those that [`find_due`] ignores.
+/// Otherwise this suspends the recovery point, and returns true once the standby knows that it has
+/// none.
 async fn is_loss_announced(
     site: &LocalSite,
     state: &SiteState,

@@ -1,10 +1,12 @@
-//! Moves every version that the new primary does not have out of a former primary's buckets.
+//! Moves the versions that the new primary lacks from a former primary's buckets to a rescue
+//! bucket. Locked versions, SSE-C versions and some unreadable versions stay in place.
 //!
 //! In a *rejoin*, a former primary saves what only it has, and becomes the standby.
 //!
-//! It compares listings instead of reading the backlog, which misses objects that no repair has
-//! reached. It deletes the originals, because a later `null` version or later tags would win over
-//! the primary's. A bucket is opened to the primary only afterwards (INV-SITE-4).
+//! This module compares the listings of both sites, because the backlog lacks the objects that no
+//! repair job has queued yet. It deletes each version after saving it, because a later `null`
+//! version or later tags would win over the primary's. A bucket is opened to the primary only
+//! afterwards (INV-SITE-4).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -43,7 +45,8 @@ const MOVES_AT_ONCE: usize = 8;
 const UNREADABLE_READS: u32 = 3;
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Lists the users and settings that the primary will replace, and rescues all remaining buckets.
+/// Notes for the operator which users and settings the primary will replace. Then moves the
+/// versions out of each bucket that is not yet open to the primary.
 pub(super) async fn rescue_all(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
     site.state().revocations.add_sessions_of(&*site.services.users.newest().await?).await?;
     revocations::sort_out(site, &peer.state).await?;
@@ -188,8 +191,8 @@ struct MoveOutcome {
 }
 
 impl VersionMover<'_> {
-    /// Moves the versions that the primary lacks, and returns whether any version stays in place
-    /// that needs versioning or object lock.
+    /// Moves the versions that the primary lacks, and returns whether a version that had to stay
+    /// needs versioning or object lock.
     async fn move_all(&self, is_at_primary: bool) -> Result<bool, StoreError> {
         let Self { site, peer, store, bucket, .. } = *self;
         let next = is_at_primary.then(VersionMarker::default);
@@ -207,7 +210,8 @@ impl VersionMover<'_> {
             }
             let outcomes: Vec<_> =
                 stream::iter(moves).buffer_unordered(MOVES_AT_ONCE).collect().await;
-            // A retry does not see the moved versions again, so their notes come before any error.
+            // A retry does not see the moved versions again, so store their notes before returning
+            // any error.
             let notes = outcomes.iter().flatten().filter_map(|it| it.note.clone()).collect();
             site.progress.add_notes(peer.state.term, notes).await?;
             if outcomes.iter().flatten().any(|it| it.stays) {

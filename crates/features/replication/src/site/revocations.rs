@@ -52,8 +52,8 @@ pub async fn promotion_losses(site: &LocalSite) -> Result<LossPage, StoreError> 
 }
 
 /// At a site that takes the primary's users: returns the revocations that the primary must adopt.
-/// Those that this site made as a primary belong to the state that it gave up, and become notes for
-/// the operator.
+/// The entries that this site logged as a primary are removed from the log. Each revocation that is
+/// lost in this way becomes a note for the operator.
 pub(super) async fn sort_out(
     site: &LocalSite,
     state: &SiteState,

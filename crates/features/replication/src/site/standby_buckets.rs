@@ -64,8 +64,8 @@ pub(super) async fn remove(
     let Some(settings) = find(site, state, name, Some(expected)).await? else { return Ok(()) };
     let store = while_unchanged(site, &settings);
     // A bucket with the setting `SITE_BUCKET` was emptied and deleted at the primary, so its
-    // versions can be deleted here too. The primary does not know any other bucket, so such a
-    // bucket must already be empty.
+    // versions can be deleted here too. A bucket without that setting is unknown to the primary,
+    // and is deleted only if it is already empty.
     let is_empty = match settings.get(SITE_BUCKET) {
         Some(_) => empty(site, &*store, name).await?,
         None => store.list_versions(first_page(name, 1)).await?.versions.is_empty(),
@@ -112,7 +112,8 @@ async fn find(
     Ok(found)
 }
 
-/// Returns `false` if versions remain that the primary never had: in compliance mode, or SSE-C.
+/// Deletes a bucket's versions, and fails if the time runs out. Returns `false` if some have to
+/// stay, because they are locked in compliance mode or use SSE-C.
 async fn empty(
     site: &LocalSite,
     store: &dyn ObjectStore,

@@ -53,7 +53,8 @@ pub(super) async fn check_standby(
     Ok([theirs.differences, list_differences(site, &peer.state).await?].concat())
 }
 
-/// One sentence for each thing that this site has, and that a switch does not send beforehand.
+/// Describes what only this site has and a switch does not copy: extra versions at a standby, and
+/// buckets that are not replicated.
 pub(super) async fn list_differences(
     site: &LocalSite,
     state: &SiteState,
@@ -94,7 +95,8 @@ pub(super) async fn describe_left_out(
     }))
 }
 
-/// The bucket, key and ID of the versions that this cluster's nodes have quarantined.
+/// The bucket, key and ID of up to [`QUARANTINED_MAX`] versions that this cluster's nodes have
+/// quarantined.
 pub(super) async fn list_quarantined(site: &LocalSite) -> Vec<(String, String, String)> {
     let replies = (site.config.ask_nodes)(NodeQuery::Condition).await;
     let nodes =

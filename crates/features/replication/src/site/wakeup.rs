@@ -19,8 +19,8 @@ use crate::verify::waits;
 /// for the nodes' replies.
 const MESSAGE_EVERY: Duration = Duration::from_millis(500);
 
-/// Without a trigger, a round only stores which versions this node's lifecycle jobs could not
-/// delete because they wait for replication.
+/// Without a trigger, a round only stores examples of expired versions that wait for replication,
+/// as noted by this node's lifecycle jobs.
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Starts this work. Needs a tokio runtime.

@@ -80,7 +80,8 @@ impl Worker for RoleWatch {
     }
 }
 
-/// Whether no set can be read. While one can, holding clients back would widen the outage.
+/// Whether no set can be read. While any set is readable, holding clients back would widen the
+/// outage.
 async fn is_cluster_down(site: &LocalSite) -> bool {
     let cluster = site.engine.overview.cluster().await;
     cluster.stopped_sets(true, None).len() == cluster.sets.len()
@@ -146,8 +147,9 @@ async fn follow(site: &LocalSite, peer: &SitePeer, reply: &LinkMessage) -> Resul
     if !state.role.sends() {
         return Box::pin(worker::apply_role(site)).await.map(drop);
     }
-    // The first exchange raised this site's position, and this one shows it to the standby. No
-    // snapshot of the stopped cluster has that position, so a restore from one is noticed.
+    // The first exchange raised this site's position, and this second exchange reports the new
+    // position to the standby. No snapshot of the stopped cluster has that position, so a restore
+    // from a snapshot is noticed.
     if peer.hello(site).await.is_ok() && losses::current(site, &state).await?.loss.is_none() {
         site.state().release_sender();
     }

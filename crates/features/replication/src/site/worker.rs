@@ -1,6 +1,7 @@
 //! The worker that does what the cluster's role needs. It runs once a second, on one node.
 //!
-//! A *switch* is a planned exchange of the two sites' roles.
+//! A *switch* is a planned exchange of the two sites' roles. A *term* numbers the period in which
+//! one site is the primary.
 //!
 //! Each round applies the role to the buckets, and the two sites report their roles and positions
 //! (see `history`) to each other. A primary then sends users, settings and the recovery point, and
@@ -202,8 +203,8 @@ impl SiteWorker {
     /// Does the primary's part of a round. Sends users and settings, and then `point`, the recovery
     /// point of the objects. Afterwards it starts a resync if one is needed, and advances a switch.
     ///
-    /// `resynced` is the position of the standby's last loss whose resync started before `point`
-    /// was read. If the standby has a later loss, no recovery point is sent.
+    /// When `point` was read, resyncs had started for the standby's losses up to the position
+    /// `resynced`. If the standby has a later loss, no recovery point is sent.
     async fn send(
         &mut self,
         peer: &SitePeer,
@@ -239,7 +240,7 @@ impl SiteWorker {
         if state.needs_resync || lost_at > history.resynced {
             // A restore can bring deleted versions back at the standby, so the repair after the
             // standby's loss removes extra versions. The repair must not remove them if the primary
-            // has lost data with its drives, because they may then be the last copies
+            // has lost data with its drives, because those versions may then be the last copies
             // (INV-REPAIR-2).
             let removes = lost_at > history.resynced && site.drive_losses() == 0;
             let unmatched = if removes { Unmatched::Remove } else { Unmatched::Report };

@@ -4,8 +4,9 @@
 pub(super) const DESTINATION: &str = "destination";
 pub(super) const CONTENT: &str = "content";
 
-/// The argument that is `true` for a repair that nobody asked for. It is always stored, because a
-/// node of an older release that resumes a job without it removes a standby's extra versions.
+/// The argument that is `true` for a repair that nobody asked for. Every repair stores this
+/// argument. Without it, a node of an older release that resumed the job would remove a standby's
+/// extra versions.
 pub(super) const AUTOMATIC: &str = "automatic";
 
 /// The argument that holds a repair's [`Unmatched`] choice. `RESTORE` and `RESTORE_ALL` are the two

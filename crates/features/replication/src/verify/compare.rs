@@ -41,7 +41,7 @@ pub(super) enum VersionVerdict {
     Equal,
     /// The destination need not have it.
     Skipped,
-    /// Its key does not start with the prefix of any rule.
+    /// Its key does not start with any prefix that is replicated to the destination.
     OutsidePrefix,
     /// Only the destination has it, and a deletion at the source explains that.
     Kept,
@@ -103,7 +103,7 @@ impl VersionSummary {
         }
     }
 
-    /// Empties what this kind of destination does not keep or list.
+    /// Clears the fields that this kind of destination does not keep or list.
     fn kept_by(self, kind: DestinationKind, is_encrypted: bool) -> Self {
         let Self { id, is_marker, size, modified_millis, .. } = self;
         let bare = Self { id, is_marker, size, ..Self::default() };

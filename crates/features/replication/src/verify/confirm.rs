@@ -5,7 +5,8 @@
 //!
 //! Under load, most differences are changes on their way. So a key that differs is compared twice
 //! more, each time after the feed has sent everything that was written before. A difference counts
-//! if neither the source's version nor its copy changed between those two comparisons.
+//! if neither the source's version nor its copy changed between those two comparisons. If the feed
+//! stalls, the job stops waiting for it, and also counts the versions that changed.
 
 use std::{collections::BTreeMap, time::Duration};
 

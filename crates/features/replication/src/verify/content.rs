@@ -60,8 +60,8 @@ impl ContentCheck<'_> {
     }
 
     /// Whether the bytes of a mirror's copy must be read, because the ETag that the mirror has
-    /// computed does not confirm them. An automatic repair accepts a different ETag if parts or
-    /// encryption may explain it, and so does not read such a body.
+    /// computed does not confirm them. An automatic repair accepts a different ETag without reading
+    /// the body if parts or encryption may explain the difference.
     pub(super) async fn doubts_mirror(&self, found: &HeaderMap) -> bool {
         let etag = etag_of(found);
         let own = &self.object.meta.etag;

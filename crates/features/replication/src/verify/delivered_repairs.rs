@@ -3,10 +3,10 @@
 //! A *repair* is a job that compares a bucket with its destination, and queues a change for each
 //! difference.
 //!
-//! A repair's changes have arrived once the feed is delivered beyond the time at which the repair
-//! ended. If the clock then steps back, new changes are dated before that time and look like the
-//! repair's. Without this record, a destination that has lost nothing would then have no recovery
-//! point.
+//! A repair's changes have arrived once the feed has delivered every change up to the time at which
+//! the repair ended. If the clock then steps back, new changes are dated before that time and look
+//! like the repair's. Without this record, a destination that has lost nothing would then have no
+//! recovery point.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 pub(super) struct DeliveredRepairs(Mutex<BTreeMap<String, u64>>);
 
 impl DeliveredRepairs {
-    /// Notes that the feed is delivered before `delivered_micros`, and returns whether the changes
+    /// Given that all changes before `delivered_micros` are delivered, returns whether the changes
     /// of the repair that ended at `end_micros` have arrived.
     pub(super) fn observe(&self, id: &str, end_micros: u64, delivered_micros: u64) -> bool {
         let mut ends = self.0.lock();

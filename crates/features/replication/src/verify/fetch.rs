@@ -1,4 +1,4 @@
-//! Copies a version that the source has lost back from a destination, as a replica write.
+//! Fetches a lost version from a destination, and stores it at the source as a replica.
 
 use std::{
     ops::Range,
@@ -44,7 +44,7 @@ pub(super) enum FetchOutcome {
 
 pub(super) struct VersionFetch<'a> {
     copy: RemoteCopy<'a>,
-    /// The hash of all bytes so far, if the version has one to compare it with.
+    /// The hash of the bytes read so far; `None` if there is no expected hash to compare it with.
     hash: Arc<Mutex<Option<BodyHash>>>,
 }
 

@@ -79,11 +79,13 @@ impl KnownIdentities {
 }
 
 impl Verifier {
-    /// Starts a resync if the destination has lost its objects, unless this node has checked that
-    /// within `max_age`. A destination that does not respond keeps its recovery point.
+    /// Starts a resync if the destination has lost its objects. The check is skipped for a standby
+    /// site, and if this node has made it within `max_age`. A destination that does not respond
+    /// keeps its recovery point.
     ///
     /// # Errors
-    /// When the source's documents or settings cannot be read or written.
+    /// When the destination was removed, or the source's documents or settings cannot be read or
+    /// written.
     #[dyn_async]
     pub async fn check_identity(&self, id: &str, max_age: Duration) -> Result<(), StoreError> {
         let context = &self.context;
@@ -196,8 +198,8 @@ impl Verifier {
 }
 
 impl BucketIdentity {
-    /// Whether a bucket whose creation date is unknown may have been recreated, so that only a
-    /// comparison of objects can show that it is still the same.
+    /// For a bucket whose creation date is unknown: whether it is empty or its first object has
+    /// changed. It may then have been recreated, which only a comparison of objects can show.
     fn may_be_new(&self, known: &Self) -> bool {
         self.first_object.as_deref() == Some("")
             || (self.first_object.is_some() && self.first_object != known.first_object)
@@ -219,7 +221,8 @@ struct IdentityProbe<'a> {
 }
 
 impl IdentityProbe<'_> {
-    /// `None` if the responses say nothing new.
+    /// Reads the bucket's identity. `None` means that the known identity stays, because it was
+    /// confirmed or a request failed.
     async fn run(&self) -> Option<BucketIdentity> {
         match self.destination.kind {
             DestinationKind::Holdfast => self.by_trial().await,

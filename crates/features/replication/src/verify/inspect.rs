@@ -164,7 +164,7 @@ async fn head_at_mirror(
     Ok((if is_absent { None } else { found? }, is_refused))
 }
 
-/// The requests about one version of the source, and its copy.
+/// The checks of one source version and its copy that need further requests.
 struct VersionCheck<'a> {
     pair: &'a BucketPair,
     key: &'a str,

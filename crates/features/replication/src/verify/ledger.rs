@@ -1,4 +1,5 @@
-//! The *ledger*: each destination's last repair, and when the next one is due. Pure.
+//! The *ledger*: each destination's last repair, and when the next one is due. This module does no
+//! I/O.
 //!
 //! A *repair* is a job that compares a bucket with its destination, and queues a change for each
 //! difference. A destination's *scope* is the versions that it should have. The *first copy* is the
@@ -23,11 +24,12 @@ pub(super) const REPEATED: &str = "repeated";
 /// operator's decision.
 pub(super) const UNDECIDED: &str = "undecided";
 
-/// The counter of those among them that the destination lacks.
+/// The counter of the undecided versions that the destination lacks.
 pub(super) const LACKING: &str = "undecided_lacking";
 
 /// A repair that leaves undecided versions runs again after ten times its duration, but no sooner
-/// than this. It is repeated because those versions may be resolved at the other side.
+/// than this and no later than a week. It is repeated because those versions may be resolved at the
+/// other side.
 const UNDECIDED_MICROS_MIN: u64 = 60_000_000;
 
 const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
@@ -49,7 +51,7 @@ pub(super) type RepairLedger = BTreeMap<String, RepairRecord>;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct RepairRecord {
-    /// The revision of the destination's scope when the repair began.
+    /// The value that identified the scope (`DestinationScope::revision`) when the repair began.
     pub(super) scope: String,
     /// The number of times that an operator had given up a set, or accepted its loss of writes,
     /// when the repair began. Either can lose changes that wait in the feed.
@@ -131,7 +133,8 @@ impl RepairRecord {
         end.filter(|_| self.scope == scope && self.losses >= losses)
     }
 
-    /// This record as the successor of `old`.
+    /// Returns a copy of this record to replace `old`. Its job's arguments say whether the first
+    /// copy was already made, and whether bodies must be compared.
     pub(super) fn following(&self, old: Option<&Self>, has_corrupt_copy: bool) -> Self {
         let has_copied = old.is_some_and(|old| {
             let same_bucket = ["", self.job.argument(REMOTE_BUCKET_ID)];

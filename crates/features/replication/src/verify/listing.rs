@@ -1,5 +1,5 @@
-//! The listings of both sides, merged by key. Only one page of each listing and one batch of keys
-//! are in memory at a time.
+//! The listings of both sides, merged by key. The listings are read page by page, and their keys
+//! are returned in batches.
 
 use std::{collections::VecDeque, time::UNIX_EPOCH};
 

@@ -103,7 +103,8 @@ async fn compare_named(
     compare_again(pair, &keys).await
 }
 
-/// Confirms those of `keys` that seem to have lost a version from before the job's start.
+/// Selects the keys that seem to have lost a version from before the job's start, and compares them
+/// again to rule out changes in flight.
 pub(super) async fn confirm_losses(
     pair: &BucketPair,
     run: &mut JobRun,
@@ -141,7 +142,8 @@ pub(super) async fn recheck_corrupt(
     Ok(())
 }
 
-/// Whether a key has a loss that only reading its bodies shows. An archived copy is not a loss.
+/// Whether a key has a loss that only reading its bodies shows. An archived copy does not count as
+/// corrupt.
 fn is_corrupt(pair: &BucketPair, key: &ComparedKey) -> bool {
     pair.compares_content
         && key.versions.iter().any(|it| match (&it.verdict, &it.original, &it.copy) {

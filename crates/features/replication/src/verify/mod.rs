@@ -1,4 +1,7 @@
-//! The proof that a destination has what it should, its repair, and its recovery point.
+//! Verifies and repairs replication destinations, and computes their recovery points.
+//!
+//! A *repair* is a job that compares a bucket with its destination, and queues a change for each
+//! difference.
 //!
 //! | module | holds |
 //! |---|---|
@@ -86,8 +89,9 @@ const ORPHAN_MICROS_MAX: u64 = 3_600_000_000;
 /// How far a destination is known to be complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecoveryPoint {
-    /// Every write that was acknowledged before this time has arrived, or a later state of it has,
-    /// or it cannot be sent and an operator has unblocked it. In Unix microseconds.
+    /// Every write that was acknowledged before this time (in Unix microseconds) has arrived,
+    /// possibly in a later state. The exception is a write that cannot be sent, and for which an
+    /// operator has run `adminctl replicate unblock`.
     At(u64),
     /// The recovery point is unknown. The text says why.
     Unknown(String),
@@ -246,7 +250,8 @@ impl Verifier {
 
     /// Records that a new site destination needs no first repair, as after a switch of roles.
     ///
-    /// # Errors When the ledger cannot be written.
+    /// # Errors
+    /// When the ledger cannot be written.
     #[dyn_async]
     pub(crate) async fn assume_equal(&self, id: &str) -> Result<(), StoreError> {
         let job = JobView { state: JobState::Done, ..self.jobs.draft(REPAIR, "", &[]) };
@@ -262,7 +267,8 @@ impl Verifier {
     /// Makes the recovery point unknown until all changes up to now have arrived. Returns whether
     /// it was unknown already.
     ///
-    /// # Errors When the feed cannot be read, or the ledger cannot be written.
+    /// # Errors
+    /// When the feed cannot be read, or the ledger cannot be written.
     #[dyn_async]
     pub(crate) async fn suspend_recovery_point(&self, id: &str) -> Result<bool, StoreError> {
         let was_unknown = self.read_recovery_point(id).await?.micros().is_none();
@@ -278,8 +284,8 @@ impl Verifier {
         Ok(was_unknown)
     }
 
-    /// Starts a repair at `progress` that removes nothing. Unlike [`Self::resync`], starting it
-    /// does not make the recovery point unknown.
+    /// Starts a repair from the position `progress`. The repair removes nothing. Unlike
+    /// [`Self::resync`], this call does not make the recovery point unknown.
     ///
     /// # Errors
     /// As [`Self::verify`].
@@ -306,10 +312,11 @@ impl Verifier {
         Ok(Some(record.latest_job(&self.jobs.list().await?).clone()))
     }
 
-    /// As [`Self::recovery_point`], for a caller that keeps an earlier point during an outage.
+    /// As [`Self::recovery_point`], but returns errors, so that the caller can keep an earlier
+    /// point during an outage.
     ///
     /// # Errors
-    /// When a set or a document cannot be read.
+    /// When the destination does not exist, or a set or a document cannot be read.
     #[dyn_async]
     pub(crate) async fn read_recovery_point(&self, id: &str) -> Result<RecoveryPoint, StoreError> {
         let unknown = |why: &str| Ok(RecoveryPoint::Unknown(why.to_owned()));

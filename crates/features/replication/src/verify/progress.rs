@@ -37,7 +37,7 @@ use super::{
 const FEED_DELAY_DIVISOR: u32 = 1000;
 const DELAY_MIN: Duration = Duration::from_secs(2);
 
-/// An [`ArrivedMark`] is stored at most this often in a day. That is enough, because hardly any
+/// An [`ArrivedMark`] is advanced at most this many times a day. That is enough, because hardly any
 /// version expires on its first day.
 const MARKS_A_DAY: u32 = 24;
 

@@ -1,5 +1,5 @@
-//! Reads the description of a version that is to be fetched: from Holdfast its stored record, and
-//! from MinIO or a mirror its headers and tags.
+//! Reads the description of a version that is to be fetched. A Holdfast destination returns the
+//! version's stored record. MinIO or a mirror returns its headers and tags.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

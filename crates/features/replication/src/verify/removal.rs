@@ -2,6 +2,7 @@
 //!
 //! Other clusters may replicate into the same bucket. So a version is removed only if it names this
 //! bucket as its source, or if an earlier repair has listed it and the operator confirms that list.
+//! A standby site needs neither proof, because only its primary writes to it.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -28,8 +28,9 @@ use super::{
     unmatched::UnmatchedRepair,
 };
 
-/// How often a repair checks that this node can reach the destination. The interval is longer than
-/// the retries of a refused request, because that request's error is more informative.
+/// How often a repair checks that this node can reach the destination. The interval is long enough
+/// for a refused request to use up its retries first, because that request's error is more
+/// informative.
 const PROBE_EVERY: Duration = Duration::from_secs(20);
 
 pub(super) struct RepairWork {

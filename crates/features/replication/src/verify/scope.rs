@@ -16,7 +16,8 @@ use holdfast_types::VersionId;
 #[derive(Default)]
 pub(super) struct DestinationScope {
     pub(super) kind: DestinationKind,
-    /// Changes whenever writes may have been left out that the destination should now have.
+    /// Identifies the scope. It changes whenever the destination may need versions that were not
+    /// sent under the earlier settings.
     pub(super) revision: String,
     /// Why the destination gets nothing from this bucket.
     pub(super) idle_reason: Option<&'static str>,
@@ -132,7 +133,8 @@ impl DestinationScope {
             .any(|rule| !rule.deletes && untagged.is_none_or(|it| it.priority <= rule.priority))
     }
 
-    /// Whether a mirror keeps an object when its deletion makes an older version current.
+    /// Whether a mirror keeps its copy when the original is deleted and an older version becomes
+    /// current at the source.
     pub(super) fn keeps_newer(&self) -> bool {
         !self.restores_kept
             && self.has_versions

@@ -191,8 +191,8 @@ impl<'a> UnmatchedRepair<'a> {
     ) -> Result<Vec<ComparedKey>, JobError> {
         let pair = self.pair;
         keys.retain(|key| key.versions.iter().any(|version| self.step(version).is_some()));
-        // Removals at a standby need no confirmation, because a standby has no writes of its own,
-        // and it is harmless if a delete arrives twice.
+        // Removals at a standby need no second comparison, because a standby has no writes of its
+        // own, and it is harmless if a delete arrives twice.
         if keys.is_empty() || (pair.is(DestinationKind::Site) && self.choice == Unmatched::Remove) {
             return Ok(keys);
         }

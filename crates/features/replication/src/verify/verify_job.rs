@@ -34,8 +34,8 @@ pub(crate) trait SiteCheck: Send + Sync + 'static {
     /// The differences in users, buckets and settings, one line each.
     async fn differences(&self) -> Result<Vec<String>, StoreError>;
 
-    /// The recovery point at this site's promotion, or 0 if there was none or the other site has
-    /// lost data. The result is `None` instead while the repair of such a loss has not started.
+    /// The recovery point at this site's promotion, or 0 if there was none. If the other site has
+    /// lost data, the result is `None` until the repair of that loss starts, and then 0.
     async fn promoted_micros(&self) -> Result<Option<u64>, StoreError>;
 }
 

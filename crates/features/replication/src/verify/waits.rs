@@ -1,11 +1,12 @@
 //! What waits for a destination and needs an operator: expired versions that lifecycle rules keep,
-//! repairs that ended without a recovery point, and versions that were left out.
+//! repairs that ended without a recovery point, and unsent versions that the recovery point has
+//! passed.
 //!
 //! A *repair* is a job that compares a bucket with its destination, and queues a change for each
 //! difference. A write is *unblocked* once an operator has run `adminctl replicate unblock` for it.
 //!
 //! A lifecycle job stores one kept version of its bucket as an example. A status request checks the
-//! example again, so the wait is no longer shown as soon as its cause has ended.
+//! example again, so the wait disappears from the status as soon as its cause has ended.
 
 use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
@@ -102,7 +103,7 @@ impl HeldExamples {
     }
 }
 
-/// Stores the versions that this node's lifecycle jobs have kept since the last call.
+/// Stores the examples that this node's lifecycle jobs have noted since the last call.
 pub(crate) async fn store_held(verifier: &Verifier) -> Result<(), StoreError> {
     let new = verifier.held.unstored.lock().clone();
     if new.is_empty() {
@@ -181,8 +182,8 @@ async fn check_example(
     }))
 }
 
-/// What the destination's last repair needs to end with a recovery point; `None` if it has ended
-/// with one, or if there was no repair.
+/// What is needed before the destination can have a recovery point; `None` if it is recorded as
+/// complete, or has had no repair.
 ///
 /// # Errors
 /// When the cluster's documents cannot be read.

@@ -1,9 +1,9 @@
 //! [`CacheAgent`]: the worker that warms a gateway's disk cache. It also runs on a gateway without
 //! a disk cache, to report that there is none.
 //!
-//! The *plan* is the cluster document with the requests of `adminctl cache warm`, and with a *slot*
-//! for each gateway, which names the document for that gateway's reports. A *pin* is a request
-//! whose data stays cached.
+//! The *plan* is the cluster document with the requests of `adminctl cache warm`. It also has a
+//! numbered *slot* for each gateway. The slot's number selects the document for that gateway's
+//! reports. A *pin* is a request whose data stays cached.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -23,7 +23,7 @@ pub(super) struct WarmTarget {
     pub(super) bucket: String,
     /// For a repository, the start of all its keys.
     pub(super) prefix: String,
-    /// `ORG/NAME`, and a tag, a commit or a plain directory.
+    /// The repository as `ORG/NAME`, and the revision: a tag, a commit or a plain directory.
     pub(super) revision: Option<(String, String)>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct WarmTarget {
 #[derive(Default)]
 pub(super) struct TargetKeys {
     pub(super) keys: Vec<Bytes>,
-    /// The files of a revision that pull-through has not fetched.
+    /// The number of a revision's files that pull-through has not fetched.
     pub(super) unfetched: usize,
 }
 

@@ -3,10 +3,10 @@
 //! A *pin* is a request whose data stays cached.
 //!
 //! Each *pass* finds the request's keys and their stored bodies, which change with overwrites and
-//! moves. A body is verified on the disk or fetched once. Later passes only look it up in the
-//! cache's index. Once a request without a pin is complete, its passes fetch nothing more, and only
-//! report what is still cached. A task's *turn* is the time during which later requests wait for
-//! it.
+//! moves. The first pass that finds a body verifies it on the disk, or fetches it. Later passes
+//! look it up in the cache's index. Once a request without a pin is complete, its passes fetch
+//! nothing more, and only report what is still cached. A task's *turn* is the time during which
+//! later requests wait for it.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -41,7 +41,8 @@ const CHUNK_BYTES: u64 = 8 << 20;
 
 const LOOKUPS_AT_ONCE: usize = 8;
 
-/// The ratio of the pause between passes to the time spent finding the bodies, within limits.
+/// The pause between passes is this many times as long as finding the bodies took, but stays
+/// between [`PAUSE_MIN`] and [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -103,7 +104,8 @@ pub(super) struct WarmTask {
     objects: BTreeMap<Bytes, Vec<CachedBody>>,
     /// When the keys were last listed, by monotonic time.
     listed_micros: u64,
-    /// The bodies that were verified or stored since the disk cache's scan number `scan`.
+    /// The bodies that were verified or stored since the disk cache last scanned its disk. `scan`
+    /// is the number of that scan.
     checked: Mutex<HashSet<CachedBody>>,
     scan: u64,
     /// The number of passes that may still fetch data for a request without a pin. At zero the task
@@ -221,7 +223,7 @@ impl WarmTask {
         }
         if !is_complete {
             let filled = self.fill().await;
-            // Repeated failures use up the fills too. Otherwise one unreadable object would make
+            // Repeated failures reduce `fills_left` too. Otherwise one unreadable object would make
             // the task fetch the other objects again whenever they are evicted.
             if filled.is_ok() || self.failures >= ATTEMPTS_MAX {
                 self.fills_left = self.fills_left.saturating_sub(1);

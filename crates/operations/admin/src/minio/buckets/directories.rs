@@ -17,8 +17,9 @@ pub(super) type FilesByName = BTreeMap<String, Vec<u8>>;
 /// Returns the files of an archive, by bucket name. The archive is untrusted input.
 ///
 /// # Errors
-/// Rejects the whole archive if a file is outside a bucket's directory, has an invalid name,
-/// appears twice, or exceeds the size limit of all settings of a bucket.
+/// Rejects the whole archive if it cannot be unpacked, or if a file is outside a bucket's
+/// directory, has an invalid name, appears twice, or exceeds the size limit of all settings of a
+/// bucket.
 pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, String> {
     let mut directories = BTreeMap::<String, FilesByName>::new();
     for (path, text) in archive::read(archive)? {

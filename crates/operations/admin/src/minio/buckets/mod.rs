@@ -1,8 +1,8 @@
 //! Exports and imports the settings of buckets as an archive in MinIO's format ([`directories`]).
 //!
-//! Each file is handled by the S3 operation for its setting, which checks the permission, and
-//! parses and validates the text. As in MinIO, an import creates missing buckets. Its response
-//! lists the settings that could not be set.
+//! The file of an S3 setting is handled by that setting's S3 operation, which checks the
+//! permission, and parses and validates the text. As in MinIO, an import creates missing buckets.
+//! Its response lists the settings that could not be set.
 
 mod directories;
 
@@ -39,9 +39,9 @@ const EMPTY_NOTIFICATION_FILE: (&str, &str) = (
 /// it.
 const DIALECT_FILE: &str = "policy-dialect.json";
 
-/// Each file with the files that it depends on. It is not imported if one of those failed.
-/// Otherwise lifecycle rules would permanently delete versions that the source kept, and a policy
-/// or ACL would allow more than at the source.
+/// Each file with the files that it depends on. A file is not imported if one of its prerequisites
+/// failed. Otherwise lifecycle rules would permanently delete versions that the source kept, and a
+/// policy or ACL would allow more than at the source.
 const PREREQUISITES: [(&str, &[&str]); 3] = [
     ("lifecycle.xml", &["versioning.xml", "object-lock.xml"]),
     ("policy.json", &["public-access-block.xml", DIALECT_FILE]),
