@@ -1,4 +1,5 @@
-//! `adminctl kms remove` and `reset`, which show what becomes unreadable before they ask.
+//! `adminctl kms remove` and `reset`, which show what becomes unreadable before they ask for
+//! confirmation.
 
 use clap::Args;
 use comfy_table::Cell;

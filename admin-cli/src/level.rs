@@ -54,8 +54,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Adds an obstacle if the node runs an older release than adminctl. Such a node reports its own
-/// highest level as the newest, and so reports no obstacle itself.
+/// Adds an obstacle if the cluster is at the highest level that the node knows, but adminctl knows
+/// a higher level. Such a node runs an older release, and reports no obstacle itself.
 fn with_older_node(view: &LevelView) -> LevelView {
     if view.level < view.newest || view.level >= ClusterLevel::NEWEST {
         return view.clone();

@@ -33,6 +33,7 @@
 //! | `progress_bar` | the progress of a command that waits for the nodes |
 //! | `quarantine` | versions that cannot be restored |
 //! | `quorum_warning` | the warning before a command costs a set its quorum |
+//! | `redundancy` | the measured redundancy of the erasure sets |
 //! | `replicate` | the replication and mirroring of buckets |
 //! | `scrub` | controlling the scrub and showing its status |
 //! | `settings` | the endpoint, credentials and volumes of the node on this machine |

@@ -48,7 +48,8 @@ pub(crate) enum LossPrompt {
     IfListed,
 }
 
-/// What one command gives up. Each key is printed as soon as it is known.
+/// What one command gives up. Keys are printed as their pages arrive, except in a dry run with
+/// `--json`.
 pub(crate) struct LossList {
     options: LossOptions,
     json: bool,
@@ -72,7 +73,7 @@ impl LossList {
         }
     }
 
-    /// Adds all pages of the route `SUBJECT/losses`.
+    /// Adds the keys from all pages of the route `/_admin/v1/{subject}/losses`.
     pub(crate) async fn add(
         &mut self,
         client: &Client,
@@ -118,7 +119,7 @@ impl LossList {
         Ok(())
     }
 
-    /// Says what may be given up besides the listed keys, and why its names are not known.
+    /// Adds a note about possible losses that cannot be listed by key. `text` gives the reason.
     pub(crate) fn add_unnamed(&mut self, text: &str) -> Result<(), ClientError> {
         if self.unnamed.iter().any(|known| known == text) {
             return Ok(());
@@ -127,8 +128,8 @@ impl LossList {
         self.show(&format!("not listed: {text}"))
     }
 
-    /// Describes the command's `effect`. Unless this is a dry run, it then asks for confirmation
-    /// and awaits `action`. Returns the command's output.
+    /// Awaits `action` and returns the command's output. Depending on `prompt`, it first prints
+    /// `effect` and asks for confirmation. A dry run only returns the key count and `effect`.
     pub(crate) async fn carry_out(
         self,
         effect: &str,
@@ -150,7 +151,7 @@ impl LossList {
         Ok(self.attach_to(action.await?))
     }
 
-    /// Adds the fields `keys` and `unnamed` to a command's output, if that is to be JSON.
+    /// Adds the fields `keys` and `unnamed` to a command's output, if `--json` was given.
     pub(crate) fn attach_to(&self, output: String) -> String {
         if !self.json {
             return output;

@@ -1,5 +1,5 @@
-//! `adminctl drive`, `set` and `heal`. A command for a drive is sent to the drive's node. A `heal`
-//! command is sent to all nodes, because each node heals independently.
+//! `adminctl drive`, `set` and `heal`. A command that changes a drive is sent to the drive's node.
+//! A `heal` command is sent to all nodes, because each node heals independently.
 
 use std::time::Duration;
 
@@ -161,7 +161,8 @@ async fn status(client: &Client, node: &str) -> HealView {
 }
 
 /// Finds a drive by its ID, by its URL, or by a path that no other drive has. A directory from the
-/// volumes setting stands for its drive, or for both of its drives while its pool is being widened.
+/// volumes setting matches the drive in it. During `adminctl pool widen`, such a directory can
+/// contain an old and a new drive, and both are returned.
 fn find<'a>(drives: &'a [DriveView], wanted: &str) -> Result<Vec<&'a DriveView>, ClientError> {
     if let Some(found) = drives.iter().find(|drive| drive.drive == wanted) {
         return Ok(vec![found]);

@@ -74,8 +74,8 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
     Ok(report)
 }
 
-/// The check that all nodes respond to the endpoint node. `silent` has the nodes that do not, and
-/// `runs` returns whether another node could reach such a node.
+/// The check that all nodes respond to the node at `--endpoint`. `silent` has the nodes without a
+/// usable report. `runs` returns whether another node could reach such a node.
 fn daemons(
     count: usize,
     silent: &[(String, String)],

@@ -1,5 +1,5 @@
 //! `adminctl perf`: measures the speed of drives, the network and S3 requests in a running cluster.
-//! The endpoint node starts the test on all nodes, and the output names the slowest outlier.
+//! The node at `--endpoint` starts the test on all nodes, and the output names the slowest outlier.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -222,7 +222,8 @@ fn matrix(links: &[NodeLink]) -> String {
     lines.join("\n")
 }
 
-/// A line for each failed link. A node whose links have all failed gets one line instead.
+/// A line for each failed link. A node whose links have all failed gets one line instead, unless no
+/// link in the cluster works.
 fn failures(links: &[NodeLink]) -> Vec<String> {
     let ends = |link: &NodeLink, url: &str| link.from == url || link.to == url;
     let good = || links.iter().filter(|link| link.error.is_empty());

@@ -50,8 +50,8 @@ pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
     crate::print(&if json { as_json() } else { report.text() }, code)
 }
 
-/// Without volumes, only drives at the default mount points are checked. A run that found none has
-/// checked nothing that matters, so it fails.
+/// The result that is added if no volumes are known. Only drives at the default mount points were
+/// checked then, so the result is a warning, or a failure if no drive was found there.
 fn no_volumes(has_no_drives: bool) -> Check {
     let (verdict, found) = match has_no_drives {
         true => (CheckVerdict::Fail, "no volumes are known, so no drive and no peer was checked"),

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The pause between lines of progress that do not go to a terminal.
+/// The shortest time between two progress lines if standard error is not a terminal.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 
 const WIDTH: usize = 20;

@@ -117,7 +117,7 @@ fn rows(views: &[QuarantineView]) -> String {
     let mut rows =
         table(&["NODE", "SET", "BUCKET/KEY (VERSION)", "GOOD", "NEEDS", "SINCE", "REASON"]);
     let mut text = Vec::new();
-    // Several nodes may list one version, with different reasons. The first is shown.
+    // Several nodes may list one version, with different reasons. The first reason is shown.
     let mut known: BTreeMap<(u32, String), (&QuarantineRow, Vec<&str>)> = BTreeMap::new();
     for view in views {
         for row in &view.entries {

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::tables::{failures, format_timestamp, number, table};
 
-/// The failures that every stored version survives. Counts are `None` if they are unknown, or if
-/// reads have stopped.
+/// How many more drives or nodes can fail while every stored version stays readable. The counts are
+/// `None` if they are unknown, or if a set already has too few drives for reads.
 #[derive(Serialize)]
 pub(crate) struct SurvivedFailures {
     drives: Option<u32>,

@@ -1,5 +1,5 @@
-//! `adminctl scrub`: controls the scrub and shows its status. The endpoint node forwards a command
-//! to the drives of all nodes.
+//! `adminctl scrub`: controls the scrub and shows its status. The node at `--endpoint` forwards a
+//! command to the drives of all nodes.
 
 use comfy_table::Cell;
 use holdfast_types::view::{ScrubPassView, ScrubRow, ScrubView};

@@ -1,7 +1,8 @@
 //! Reads the settings of the node on this machine, which supply defaults for the command line.
 //!
-//! The environment takes precedence over the files of the service. Within each, the rules are
-//! those of `holdfastd`: Holdfast's names before MinIO's, and credentials only as a pair.
+//! The environment takes precedence over the files of the service. Within each of these two
+//! sources, the rules of `holdfastd` apply: `HOLDFAST_*` variables take precedence over `MINIO_*`
+//! variables, and the user and the password must both come from variables with the same prefix.
 
 use std::{
     collections::HashMap,

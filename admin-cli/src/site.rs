@@ -266,8 +266,8 @@ async fn wait_until_standby(
     Err(ClientError::PartlyDone(format!("another command intervened, and this cluster is {role}")))
 }
 
-/// The site status, if the cluster is paired. Returns `None` for a cluster that lacks a write
-/// quorum or runs an older release.
+/// The site status, if the cluster is one of a primary and standby pair. Returns `None` for a
+/// cluster that lacks a write quorum or runs an older release.
 pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<SiteView> {
     if cluster.sets.iter().any(|set| set.write_failures_left.is_none()) {
         return None;
@@ -275,8 +275,8 @@ pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<
     client.view::<SiteView>(STATUS_PATH).await.ok().filter(|view| view.role != ClusterRole::None)
 }
 
-/// Prints a warning while revocations have not arrived at the other site. Prints nothing if the
-/// caller may not read the site's status.
+/// Prints a warning if the other site has not yet confirmed a change that revokes access. Prints
+/// nothing if the caller may not read the site's status.
 pub(crate) async fn warn_of_revocations(client: &Client) {
     let view = client.view::<SiteStatusView>(STATUS_PATH).await.unwrap_or_default();
     if let Some(problem) = find_unconfirmed_revocations(&view) {
@@ -289,7 +289,8 @@ pub(crate) fn summary(view: &SiteView) -> String {
     format!("{}, and the recovery point is {}", role_of(view), recovery_point(view))
 }
 
-/// A sentence for each mirror or bucket destination that gets no changes.
+/// A sentence for each mirror or replication destination that gets no changes, because it is
+/// configured only at the read-only site.
 pub(crate) fn stopped_destinations(view: &SiteView) -> impl Iterator<Item = String> {
     view.stopped_destinations
         .iter()

@@ -88,7 +88,8 @@ pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, Cl
 }
 
 async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
-    // Only this request must succeed. Later failures are listed in errors.txt.
+    // Only this request must succeed. Later failures are listed in errors.txt, except those of the
+    // requests for metrics.
     let cluster = client.get("/_admin/v1/cluster", &[]).await?;
     // The reports of all nodes arrive in one response, so a node with a hung disk delays them all.
     let client = &client.at(client.endpoint())?.with_timeout(nodes::TIMEOUT);
@@ -167,8 +168,8 @@ impl Gathered<'_> {
         }
     }
 
-    /// Adds each node's Prometheus metrics, unless they are disabled or this user may not read
-    /// them.
+    /// Adds each node's Prometheus metrics. A node is skipped without an error if it does not
+    /// respond, its metrics are disabled, or this user may not read them.
     async fn metrics(&mut self, cluster: &[u8]) {
         let cluster: ClusterView = serde_json::from_slice(cluster).unwrap_or_default();
         for node in cluster.nodes.into_iter().filter(|node| node.answers) {

@@ -45,7 +45,8 @@ pub(crate) fn cluster(view: &ClusterView) -> String {
     )
 }
 
-/// A table of sets, followed by warnings about uneven and stopped sets.
+/// A table of sets, followed by warnings about sets that are spread unevenly over their nodes or
+/// cannot accept writes.
 pub(crate) fn sets(sets: &[SetView]) -> String {
     let mut rows = table(&[
         "SET",

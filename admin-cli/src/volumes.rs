@@ -33,7 +33,7 @@ impl Volumes {
     }
 }
 
-/// The nodes that `given` names, or else those of the settings.
+/// The nodes that the volumes in `given` name. If `given` is empty, the volumes setting is used.
 pub(crate) fn nodes(given: &[String]) -> Result<Vec<NamedNode>, String> {
     let nodes = parse(given, NodeSettings::load().volumes().unwrap_or_default());
     nodes.map_err(|error| format!("{error}\n{}", error.cure()))

@@ -1,10 +1,10 @@
 //! `adminctl cluster wipe`: removes a cluster's files from this machine's drives.
 //!
-//! It needs no daemon, and refuses to run while a daemon uses the drives or another node of the
-//! volumes is listening. All directories are inspected, listed and confirmed before the first file
-//! is deleted. Files that Holdfast did not create are kept. So are the marker files beside the
-//! mount points (docs/internals/format/identity.md), because the disks are still meant to be
-//! mounted there.
+//! It needs no daemon, and refuses to run while a daemon uses the drives or a node that the volumes
+//! name is listening. All directories are inspected, listed and confirmed before the first file is
+//! deleted. Files that Holdfast did not create are kept. So are the marker files beside the mount
+//! points (docs/internals/format/identity.md), because the disks are still meant to be mounted
+//! there.
 
 mod files;
 mod peers;

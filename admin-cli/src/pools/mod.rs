@@ -18,11 +18,11 @@ use crate::{
     tables::print,
 };
 
-/// `pool add` waits this long for the new drives to be formatted. The cluster continues afterwards
-/// even if adminctl has exited.
+/// `pool add` and `pool widen` wait at most this long for the new drives to be formatted. The
+/// cluster continues afterwards even if adminctl has exited.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How often `pool add` checks whether the pool has joined.
+/// How often adminctl checks whether a new pool has joined.
 const JOIN_POLL: Duration = Duration::from_millis(500);
 
 #[derive(Subcommand)]

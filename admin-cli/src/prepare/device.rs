@@ -16,8 +16,8 @@ use holdfast_preflight::{
 use rustix::fs::{major, minor};
 
 /// The bytes that are checked at each end of a disk. File systems, volumes and partition tables
-/// have their signatures in the first or last mebibyte. The signature of a first partition whose
-/// table was deleted comes right after the first mebibyte.
+/// have their signatures in the first or last mebibyte. If a partition table was deleted, the first
+/// partition's signature remains right after the first mebibyte.
 const EDGE: u64 = 4 << 20;
 
 /// The number of equal parts into which a disk is divided for sampling. `SAMPLE` bytes are checked

@@ -120,15 +120,14 @@ fn is_as_planned(job: &DrivePlan) -> Result<(), String> {
 fn format(job: &DrivePlan) -> Result<(), String> {
     let path = format!("/dev/{}", job.disk);
     if job.secure_erase {
-        // `--ses=1` erases all user data. A drive that encrypts may discard its key instead, so
-        // both kinds of drive take the same command. Without `--force`, nvme would first wait ten
-        // seconds.
+        // `--ses=1` erases all user data. A self-encrypting drive may do so by discarding its key,
+        // so it needs no separate command. Without `--force`, nvme would first wait ten seconds.
         run(&["nvme", "format", &path, "--ses=1", "--force", ERASE_MILLIS_MAX])?;
         eprintln!("{}: erased", job.disk);
     } else if job.erases.is_some() {
         run(&["wipefs", "--quiet", "--all", &path])?;
     }
-    // Without its force option, mkfs.xfs refuses a disk that has got a file system meanwhile.
+    // Without its force option, mkfs.xfs refuses a disk that was formatted since the check.
     run(&["mkfs.xfs", "-q", "-L", &job.label, &path])
 }
 

@@ -83,8 +83,9 @@ pub(super) async fn run(
         ended.extend(run_jobs(client, arguments, "false").await?);
     }
     let text = print(json, &ended, || ended.iter().map(report).collect::<Vec<_>>().join("\n\n"))?;
-    // Check the failures too. A version that the repair could not fetch is still only at the
-    // destination, and the comparison counts no difference if the source may have deleted it.
+    // Check the failure counters too. A version that the repair could not fetch is still only at
+    // the destination. The comparison does not count that version as a difference if the source may
+    // have deleted it.
     let is_complete =
         ended.iter().all(|job| has_passed(job) && job.count("failed") + job.count("corrupt") == 0);
     if is_complete { Ok(text) } else { Err(ClientError::PartlyDone(text)) }

@@ -22,8 +22,8 @@ use crate::{
     tables::print,
 };
 
-/// The fullest set is named only if it is more than this many percentage points above the cluster's
-/// average. Smaller differences are normal.
+/// The fullest set is named only if the usage of its fullest drive is more than this many
+/// percentage points above the cluster's average. Smaller differences are normal.
 const EVEN_PERCENT: u64 = 5;
 
 /// The arguments of `adminctl status`. Without a subcommand, it shows a summary.
@@ -339,7 +339,7 @@ mod tests {
 
     use super::*;
 
-    /// Two nodes with a drive each in one set that can lose one more.
+    /// Two nodes with one drive each. The drives form one set, which survives one drive failure.
     fn cluster() -> ClusterView {
         let node = |n: u32| NodeView { node: format!("http://n{n}:9000"), ..NodeView::default() };
         let drive = |n: u64| {

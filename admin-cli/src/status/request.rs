@@ -77,8 +77,8 @@ fn list(requests: &[RequestView]) -> String {
         return "no client requests in the last 15 minutes".to_owned();
     }
     let mut shown: Vec<&RequestView> = requests.iter().collect();
-    // Server errors come first. Within each group, the slowest request is first. Time spent waiting
-    // for the client does not count.
+    // Requests with a 5xx status come before the others. Within both groups, the slowest is first.
+    // Time spent waiting for the client does not count.
     shown.sort_by_key(|one| (one.status < 500, std::cmp::Reverse(one.own_micros())));
     let mut rows = table(&["REQUEST", "STATUS", "TOOK", "OPERATION", "PATH", "MOST OF THE TIME"]);
     for request in shown.into_iter().take(ROWS_MAX) {

@@ -13,7 +13,7 @@ pub(super) fn to_json(nodes: &[NodeConditionView]) -> Value {
         .collect()
 }
 
-/// The build of all nodes, or each build with its nodes if they differ.
+/// Names the build that all nodes run. If the builds differ, lists each build with its nodes.
 pub(super) fn summary(nodes: &[NodeConditionView]) -> String {
     let mut builds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for node in nodes {

@@ -17,7 +17,7 @@ use crate::tables::{number, time};
 pub(super) struct ApiRates {
     /// The most frequent first.
     operations: Vec<OperationRates>,
-    /// Nodes whose requests are missing here, with the reason.
+    /// The nodes that did not respond to the second sample, each with the error.
     silent: Vec<String>,
 }
 
@@ -157,7 +157,7 @@ mod tests {
     }
 
     /// Rates are summed over all nodes, and percentiles ignore requests from before the interval. A
-    /// time beyond the last histogram bucket is shown as over that bound.
+    /// time beyond the last histogram bucket is shown as "over" the highest bound.
     #[test]
     fn requests_of_all_nodes_are_one_sum() {
         let before =

@@ -39,7 +39,7 @@ pub(super) struct DriveRates {
     call_micros: Option<u64>,
     /// The number of calls that are in progress or queued now.
     waiting: u64,
-    /// The used share of the space that is available to objects.
+    /// How full the drive is, in percent of its space for objects.
     used_percent: u64,
     /// The time of all calls together.
     #[serde(skip)]
@@ -122,8 +122,9 @@ mod tests {
         serde_json::from_value(drive).expect("a drive")
     }
 
-    /// Goal: the busiest drive comes first, and no drive has rates from a time when it was not
-    /// seen. Method: two drives that kept running, one that was reopened, and one that was offline.
+    /// Goal: the busiest drive comes first, and rates leave out any I/O from before the first
+    /// sample. Method: two drives that kept running, one that was reopened, and one that was
+    /// offline.
     #[test]
     fn rates_are_of_this_span_alone() {
         let at = Instant::now();

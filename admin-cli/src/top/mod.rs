@@ -1,5 +1,5 @@
-//! `adminctl top`: live rates of requests, drive I/O and network traffic. Each rate is the
-//! difference between two samples of the nodes' counters.
+//! `adminctl top`: live rates of requests, drive I/O and network traffic. Each rate is computed
+//! from two samples of the nodes' counters.
 
 mod api;
 mod drive;

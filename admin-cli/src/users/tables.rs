@@ -61,7 +61,7 @@ pub(super) fn policies(policies: &[PolicyView]) -> String {
 /// Prepares JSON for the terminal. adminctl escapes unprintable characters in its output, but its
 /// escapes are not valid JSON, so this function replaces those characters first. Raw tabs and
 /// carriage returns can only be white space between tokens, and become spaces or are dropped. The
-/// other characters can only be inside strings, and become JSON escapes.
+/// other unprintable characters can only be inside strings, and become JSON escapes.
 pub(super) fn printable_json(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     for character in json.chars() {

@@ -33,7 +33,7 @@ pub(super) struct DirectoryInventory {
     /// Holdfast's files, relative to the directory.
     #[serde(skip)]
     pub(super) files: Vec<PathBuf>,
-    /// The files and directories that Holdfast did not create.
+    /// The files and directories that Holdfast did not create, apart from `lost+found`.
     pub(super) others: Vec<PathBuf>,
 }
 
@@ -88,7 +88,8 @@ pub(super) fn remove(root: &Path, found: &DirectoryInventory) -> io::Result<()> 
     for path in last {
         fs::remove_file(root.join(path))?;
     }
-    // `remove_dir` fails for a directory that is not empty, so that one and its parents are kept.
+    // `remove_dir` fails for a directory that is not empty, so unrelated files keep their
+    // directories.
     let mut directories: Vec<&Path> =
         found.files.iter().flat_map(|path| path.ancestors().skip(1)).collect();
     directories.extend(
@@ -185,8 +186,8 @@ mod tests {
         }
     }
 
-    /// Goal: only Holdfast's files are removed. Method: a drive with unrelated files in each of its
-    /// directories, and a link that leads out of it.
+    /// Goal: only Holdfast's files are removed. Method: a drive with unrelated files in several of
+    /// its directories, and a link that leads out of it.
     #[test]
     fn only_our_files_go() {
         let directory = tempfile::tempdir().expect("a folder");
@@ -245,7 +246,7 @@ mod tests {
         let lists = NAMES.split(" fn ").next().expect("the head of the file");
         let names: Vec<&str> = lists.split('"').skip(1).step_by(2).collect();
         assert!(names.len() >= 12, "{names:?}");
-        // File systems create this name, and operators create those that start with a dot.
+        // File systems create `lost+found`, and operators create the names that start with a dot.
         let is_made_by_others = |name: &str| name == "lost+found" || name.starts_with('.');
         for name in names.into_iter().filter(|name| !is_made_by_others(name)) {
             let path: Vec<&str> = name.split('/').collect();

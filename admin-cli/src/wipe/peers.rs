@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// because a running daemon is detected by the locks on its drives.
 const HERE: &str = "127.0.0.1";
 
-/// Checks that no node of the volumes is listening. Returns the nodes whose state is unknown.
+/// Checks that none of `nodes` is listening, skipping those at [`HERE`]. Returns the nodes whose
+/// state is unknown.
 ///
 /// # Errors
 /// If a node is listening. The message names the first such node and the fix.

@@ -14,7 +14,8 @@ thread_local! {
     static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on, work that this thread starts runs as tasks. Its runtimes must be single-threaded.
+/// Puts this thread in simulation mode, in which [`spawn`] and [`Thread::spawn`] start tasks
+/// instead of using other threads. This thread's tokio runtimes must be single-threaded.
 pub fn simulate() {
     IS_SIMULATED.set(true);
 }
@@ -34,7 +35,7 @@ pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Jo
     }
 }
 
-/// Lets other threads run, or other tasks in a simulation. For the body of a [`Thread`].
+/// Lets other threads run, or other tasks in a simulation. Call it from the body of a [`Thread`].
 pub async fn yield_now() {
     if is_simulated() {
         tokio::task::yield_now().await;
@@ -52,8 +53,8 @@ enum Runner {
 }
 
 impl Thread {
-    /// Starts `body`, which may suspend only in a simulation. A real thread polls it once, and
-    /// blocks wherever a simulation would suspend.
+    /// Starts `body`, which may suspend only in a simulation. Outside a simulation, `body` is
+    /// polled only once, so it must wait by blocking its thread.
     ///
     /// # Errors
     /// If the system refuses a thread, or a simulation has no runtime.

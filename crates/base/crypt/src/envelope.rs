@@ -12,7 +12,8 @@ use crate::{error::CryptError, key::Key, stream};
 pub enum Mode {
     /// SSE-S3: the key ring's default key.
     S3 = 0,
-    /// SSE-KMS: a key of the ring that the client names.
+    /// SSE-KMS: the ring key that the request or the bucket's settings name, or else the default
+    /// key.
     Kms = 1,
     /// SSE-C: a key that the client sends with every request.
     Customer = 2,
@@ -21,7 +22,7 @@ pub enum Mode {
 /// The object that an envelope belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectName<'a> {
-    /// The ID of its bucket, which a recreated bucket does not share.
+    /// The ID of its bucket, which changes if the bucket is deleted and created again.
     pub bucket: u128,
     /// The object's S3 key, that is, its name in the bucket.
     pub key: &'a [u8],
@@ -33,7 +34,7 @@ pub struct Envelope {
     /// See [`Mode`].
     #[prost(enumeration = "Mode", tag = "1")]
     pub mode: i32,
-    /// The ring key as the client named it: `NAME` or an ARN. Empty for SSE-C.
+    /// The ring key that wraps the object key, as `NAME` or an ARN. Empty for SSE-C.
     #[prost(string, tag = "2")]
     pub key_id: String,
     /// The ID of the ring key's version. Zero for SSE-C.
@@ -58,15 +59,15 @@ impl Envelope {
     /// Unwraps the object key.
     ///
     /// # Errors
-    /// When `wrapping_key` is wrong, or the envelope was created for another object, mode or
-    /// context.
+    /// When `wrapping_key` is wrong, or the envelope is corrupt or was created for another object,
+    /// mode or context.
     pub fn open(&self, wrapping_key: &Key, object: ObjectName<'_>) -> Result<Key, CryptError> {
         let bytes = stream::decrypt(wrapping_key, &self.binding(object), &self.wrapped)?;
         Key::from_slice(&bytes).ok_or(CryptError::Length)
     }
 
     /// The associated data that binds the wrapped key to its object. The object's name is preceded
-    /// by its length, so that it cannot run into the context.
+    /// by its length, so that the boundary between the name and the context is unambiguous.
     fn binding(&self, object: ObjectName<'_>) -> Vec<u8> {
         let fields: [&[u8]; 6] = [
             b"holdfast object key 1",

@@ -15,7 +15,7 @@ const FORMAT: u32 = 1;
 const RECOVERY_FORMAT: u32 = 2;
 
 /// The limit on the versions of all keys together, because every node reads the whole ring and
-/// unwraps each of them.
+/// unwraps its versions.
 const VERSIONS_MAX: usize = 10_000;
 
 /// The maximum length of a key's name.
@@ -27,8 +27,8 @@ pub struct RingDocument {
     format: u32,
     /// The ID of the root key that wraps every version without a root key of its own.
     pub root: String,
-    /// The ID of the root key from before a rewrap. It is kept until the write of the rewrapped
-    /// ring is known to be durable.
+    /// The ID of the root key from before a *rewrap*, which wraps the versions with a new root key.
+    /// The ID is kept until the write of the rewrapped ring is known to be durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_root: Option<String>,
     /// The keys by name.
@@ -47,7 +47,7 @@ pub struct RingKey {
 /// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedVersion {
-    /// Identifies it in envelopes.
+    /// Identifies this version in envelopes.
     pub id: KeyVersionId,
     /// When it was created, in microseconds since the Unix epoch.
     pub created_micros: u64,
@@ -69,8 +69,10 @@ pub struct WrappedVersion {
 /// The uses that a version allows.
 ///
 /// ```text
-/// Removed <--remove--- Active ---reset--> Lost --remove--> Removed
-///         --restore-->        <--rewrap--
+/// Active         --reset-------------> Lost
+/// Lost           --rewrap or import--> Active
+/// Active or Lost --remove------------> Removed
+/// Removed        --restore-----------> Active
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -171,7 +173,8 @@ impl RingDocument {
         self.keys.get(name)?.current
     }
 
-    /// Adds a version unless it is there, without making it the current one.
+    /// Adds a version to the key `name`, unless the key already has it. The current version does
+    /// not change.
     pub fn add(&mut self, name: &str, version: WrappedVersion) {
         if self.version(name, version.id).is_none() {
             self.keys.entry(name.to_owned()).or_default().versions.push(version);
@@ -263,8 +266,10 @@ impl TryFrom<String> for KeyVersionId {
     }
 }
 
-/// Whether a key can have this name: letters, digits, `-`, `_` and `.`, starting with a letter or
-/// digit. Such a name is safe in an ARN, a header and the path of a KMS request.
+/// Whether a key can have this name: up to [`NAME_BYTES_MAX`] ASCII letters, digits, `-`, `_` and
+/// `.`, starting with a letter or digit.
+///
+/// Such a name is safe in an ARN, a header and the path of a KMS request.
 #[must_use]
 pub fn is_key_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX

@@ -1,8 +1,8 @@
 //! The formats of encryption at rest (`docs/internals/format/encryption.md`).
 //!
 //! This crate owns how bytes and keys are encrypted. To *wrap* a key is to encrypt it with another
-//! key. The crate does no I/O, apart from drawing keys and salts from the operating system, and
-//! knows nothing of drives or S3 requests.
+//! key. The crate does no I/O, apart from drawing random bytes from the operating system, and knows
+//! nothing of drives or S3 requests.
 //!
 //! ```text
 //! root key --wraps--> ring key (name, version) --wraps--> object key --encrypts--> body

@@ -2,8 +2,8 @@
 //! in *segments*, each with its own authentication tag.
 //!
 //! ```text
-//! in the record | in the body
-//! header (40)   | 65,480 bytes, tag (16) | 65,520 bytes, tag (16) | ... | the rest, tag (16)
+//! object metadata | stored body
+//! header (40)     | 65,480 bytes, tag (16) | 65,520 bytes, tag (16) | ... | the rest, tag (16)
 //! ```
 //!
 //! A full segment takes 64 KiB including its tag. The first segment is 40 bytes shorter, because

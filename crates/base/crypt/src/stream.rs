@@ -2,12 +2,13 @@
 //! <https://developers.google.com/tink/streaming-aead/aes_gcm_hkdf_streaming>.
 //!
 //! ```text
-//! header      40 | salt (32) | nonce prefix (7)
+//! header      its length, 40 (1 byte) | salt (32 bytes) | nonce prefix (7 bytes)
 //! stream key  HKDF-SHA256(key, salt, info = associated data)
 //! nonce       nonce prefix | segment number (u32, big-endian) | 1 if it is the last, else 0
 //! ```
 //!
-//! Every [`Encryptor`] draws its own header, so no key and nonce are used twice (INV-CRYPT-1).
+//! Every [`Encryptor`] generates a random header, so no pair of stream key and nonce is used twice
+//! (INV-CRYPT-1).
 
 use std::ops::Range;
 
@@ -43,7 +44,7 @@ pub fn encrypt(key: &Key, associated: &[u8], mut plain: &[u8]) -> Vec<u8> {
 /// Decrypts what [`encrypt`] returned.
 ///
 /// # Errors
-/// When the key, the associated data or any byte differs.
+/// When the key or the associated data is wrong, or the message was changed.
 pub fn decrypt(key: &Key, associated: &[u8], message: &[u8]) -> Result<Vec<u8>, CryptError> {
     let (header, mut stored) = message.split_at_checked(HEADER_BYTES).ok_or(CryptError::Length)?;
     let size = segments::plain_len(stored.len() as u64).ok_or(CryptError::Length)?;
@@ -127,7 +128,7 @@ impl Decryptor {
     /// the stored bytes that [`segments::stored_range`] names for that range.
     ///
     /// # Errors
-    /// When the header is invalid, or no stream can be that long.
+    /// When the header is invalid, or `size` exceeds the maximum length of a stream.
     pub fn new(
         key: &Key,
         associated: &[u8],
@@ -153,11 +154,12 @@ impl Decryptor {
         self.segments.is_empty()
     }
 
-    /// Takes bytes from `stored` until a segment is complete, and returns its share of the range.
-    /// Returns `None` when `stored` is used up or the range is done.
+    /// Takes bytes from `stored` until a segment is complete, and returns the part of its plaintext
+    /// that is in the range. Returns `None` when `stored` is used up or the range is done.
     ///
     /// # Errors
-    /// [`CryptError::Authentication`] when the segment is not the one that was written here.
+    /// [`CryptError::Authentication`] when the key or the associated data is wrong, or the segment
+    /// was changed or moved.
     pub fn push(&mut self, stored: &mut impl Buf) -> Result<Option<Bytes>, CryptError> {
         if self.is_done() || !stored.has_remaining() {
             return Ok(None);

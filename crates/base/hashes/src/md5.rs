@@ -40,7 +40,7 @@ fn round<const ROUND: usize, const MUL: usize, const ADD: usize, const N: usize>
     mut states: [Md5Chain; N],
     words: &[[u32; 16]; N],
 ) -> [Md5Chain; N] {
-    // The compiler does not unroll a loop of this size, and would then rotate by variable amounts.
+    // A macro makes the rotation amounts constants. The compiler would not unroll a loop this big.
     macro_rules! steps {
         ($($i:literal)*) => {$(
             for (state, words) in states.iter_mut().zip(words) {

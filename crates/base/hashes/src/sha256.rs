@@ -1,6 +1,6 @@
 //! SHA-256 (FIPS 180-4): its initial value, the form of a digest, and the choice of an
 //! implementation. A single stream is left to the `sha2` crate, except on x86 processors that have
-//! AVX2 but no SHA extensions.
+//! AVX2, BMI1 and BMI2 but no SHA extensions.
 //!
 //! A *lane* is one of the streams that are hashed together.
 

@@ -12,10 +12,11 @@ use syn::visit_mut::{self, VisitMut};
 use syn::{Block, FnArg, ImplItem, Item, Lifetime, Pat, ReturnType, Signature, TraitItem, Type};
 use syn::{parse_macro_input, parse_quote};
 
-/// Makes an `async fn`, or each one of a trait or an `impl` block, return a boxed `Send` future.
+/// Makes an `async fn` return a boxed `Send` future. On a trait or an `impl` block, it applies to
+/// every `async` method.
 ///
-/// A plain `async fn` is compiled again in every crate that awaits it, with everything that it
-/// awaits itself, and at that crate's optimisation level. A boxed one is compiled once, in its own
+/// A plain `async fn` is compiled again in every crate that awaits it, at that crate's optimisation
+/// level. So are the `async` functions that it calls. A boxed function is compiled once, in its own
 /// crate.
 ///
 /// The future owns every named argument until it ends, like the future of an `async fn`. An
@@ -103,8 +104,8 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     let statements = &body.stmts;
     body.stmts = parse_quote! {
         Box::pin(async move {
-            // Mentioning each argument makes the `async move` block capture all of it, even if the
-            // body does not use it.
+            // Mentioning each argument makes the `async move` block capture the whole argument,
+            // even if the body does not use it.
             #(let _ = &#arguments;)*
             // This fixes the block's type, so that the body's results are coerced to it.
             if let Some(output) = None::<#output> {
@@ -115,7 +116,7 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     };
 }
 
-/// Replaces every elided lifetime of a signature with `'call`.
+/// Replaces the elided lifetimes of a signature with `'call`, except those inside `Fn(...)`.
 struct NameLifetimes {
     found: bool,
 }

@@ -1,6 +1,6 @@
 //! MD5 of eight or sixteen lanes with NEON. A register holds one word of each of four lanes. A step
-//! has seven instructions and a latency of about ten cycles, so two registers take the same time as
-//! one, and four keep both vector pipelines busy.
+//! has about seven instructions and a latency of about ten cycles. Eight lanes therefore take the
+//! same time as four, and sixteen lanes keep both vector pipelines busy.
 //!
 //! A *lane* is one of the streams that are hashed together.
 
@@ -99,7 +99,7 @@ fn transpose(lanes: &[&[u8]; 4], at: usize, words: &mut [uint32x4_t; 16]) {
 #[inline]
 #[target_feature(enable = "neon")]
 fn transpose_4x4([a, b, c, d]: [uint32x4_t; 4]) -> [uint32x4_t; 4] {
-    // Words 0 and 2 of two lanes, and words 1 and 3.
+    // Each register of `even` has words 0 and 2 of two rows. `odd` has their words 1 and 3.
     let even = (vtrn1q_u32(a, b), vtrn1q_u32(c, d));
     let odd = (vtrn2q_u32(a, b), vtrn2q_u32(c, d));
     let even = (vreinterpretq_u64_u32(even.0), vreinterpretq_u64_u32(even.1));

@@ -1,5 +1,5 @@
-//! Block functions for 64-bit ARM. Callers must detect the instructions first. Each function checks
-//! again, and panics if they are missing.
+//! Block functions for 64-bit ARM. Callers must detect the instructions first. Each block function
+//! checks again, and panics if they are missing.
 //!
 //! A *lane* is one of the streams that are hashed together.
 #![allow(unsafe_code)]

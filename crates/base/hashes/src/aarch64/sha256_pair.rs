@@ -1,6 +1,6 @@
-//! SHA-256 of two streams (*lanes*) with the SHA2 instructions. Their latency is longer than the
-//! time for which they occupy the processor, so interleaving two streams is faster than hashing one
-//! after the other.
+//! SHA-256 of two streams (*lanes*) with the SHA2 instructions. The processor can start such an
+//! instruction before the previous one has finished, so interleaving two streams is faster than
+//! hashing one after the other.
 
 use std::arch::aarch64::{
     uint32x4_t, vaddq_u32, vdupq_n_u32, vld1q_u8, vld1q_u32, vreinterpretq_u32_u8, vrev32q_u8,
@@ -27,7 +27,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
                 let four: &[u8; 16] = lane[block * BLOCK_BYTES + 16 * quad..]
                     .first_chunk()
                     .expect("the lane is long enough");
-                // SAFETY: it is 16 bytes, and the load needs no alignment.
+                // SAFETY: `four` is 16 bytes, and the load needs no alignment.
                 *word = vreinterpretq_u32_u8(vrev32q_u8(unsafe { vld1q_u8(four.as_ptr()) }));
             }
         }
@@ -54,7 +54,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
 fn steps([abcd, efgh]: &mut [Quads; 2], words: Quads, number: usize) {
     let cubes: &[u32; 4] =
         SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("SHA-256 has 64 rounds");
-    // SAFETY: it is 16 bytes, and the load needs no alignment.
+    // SAFETY: `cubes` is 16 bytes, and the load needs no alignment.
     let cubes = unsafe { vld1q_u32(cubes.as_ptr()) };
     for lane in 0..2 {
         let (known, before) = (vaddq_u32(words[lane], cubes), abcd[lane]);
@@ -81,7 +81,7 @@ fn load(chains: &[Sha256Chain; 2]) -> [Quads; 2] {
     let mut state = [[vdupq_n_u32(0); 2]; 2];
     for (lane, chain) in chains.iter().enumerate() {
         for (half, words) in chain.as_chunks::<4>().0.iter().enumerate() {
-            // SAFETY: it is 16 bytes, and the load needs no alignment.
+            // SAFETY: `words` is 16 bytes, and the load needs no alignment.
             state[half][lane] = unsafe { vld1q_u32(words.as_ptr()) };
         }
     }
@@ -93,7 +93,7 @@ fn load(chains: &[Sha256Chain; 2]) -> [Quads; 2] {
 fn store(state: [Quads; 2], chains: &mut [Sha256Chain; 2]) {
     for (lane, chain) in chains.iter_mut().enumerate() {
         for (half, words) in chain.as_chunks_mut::<4>().0.iter_mut().enumerate() {
-            // SAFETY: it is 16 bytes, and the store needs no alignment.
+            // SAFETY: `words` is 16 bytes, and the store needs no alignment.
             unsafe { vst1q_u32(words.as_mut_ptr(), state[half][lane]) };
         }
     }

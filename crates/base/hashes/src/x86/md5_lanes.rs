@@ -42,7 +42,7 @@ macro_rules! eight_lanes {
                     *word = _mm256_add_epi32(*word, before);
                 }
             }
-            // SAFETY: both are 32 bytes of integers.
+            // SAFETY: both types are 32 bytes of integers.
             let columns = state.map(|word| unsafe { std::mem::transmute::<Octet, [u32; 8]>(word) });
             store_columns(&columns, chains);
         }
@@ -125,7 +125,7 @@ pub fn sixteen(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
             *word = _mm512_add_epi32(*word, before);
         }
     }
-    // SAFETY: both are 64 bytes of integers.
+    // SAFETY: both types are 64 bytes of integers.
     let columns = state.map(|word| unsafe { std::mem::transmute::<Words, [u32; 16]>(word) });
     store_columns(&columns, chains);
 }

@@ -1,5 +1,5 @@
 //! Block functions that use instructions which only some x86 processors have. Callers must detect
-//! the instructions first. Each function checks again, and panics if they are missing.
+//! the instructions first. Each block function checks again, and panics if they are missing.
 //!
 //! A *lane* is one of the streams that are hashed together.
 #![allow(unsafe_code)]

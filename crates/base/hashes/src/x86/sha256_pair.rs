@@ -1,5 +1,5 @@
-//! SHA-256 of two streams with SHA extensions. The latency of these instructions is twice the time
-//! for which they occupy the processor, so two interleaved streams cost little more than one.
+//! SHA-256 of two streams with SHA extensions. The processor can start such an instruction when the
+//! previous one is half finished, so two interleaved streams cost little more than one.
 //!
 //! A *lane* is one of the streams that are hashed together. Its *chaining value* is the state of
 //! its hash between two blocks.
@@ -35,7 +35,7 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
             let at = block * BLOCK_BYTES + 16 * quad;
             lanes.map(|lane| {
                 let quad: &[u8; 16] = lane[at..].first_chunk().expect("the lane is long enough");
-                // SAFETY: it is 16 bytes, and the load needs no alignment.
+                // SAFETY: `quad` is 16 bytes, and the load needs no alignment.
                 big_endian(unsafe { _mm_loadu_si128(quad.as_ptr().cast()) })
             })
         });
@@ -68,7 +68,7 @@ fn big_endian(words: __m128i) -> __m128i {
 fn steps(state: &mut PairState, words: Quads, number: usize) {
     let cubes: &[u32; 4] =
         SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("SHA-256 has 64 rounds");
-    // SAFETY: it is 16 bytes, and the load needs no alignment.
+    // SAFETY: `cubes` is 16 bytes, and the load needs no alignment.
     let cubes = unsafe { _mm_loadu_si128(cubes.as_ptr().cast()) };
     let known = words.map(|words| _mm_add_epi32(words, cubes));
     for (lane, known) in known.iter().enumerate() {
@@ -115,7 +115,7 @@ fn store(state: &PairState, chains: &mut [Sha256Chain; 2]) {
         let dchg = _mm_shuffle_epi32::<0xb1>(state.cdgh[lane]);
         let halves = [_mm_blend_epi16::<0xf0>(feba, dchg), _mm_alignr_epi8::<8>(dchg, feba)];
         for (half, words) in chain.as_chunks_mut::<4>().0.iter_mut().zip(halves) {
-            // SAFETY: it is 16 bytes, and the store needs no alignment.
+            // SAFETY: `half` is 16 bytes, and the store needs no alignment.
             unsafe { _mm_storeu_si128(half.as_mut_ptr().cast(), words) };
         }
     }

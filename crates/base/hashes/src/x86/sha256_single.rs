@@ -54,7 +54,7 @@ fn compress_together(chain: &mut Sha256Chain, blocks: &[MessageBlock]) {
     }
 }
 
-/// Writes the schedule of each block into its lane. Lanes without a block repeat the last one.
+/// Writes the schedule of each block into its lane. Lanes without a block repeat the last block.
 #[target_feature(enable = "avx2")]
 fn schedule_together(blocks: &[MessageBlock], schedules: &mut Schedules<LANES>) {
     assert!((1..=LANES).contains(&blocks.len()));
@@ -70,7 +70,7 @@ fn schedule_together(blocks: &[MessageBlock], schedules: &mut Schedules<LANES>) 
                 words[I],
                 _mm256_set1_epi32(SHA256_ROUND_CONSTANTS[begin + I] as i32),
             );
-            // SAFETY: it is 32 bytes, and the store needs no alignment.
+            // SAFETY: a row of `schedules` is 32 bytes, and the store needs no alignment.
             unsafe { _mm256_storeu_si256(schedules[begin + I].as_mut_ptr().cast(), known) };
             let (first, ninth, fourteenth) =
                 (words[(I + 1) % 16], words[(I + 9) % 16], words[(I + 14) % 16]);

@@ -39,7 +39,7 @@ pub fn sixteen(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
             *word = _mm512_add_epi32(*word, before);
         }
     }
-    // SAFETY: both are 64 bytes of integers.
+    // SAFETY: both types are 64 bytes of integers.
     let columns = state.map(|word| unsafe { std::mem::transmute::<__m512i, [u32; 16]>(word) });
     store_columns(&columns, chains);
 }
@@ -58,7 +58,7 @@ fn big_endian(words: __m512i) -> __m512i {
         }
         turned
     };
-    // SAFETY: it is 64 bytes, and the load needs no alignment.
+    // SAFETY: `TURNED` is 64 bytes, and the load needs no alignment.
     _mm512_shuffle_epi8(words, unsafe { _mm512_loadu_si512(TURNED.as_ptr().cast()) })
 }
 

@@ -24,7 +24,8 @@ pub fn octets(lanes: &[&[u8]; 8], at: usize) -> [__m256i; 8] {
         // SAFETY: half a block is 32 bytes, and the load needs no alignment.
         *row = unsafe { _mm256_loadu_si256(half.as_ptr().cast()) };
     }
-    // Half h of `fours[4 g + c]` holds word 4 h + c of rows 4 g to 4 g + 3.
+    // Transpose each group of four rows. `fours[group + c]` gets word `c` of those rows in its
+    // lower half, and word `c + 4` in its upper half.
     let mut fours = [_mm256_setzero_si256(); 8];
     for group in [0, 4] {
         let [a, b, c, d] = [rows[group], rows[group + 1], rows[group + 2], rows[group + 3]];
@@ -60,7 +61,8 @@ pub(crate) fn transposed(lanes: &[&[u8]; 16], at: usize) -> [__m512i; 16] {
         pairs[pair] = _mm512_unpacklo_epi32(x, y);
         pairs[pair + 1] = _mm512_unpackhi_epi32(x, y);
     }
-    // Quarter q of `fours[4 g + c]` holds word 4 q + c of rows 4 g to 4 g + 3.
+    // Transpose each group of four rows. The four quarters of `fours[group + c]` get words `c`,
+    // `c + 4`, `c + 8` and `c + 12` of those rows.
     let mut fours = [_mm512_setzero_si512(); 16];
     for group in (0..16).step_by(4) {
         let [a, b, c, d] = [0, 1, 2, 3].map(|row| pairs[group + row]);
