@@ -36,7 +36,7 @@ const VERSION_POOLS: u64 = 3;
 /// The version with lost sets.
 const VERSION_LOSSES: u64 = 4;
 
-/// The version with the fields of cluster level 6.
+/// The version with non-default parities and [`Pool::widens`], which need cluster level 6.
 const VERSION_GROWTH: u64 = 5;
 
 /// The size limit of a document, which allows 16,384 drives at under 4 KiB each, with their paths.
@@ -119,7 +119,7 @@ pub struct Pool {
     /// The pool that it was created to replace, on the same disks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub widens: Option<usize>,
-    /// Whether it is retired and empty, and has left its disks to another pool. Nodes delete the
+    /// Whether the pool is retired and empty, and another pool now uses its disks. Nodes delete the
     /// files of such a pool (INV-WIDEN-1).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_deletable: bool,
@@ -139,7 +139,7 @@ pub enum PoolState {
     /// In service.
     #[default]
     Active,
-    /// It stores nothing, and its nodes may be gone.
+    /// It is no longer used, and its nodes may be gone.
     Retired,
 }
 
@@ -246,8 +246,8 @@ impl Layout {
     /// `local_url` is the URL of a single node whose arguments name no host.
     ///
     /// # Errors
-    /// [`PlacementError`] when a pool cannot be divided into sets, a path is not absolute, or only
-    /// some of the arguments have ranges.
+    /// [`PlacementError`] when a pool cannot be divided into sets, only some of the arguments have
+    /// ranges, or the layout is invalid, for example because a path is not absolute.
     pub fn plan(
         cluster: ClusterId,
         pools: &[PoolSpec],
@@ -298,7 +298,7 @@ impl Layout {
         })
     }
 
-    /// Whether the layout uses anything that needs the cluster level of pools.
+    /// Whether the layout uses anything that needs the cluster level that introduced pool commands.
     #[must_use]
     pub fn needs_pool_level(&self) -> bool {
         let is_changed = |pool: &Pool| {
@@ -347,8 +347,8 @@ impl Layout {
     /// Decodes a document and validates it completely, so that other code can rely on the result.
     ///
     /// # Errors
-    /// [`PlacementError`] when the document is malformed or inconsistent, has an unknown version,
-    /// or fails its checksum.
+    /// [`PlacementError`] when the document is too large, malformed or inconsistent, has an unknown
+    /// version, or fails its checksum.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PlacementError> {
         let syntax = |cause: String| PlacementError::DocumentSyntax { cause };
         if bytes.len() > DOCUMENT_BYTES_MAX {

@@ -1,7 +1,7 @@
 //! Compares the volumes that a node was started with to the cluster's layout. A pool is known by
 //! its directories, not by its position among the arguments.
 //!
-//! A *widening* replaces a pool with a new one that has the same volumes and more.
+//! A *widening* replaces a pool with a new pool on the same disks, usually with additional volumes.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -6,8 +6,8 @@
 
 use crate::error::PlacementError;
 
-/// The most drives in a cluster, and so the most results of one argument. Every node keeps the ID
-/// and path of every drive in memory, as part of the layout.
+/// The most drives in a cluster, which also limits how many drives one argument expands to. Every
+/// node keeps the ID and path of every drive in memory, as part of the layout.
 pub(crate) const ENDPOINTS_MAX: usize = 16_384;
 
 /// The numbers of one range, and their format.

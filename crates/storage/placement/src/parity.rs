@@ -8,8 +8,8 @@ use crate::{
     volumes::{PoolSpec, parse_volumes},
 };
 
-/// One node's settings for the parity of new pools. They are checked only when a pool is created,
-/// so that no value can stop an existing cluster.
+/// One node's settings for the parity of new pools. An invalid value prevents the creation of a
+/// pool, but cannot stop an existing cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ParitySettings {
     /// The node's URL, for messages.

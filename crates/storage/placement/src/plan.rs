@@ -2,7 +2,7 @@
 //! ends up.
 //!
 //! A *widening* replaces a pool with a new one on the same disks. *Records* are the keys and
-//! metadata of objects.
+//! metadata of objects. The *goal* is the newest map.
 
 use holdfast_types::{Footprint, view::PoolTolerance};
 
@@ -14,13 +14,15 @@ use crate::{
 /// A pool that receives data may not end up fuller than this, unless the change is forced.
 const FILL_PERCENT_MAX: u64 = 90;
 
-/// A move waits instead of leaving a set less free space than this, so that clients can write.
+/// A move waits if it would leave a set with less free space than this, so that clients can still
+/// write.
 pub const MOVE_FREE_PERCENT: u64 = 5;
 
-/// Automatic rebalancing starts when a set is this full...
+/// Automatic rebalancing starts only if a set is at least this full.
 const REBALANCE_PERCENT: u64 = 85;
 
-/// ...and another pool is this many points emptier.
+/// Automatic rebalancing also requires a pool that is at least this many percentage points emptier
+/// than the fullest set.
 const REBALANCE_GAP_POINTS: u64 = 10;
 
 /// Automatic rebalancing must change a pool's share by this much. Otherwise, a difference that
@@ -48,8 +50,8 @@ pub struct PoolSpace {
 pub enum PoolChange {
     /// Gives a newly joined pool its share of the keys.
     Add(usize),
-    /// Gives this pool the keys of the other pool of a widening, which is then retired. Naming the
-    /// old pool here cancels the widening.
+    /// Moves the keys of the other pool of a widening to this pool, and then retires the other
+    /// pool. Naming the old pool here cancels the widening.
     TakeOver(usize),
     /// Empties a pool, which is then retired.
     Decommission(usize),
@@ -344,8 +346,8 @@ impl Pool {
     }
 }
 
-/// Gives `pool` a weight on the scale of the others. Their ratios stay exactly the same, so keys
-/// move only into the new pool (INV-PLACE-2).
+/// Gives `pool` a weight on the scale of the others. The ratios between the other weights stay the
+/// same, so keys move only into the new pool (INV-PLACE-2).
 fn add(map: &mut PoolMap, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanError> {
     let mut old_size = 0_u128;
     for old in (0..spaces.len()).filter(|old| map.weight(*old) > 0) {

@@ -28,8 +28,8 @@ pub fn set_size(hosts: usize, drives_per_host: usize) -> Result<u8, PlacementErr
     (2..=DRIVES_MAX).rev().find(fits).ok_or(refused)
 }
 
-/// The sets of a pool, each with its drives. Drives are taken from the hosts in turn, so that
-/// consecutive ones are on different hosts in any order of the arguments.
+/// The sets of a pool, each with its drives. Drives are taken from the hosts in turn, so that each
+/// set is spread over the hosts whatever the order of the arguments.
 ///
 /// # Errors
 /// [`PlacementError`] when the hosts have different numbers of drives, or no set size fits.

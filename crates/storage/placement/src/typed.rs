@@ -5,8 +5,8 @@
 //! dots. Anything else that looks like a typo gets a specific error, because using it as a
 //! directory name would create a store that the user did not want.
 //!
-//! The name of an existing directory is always taken literally, and so is a pattern that expands to
-//! one, because that directory may already hold a store.
+//! An argument that names an existing directory is taken literally, because that directory may
+//! already hold a store. The same applies to a pattern that expands to an existing directory.
 
 use crate::{error::PlacementError, notation::expand};
 
@@ -132,8 +132,8 @@ fn unquoted(text: &str) -> &str {
 }
 
 /// Splits a text at the characters for which `separates` holds, except inside quotes and braces.
-/// Whitespace inside braces is dropped. Whitespace before an opening brace is dropped without a
-/// split, if it would otherwise separate two words.
+/// Whitespace inside braces is dropped. Whitespace before an opening brace never splits a word: if
+/// whitespace is a separator, `d {1...2}` becomes `d{1...2}`.
 fn words(text: &str, separates: impl Fn(char) -> bool) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let (mut word, mut depth, mut quote, mut spaced) = (String::new(), 0_u32, None, false);

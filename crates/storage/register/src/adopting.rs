@@ -70,14 +70,14 @@ pub(crate) enum AdoptionProgress {
     /// The entry cannot get `A_v` holders under its ballot. The next attempt needs a ballot above
     /// the one given here.
     Refused(Ballot),
-    /// Every drive has replied, and too few hold the entry.
+    /// Every drive of the round has replied, and too few hold the entry.
     Short(TooFew),
 }
 
 impl Adopting {
     /// Starts adopting `head` under `ballot` on every online drive. `own` names the drives whose
-    /// shards the caller has. It is `None` for another writer's operation, which must have `k_v`
-    /// shards on the drives (see [`shortage`]).
+    /// shards the caller has. If `own` is `None`, as for another writer's operation, the entry must
+    /// have `k_v` shards on the drives (see [`shortage`]).
     pub fn begin(
         drives: Drives,
         head: Candidate,
@@ -92,8 +92,8 @@ impl Adopting {
         (Self::new(drives.quorum, drives.up, head, ballot), commands)
     }
 
-    /// Starts adopting a head that has too few shards, on the drives that have its entry. Each
-    /// keeps what it has of its shard (INV-REG-10).
+    /// Starts adopting a head that has too few shards, on the drives that have its entry. No shards
+    /// are sent, and each drive keeps any shard data that it already has (INV-REG-10).
     pub(crate) fn begin_corrupt(
         quorum: Quorum,
         head: Candidate,
@@ -186,8 +186,8 @@ impl Adopting {
         Candidate { holders, shards, verdict: Verdict::Settled, ..self.candidate.clone() }
     }
 
-    /// The adoption's ballot, if so many drives refused, or were never asked, that the round cannot
-    /// choose the entry.
+    /// The adoption's ballot, if the round can no longer choose the entry because too many drives
+    /// refused it or were never asked.
     pub(crate) fn failed_ballot(&self, quorum: Quorum) -> Option<Ballot> {
         self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
     }

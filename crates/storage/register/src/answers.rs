@@ -2,13 +2,14 @@
 //!
 //! A conditional write may be decided several times, because other writers change the key
 //! meanwhile. An earlier decision can turn out to have taken effect, so the result of every
-//! decision is kept. The caller gets the result of the decision whose operation was written.
+//! decision to write is kept. The caller gets the result of the decision whose operation was
+//! written.
 
 use holdfast_types::OperationId;
 
 use crate::conditional::{Decided, Decision};
 
-/// The decisions so far, each with the result to return if it takes effect.
+/// The results to return for the decisions so far.
 #[derive(Debug)]
 pub struct DecisionResults<T, E> {
     /// Each decision to write, with the operation IDs of all its encodings. A retry may

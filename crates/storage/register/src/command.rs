@@ -45,8 +45,8 @@ impl Drives {
 
 /// The register that a write goes to.
 ///
-/// Where a key has versions, an operation has only one order (INV-VERSION-2). A write that loses
-/// its order after some drive may have accepted it ends as [`Failure::Overtaken`].
+/// Where a key has versions, an operation has only one order (INV-VERSION-2). If a write needs a
+/// new order after some drive may have accepted it, the write ends as [`Failure::Overtaken`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Destination {
     /// The register of the given version. This is for an entry that needs no new rank among the
@@ -100,7 +100,7 @@ pub enum Source {
     NoData,
     /// The writer has the shard: it is sent inline, or was already uploaded to this drive.
     Own,
-    /// The drive holds it already.
+    /// The drive already holds its shard.
     Held,
     /// The caller must first restore the shard from other shards of the body. If that fails, it
     /// does not send the command, and replies with [`Reply::Silent`] or [`Reply::Full`].
@@ -201,9 +201,9 @@ pub struct Settlement {
     /// The operation that was chosen.
     pub operation: OperationId,
     /// The drives known to hold the entry with its shard. These are at least `A_v`, with two
-    /// exceptions. An entry without data of its own can have fewer, because drives that lack shards
-    /// of its parts are left out. For an entry that is settled as corrupt (INV-REG-10), drives
-    /// without their shard are included.
+    /// exceptions. An entry without data of its own, such as a multipart object, can have fewer,
+    /// because drives that lack shards of its parts are left out. For an entry that is settled as
+    /// corrupt (INV-REG-10), drives without their shard are included.
     pub holders: HolderMask,
     /// Whether the entry's event may still be missing from the feed ([`Candidate::owes_event`]). If
     /// so, the Settle must wait until the event is stored.
@@ -285,8 +285,8 @@ pub trait Machine {
     /// Makes a write succeed only if one of its rounds so far has chosen it (INV-BUCKET-6). If it
     /// was never chosen, it seals its register and ends as [`Failure::Withdrawn`].
     ///
-    /// The caller must not send an Accept that the machine has asked for before this call. It
-    /// replies with [`Command::refusal_of_accept`] instead.
+    /// The caller must not send an Accept that the machine has asked for before this call. Instead,
+    /// the caller passes the machine the reply from [`Command::refusal_of_accept`].
     fn withdraw(&mut self) {}
 
     /// The registers that the machine's current Read or Prepare requests.
@@ -300,10 +300,12 @@ pub trait Machine {
     fn is_waiting(&self) -> bool;
 }
 
-/// The most ballots that one machine tries before it gives up. Each refused ballot means that
+/// The most ballots that one machine tries before it gives up. A refused ballot usually means that
 /// another coordinator made progress.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
-/// The most times that a caller starts a write whose body it still has, within one call's deadline.
-/// A retry encodes the body for the remaining drives, or finishes a write that lost drives midway.
+/// The most attempts of one write within one call's deadline.
+///
+/// A caller can retry only while it still has the body. A retry encodes the body for the remaining
+/// drives, or finishes a write that lost drives midway.
 pub const WRITE_ATTEMPTS_MAX: u32 = 12;

@@ -18,12 +18,12 @@
 //!
 //! A failed round leaves *traces* if any drive may have accepted its entry, which a reader could
 //! then still adopt. With traces, each Prepare first checks whether an earlier attempt took effect,
-//! or is the head and can be adopted. If so, the write succeeds. If not, it is decided again,
-//! unless it needs a new rank among the key's versions: then it is sealed, and fails as
-//! [`Failure::Overtaken`].
+//! or is the head and can be adopted. If so, the write succeeds. If not, the caller decides again.
+//! The exception is a write that needs a new rank among the key's versions: its register is sealed,
+//! and the write fails as [`Failure::Overtaken`].
 //!
 //! The caller can *withdraw* a write in flight (`Machine::withdraw`). A withdrawn write succeeds
-//! only if its own round chose it. If it was never chosen, it is sealed and fails as
+//! only if its own round chose it. If it was never chosen, it seals its register and fails as
 //! [`Failure::Withdrawn`].
 
 mod again;
@@ -58,9 +58,9 @@ pub enum Subject {
     /// The register that is written, all newer versions, and the next older live one. See
     /// [`Conditional::versions`].
     Versions,
-    /// The written register, and the versions from the newest down to this one, the *anchor*. The
-    /// anchor is newer than the written register, and the versions between the two are not read.
-    /// Neither of the two may be `null`, whose rank can change.
+    /// The written register, and the versions from the newest down to the given version, the
+    /// *anchor*. The anchor is newer than the written register, and the versions between the two
+    /// are not read. Neither of the two may be `null`, whose rank can change.
     Behind(VersionId),
 }
 
@@ -188,8 +188,8 @@ impl Conditional {
     ///
     /// - For [`Subject::Versions`], the live versions down to the first one that is older than the
     ///   written register. All of them are settled.
-    /// - For [`Subject::Behind`], the live versions down to the anchor, and then the one in the
-    ///   written register. Empty if either is gone.
+    /// - For [`Subject::Behind`], the live versions down to the anchor, and then the version in the
+    ///   written register. Empty if the anchor or that version is gone.
     #[must_use]
     pub fn versions(&self) -> Vec<Candidate> {
         match (&self.phase, &self.successors) {
@@ -553,7 +553,7 @@ impl Conditional {
         current: Option<Candidate>,
     ) -> Step<DecideOutcome> {
         // The caller may delete a version because newer ones exist. Those must therefore be firm
-        // (settled, and stored by `A_v` drives), so that they survive the loss of a drive as
+        // (settled, with `A_v` holders now or earlier), so that they survive the loss of a drive as
         // acknowledged writes do.
         if self.subject == Subject::Versions {
             let heads = self.walk(&round, &self.operations()).heads;

@@ -1,8 +1,8 @@
 //! Determines whether a write that some drives accepted and others refused has taken effect.
 //!
 //! The evidence is the replies to a Prepare: the entries that the drives hold, and their *memory*
-//! of the operations that they accepted. A restart erases that memory, so the other checks here
-//! reach a conclusion without it where they can.
+//! of the operations that they accepted. A restart erases that memory, so this module also has
+//! checks that do not need it.
 
 use std::collections::BTreeSet;
 
@@ -61,11 +61,11 @@ impl FailedRounds {
         self.ballots.push(ballot);
     }
 
-    /// Whether the replies to a Prepare show nothing but failed writes since the first of a
-    /// writer's `own` ballots. This check does not need the drives' memory. If an entry had been
-    /// chosen, one of the drives would show that entry or its replacement, unless the register was
-    /// purged. A purge leaves no entry at all (INV-PURGE-1), so the replies must show at least one
-    /// entry.
+    /// Whether every entry in the replies to a Prepare is either older than the writer's `own`
+    /// ballots, or from a failed round and never chosen. This check does not need the drives'
+    /// memory. If an entry had been chosen, one of the drives would show that entry or its
+    /// replacement, unless the register was purged. A purge leaves no entry at all (INV-PURGE-1),
+    /// so the replies must show at least one entry.
     pub(crate) fn explain_all(
         &self,
         quorum: Quorum,
@@ -168,13 +168,13 @@ pub(crate) fn is_unchosen(
     }
 }
 
-/// Whether the replies to a Prepare show that the register has the value that it had before the
+/// Whether the replies to a Prepare show that the register's value has not changed since before the
 /// first of a writer's `own` ballots. This check does not need the drives' memory: if the writer's
 /// entry had been chosen, that entry or its replacement would be the head.
 ///
-/// `order` is the order of the writer's entry, which is below that first ballot if the entry keeps
-/// an older order. `seal` is the writer's tombstone, which the writer sends only after it has found
-/// that its write was not chosen.
+/// `order` is the order of the writer's entry. It is below the writer's first ballot if the entry
+/// keeps an older order, as a revision does. `seal` is the writer's tombstone, which the writer
+/// sends only after it has found that its write was not chosen.
 pub(crate) fn is_unchanged_since(
     quorum: Quorum,
     answers: &[Answer],

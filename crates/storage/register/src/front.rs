@@ -2,7 +2,7 @@
 //!
 //! A key may have thousands of versions, but the latest one can be determined from the key's
 //! *front* alone: `null`, and the versions from the newest down to the first that the drive knows
-//! to be settled and live.
+//! to be settled and *live* (not a tombstone).
 //!
 //! ```text
 //! null | newest ... open, tombstone, settled and live | older versions: KeyView::more

@@ -43,11 +43,11 @@ pub enum LockViolation {
     Governance,
 }
 
-/// Checks that `new` may replace `current` in its register, and returns the metadata to write: that
-/// of `new`, with the mark if the version has ever had a lock.
+/// Checks that `new` may replace `current` in its register, and returns the metadata to write. This
+/// is the metadata of `new`, with the mark if `current` has a lock record.
 ///
 /// # Errors
-/// The [`LockViolation`] that forbids it.
+/// The [`LockViolation`] that forbids the replacement.
 pub fn may_replace(
     current: &Entry,
     new: Successor<'_>,
@@ -78,8 +78,8 @@ pub fn marked_over(current: &Entry, metadata: &[u8]) -> Option<Bytes> {
     needs_mark.then(|| ObjectLock::default().prepend_to(metadata))
 }
 
-/// Whether the retention still protects its version. It ends late by the largest clock difference
-/// that nodes tolerate, so that a single fast clock cannot end it early.
+/// Whether the retention still protects its version. The retention is extended by the largest clock
+/// difference that nodes tolerate, so that a single fast clock cannot end it early.
 fn is_active(retention: Retention, now_micros: u64) -> bool {
     now_micros < retention.until_micros.saturating_add(limits::CLOCK_SKEW_MICROS_MAX)
 }

@@ -1,8 +1,9 @@
 //! "The last writer wins": when an unconditional write may succeed without being chosen.
 //!
-//! A write that another unconditional write overwrites while it is in progress can be ordered
-//! directly before that write. No client can tell whether it was ever stored, so its writer may
-//! stop competing for the key (INV-REG-9). The other write must be:
+//! Suppose that a write is still in progress when another unconditional write overwrites it. The
+//! first write can then be ordered directly before the other. No client can tell whether the first
+//! write was ever stored, so its writer may stop competing for the key (INV-REG-9). The other write
+//! must be:
 //!
 //! | property of the other write | what would go wrong without it |
 //! |---|---|

@@ -8,7 +8,8 @@
 //!                 `- still open or thin -----------------------> Open: wait a moment, then Resolve
 //! ```
 //!
-//! A drive that fails, or does not count towards read quorums, is replaced by the next one.
+//! A drive that fails, or does not count towards read quorums, is replaced by the next drive in the
+//! caller's order of preference.
 
 use holdfast_types::{Ballot, VersionId};
 
@@ -47,7 +48,7 @@ pub enum ReadResult {
     /// The settled value: an object, a delete marker or a tombstone. `None` if there is no value.
     Found(Option<Candidate>),
     /// This entry may not have been chosen, or is [thin](Candidate::is_thin) although enough drives
-    /// are online. The caller must resolve it before it responds.
+    /// are online. The caller must resolve the register before responding to its client.
     Open(Candidate),
 }
 

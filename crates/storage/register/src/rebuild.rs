@@ -21,10 +21,11 @@ pub struct Indexed {
 /// - `is_whole` returns whether this drive holds an operation with all its shards.
 ///
 /// The drive needs every entry at or above `settled_here`, because any of them may have been
-/// chosen: an acknowledged write can be below an open one until either is settled. It is not enough
-/// that other drives have settled a higher entry. A reader could query another drive before the
-/// higher entry arrived there, and this drive after its rebuild. The reader could then find neither
-/// the higher entry nor the entry that it replaced.
+/// chosen: an acknowledged write can be below an open write until either is settled.
+///
+/// The drive needs such an entry even if other drives have settled a higher entry. A reader could
+/// query another drive before the higher entry arrived there, and this drive after its rebuild. The
+/// reader could then find neither the higher entry nor the entry that it replaced.
 #[must_use]
 pub fn is_lacking(
     shown: impl Iterator<Item = Indexed>,

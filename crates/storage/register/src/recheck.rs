@@ -66,7 +66,7 @@ impl<R: Clone + Ord> Rechecks<R> {
     }
 
     /// Ends the rechecks of a register. Call it for every Purge, whether or not the drive holds the
-    /// register, and when the drive has the entry.
+    /// register, and also once the drive has the entry that was to be installed.
     pub fn cancel(&mut self, register: &R) {
         if self.0.is_empty() {
             return;

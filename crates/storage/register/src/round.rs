@@ -66,14 +66,16 @@ impl AcceptRound {
         true
     }
 
-    /// Whether so many drives refused, or were never asked, that this round chooses nothing.
+    /// Whether this round can no longer choose its entry, because too many drives refused it or
+    /// were never asked.
     pub fn has_failed(&self, quorum: Quorum) -> bool {
         self.accepted.union(self.silent).union(self.waiting).count() < quorum.write()
     }
 
     /// How many of the drives that accepted `entry` count towards its acknowledgement. An entry
-    /// without data of its own adds no bytes, so a drive counts even if it lacks a shard of the
-    /// parts. Such a drive is not named as a holder, and is healed later.
+    /// without data of its own, such as a multipart object, adds no bytes. For such an entry, a
+    /// drive counts even if it lacks a shard of the object's parts. Such a drive is not named as a
+    /// holder, and is healed later.
     pub(crate) fn acknowledging(&self, entry: &Entry) -> u8 {
         if entry.data_shards() == 0 { self.accepted.count() } else { self.whole.count() }
     }

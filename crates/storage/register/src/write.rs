@@ -5,14 +5,14 @@
 //! sends a Prepare to learn whether the write took effect (see `finish.rs`).
 //!
 //! ```text
-//! start -> Ballot -> Accept on all online drives
+//! start -> Ballot -> Accept on the online drives whose shards the writer has
 //!                      |- A_v holders --------------------------------------> Written
 //!                      |- all refused: Ballot above the winner -------------> Accept again
 //!                      |- none refused, fewer than A_v holders -------------> Unknown
 //!                      `- some refused, with traces: finish
 //! finish: Ballot -> Prepare
 //!                      |- the write is the head: adopt it if necessary -----> Written
-//!                      |- chosen, then replaced: adopt that if necessary ---> Written
+//!                      |- chosen, then replaced: adopt the head if needed --> Written
 //!                      |- undetermined -------------------------------------> Unknown
 //!                      `- never chosen -------------------------------------> Accept again
 //!                           in a bucket with versions: seal ----------------> Overtaken
@@ -20,13 +20,14 @@
 //!
 //! Three methods change this flow:
 //!
-//! - After [`UnconditionalWrite::again`], the write first finishes its earlier attempts. If the
-//!   register's head is an earlier encoding of the same write, the new encoding replaces it.
+//! - After [`UnconditionalWrite::again`], the write first finishes its earlier attempts. The retry
+//!   may use a new *encoding*: the same content, erasure-coded for other drives. If the register's
+//!   head is an earlier encoding, the new encoding replaces it.
 //! - After [`Machine::withdraw`], which the caller uses when the bucket's settings have changed,
 //!   the write is *withdrawn*: it succeeds only if one of its own rounds chose it. If it was never
 //!   chosen, it seals its register.
-//! - After [`UnconditionalWrite::last_writer_wins`], a write that drives refuse reads the register,
-//!   and succeeds if another unconditional write has overwritten it.
+//! - After [`UnconditionalWrite::last_writer_wins`], the writer reads the register when drives
+//!   refuse its write. The write succeeds if another unconditional write has overwritten it.
 
 use holdfast_types::{
     Ballot, Entry, EntryKind, OperationId, VersionId, WriterId,
@@ -74,7 +75,7 @@ pub struct UnconditionalWrite {
     /// The ballots under which this machine sent an Accept of its own write.
     own_ballots: Vec<Ballot>,
     failed: FailedRounds,
-    /// The operation of the tombstone that seals an overtaken write.
+    /// The operation of the tombstone that seals an overtaken or withdrawn write.
     seal: OperationId,
     /// Set by [`Self::last_writer_wins`].
     overwrite: Option<OverwriteCheck>,
@@ -106,7 +107,8 @@ enum UnconditionalPhase {
     },
     /// Accept of the register's head. The write succeeds once that is chosen.
     Adopting(Adopting),
-    /// Accept of the register's value without this write, which then fails as overtaken.
+    /// Accept of the register's value without this write, which then fails as overtaken or
+    /// withdrawn.
     Sealing(Adopting),
     Over(LateReplies),
 }
@@ -205,8 +207,8 @@ impl UnconditionalWrite {
         Step::Ballot { above: above.max(last), attempt: self.attempt }
     }
 
-    /// Continues after `winner` outbid this write. With [`Self::last_writer_wins`], it first sends
-    /// a Read, which unlike a Prepare does not make the other writers fail.
+    /// Continues after `winner` outbid this write. With [`Self::last_writer_wins`], the writer
+    /// usually sends a Read first. Unlike a Prepare, a Read does not make the other writers fail.
     fn after_refusal(&mut self, winner: Ballot, finish: bool) -> Step<WriteOutcome> {
         // After a drive restart, it is normal that all drives refuse the first Accept. A second
         // Accept is then cheaper than a Read.
@@ -547,9 +549,9 @@ impl UnconditionalWrite {
         Step::Send { round: self.round, commands }
     }
 
-    /// Seals the register of a write that was not chosen and cannot keep its rank, so that no
-    /// reader can adopt the write any more. The seal is the register's value without this write, or
-    /// a tombstone if there is none.
+    /// Seals the register of a write that was not chosen, and that was withdrawn or cannot keep its
+    /// rank. No reader can adopt the write afterwards. The seal is the register's value without
+    /// this write, or a tombstone if there is none.
     fn seal(&mut self, round: ViewRound, ballot: Ballot) -> Step<WriteOutcome> {
         let mine = [&self.earlier[..], &[self.entry.operation]].concat();
         let quorum = self.drives.quorum;

@@ -1,7 +1,7 @@
 //! Recognizes drives that were copied between one `adminctl backup start` and its `backup finish`.
 //!
-//! These copies may have been taken at different times, so the progress marks on the later ones
-//! make the earlier ones look outdated. But each copy has everything that its drive had when the
+//! These copies may have been taken at different times, so the progress marks on the later copies
+//! make the earlier copies look outdated. But each copy has everything that its drive had when the
 //! backup began, so it counts towards a read quorum for the objects that were written before the
 //! backup.
 

@@ -17,7 +17,8 @@ const UNNAMED: &str = "unnamed+";
 
 /// The buckets that the drives have records of.
 pub(crate) struct BucketCatalog<'a> {
-    /// The newest record of each bucket with its name. Only one bucket has each name.
+    /// The name and record of each bucket. If several buckets have had the same name, only one of
+    /// them is listed, preferably one that is not deleted.
     pub named: BTreeMap<BucketId, (String, OfflineBucket)>,
     pub deleted: BTreeSet<BucketId>,
     /// The layout, or `None` if the bucket records may be outdated and so cannot locate keys.

@@ -21,8 +21,9 @@ pub(crate) enum Certainty {
     /// There is evidence of a delete.
     MaybeDeleted(&'static str),
     /// The value was probably deleted. A read quorum of witnesses has nothing in the register and
-    /// may have purged a tombstone, and these witnesses outnumber the value's holders. `versions`
-    /// also uses this for an unsettled entry that it takes from an outdated or damaged drive.
+    /// may have purged a tombstone, and these witnesses outnumber the value's holders. The
+    /// `versions` module also uses this variant for an unsettled entry that it takes from an
+    /// outdated or damaged drive.
     Outvoted,
     /// The object was created during a backup, after too many of the drives had been copied.
     AfterBackup,

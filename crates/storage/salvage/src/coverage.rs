@@ -12,7 +12,8 @@ use crate::{
 };
 
 /// Calls `add` with a report line for each part of `range` that fewer than R intact and current
-/// drives cover. It also reports each drive on which malformed keys were found so far.
+/// drives cover. It also reports each drive on which malformed keys were found so far, and adds a
+/// line if whole sets may be missing.
 pub(crate) fn unknown_ranges(
     drives: &SourceDrives,
     buckets: &BucketCatalog<'_>,

@@ -61,8 +61,8 @@ pub(crate) struct SourceDrives {
     pub all: Vec<SourceDrive>,
     /// The newest layout on any of them.
     pub layout: Option<Layout>,
-    /// The quorums of each set that is known to hold objects, and of each set that one of the given
-    /// drives belongs to.
+    /// The quorums of each active set of the layout, and of each set that one of the given drives
+    /// belongs to.
     pub sets: BTreeMap<SetIndex, Quorum>,
     /// Whether the cluster is known to have no other sets.
     pub has_all_sets: bool,
@@ -132,7 +132,7 @@ impl SourceDrive {
         self.reader.identity.map(|it| it.cluster).or(self.layout.as_ref().map(|it| it.cluster))
     }
 
-    /// The size of its set, according to its first settled entry.
+    /// The size of the drive's set, according to the drive's first settled entry.
     fn set_size(&self) -> Option<u8> {
         let registers = self.reader.registers(REGISTERS[0], REGISTERS[1], false);
         let mut sizes = registers.flat_map(|it| it.record.notes).map(|note| note.set_size);

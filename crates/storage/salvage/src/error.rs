@@ -20,11 +20,11 @@ impl SalvageError {
 
 /// Why an object was not written.
 pub(crate) enum ExtractError {
-    /// The drives do not have enough of it.
+    /// Too few of its shards are intact, or its body cannot be decoded, decrypted or verified.
     Lost(String),
     /// Its encryption key is not available.
     NoKey(String),
-    /// The target directory failed, which ends the salvage.
+    /// Writing to the target directory failed, which ends the salvage.
     Output(io::Error),
 }
 

@@ -18,7 +18,8 @@ use crate::{
 
 /// The keys that the operator has supplied.
 pub struct SalvageKeys<'a> {
-    /// Unwraps a key of the ring, given the ID of its root key, its name and its wrapped bytes.
+    /// Unwraps a key of the ring. The arguments are the root key's ID, the key's name and the
+    /// wrapped key.
     pub unwrap: &'a dyn Fn(&str, &str, &[u8]) -> Result<Key, String>,
     /// The output of `adminctl kms export`.
     pub exported_ring: Option<Vec<u8>>,

@@ -1,5 +1,5 @@
-//! Merges the registers of all drives in key order. Only one register of each drive is in memory at
-//! a time.
+//! Merges the registers of all drives in key order. The merge looks ahead by only one register on
+//! each drive.
 
 use std::iter::Peekable;
 

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use crate::{buckets::BucketCatalog, target::TargetDirectory};
 
-/// How many problems are also shown to the operator, for each counter in [`SalvageTotals`].
+/// How many problems are also shown to the operator, for each counter of problems in
+/// [`SalvageTotals`].
 const SHOWN_PROBLEMS_MAX: u64 = 10;
 /// The end of the year 9999, the last time that RFC 3339 can express.
 const LAST_MICROS: u64 = 253_402_300_799_999_999;
@@ -41,18 +42,19 @@ pub struct SalvageTotals {
     /// Versions that are not in a backup, because they were created after some of its drives had
     /// been copied.
     pub after_backup: u64,
-    /// Versions with too few intact shards.
+    /// Versions whose body cannot be restored, and writes whose record is lost.
     pub lost: u64,
     /// Versions whose encryption key is missing.
     pub without_key: u64,
-    /// Versions that may be stale or deleted, and bodies without a record.
+    /// Versions that may be stale or deleted, older contents of lost versions, and bodies without a
+    /// record.
     pub uncertain: u64,
     /// Key ranges in which objects may be missing, and buckets whose names are lost.
     pub unknown: u64,
 }
 
 impl SalvageTotals {
-    /// Whether nothing is lost, uncertain or unknown.
+    /// Whether nothing is lost, uncertain or unknown, and no encryption key is missing.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.lost + self.without_key + self.uncertain + self.unknown == 0
@@ -109,8 +111,8 @@ impl<'a> SalvageReport<'a> {
         })
     }
 
-    /// Adds a line, which is a JSON object. It is not buffered, so the files of an interrupted run
-    /// are listed too.
+    /// Adds a line, which is a JSON object. Lines are not buffered, so the report of an interrupted
+    /// run still lists the files that were written.
     pub fn add(&mut self, status: LineStatus, mut line: Value) -> io::Result<()> {
         // If I/O on one of the salvage's temporary files has failed, the line could report an
         // intact object as lost.

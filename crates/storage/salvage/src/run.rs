@@ -50,7 +50,8 @@ pub struct SalvageOptions<'a> {
 /// Writes all selected versions that can be read. Returns the totals and the reports' directory.
 ///
 /// # Errors
-/// When the arguments are wrong or the target cannot be written. Damage is not an error.
+/// When the arguments are wrong, a drive cannot be opened, or the target cannot be written. Damaged
+/// data on a drive is not an error.
 pub fn salvage(
     options: &SalvageOptions<'_>,
     progress: Rc<dyn SalvageProgress>,
@@ -310,8 +311,8 @@ impl SalvagePass<'_> {
         self.write_orphans(range)
     }
 
-    /// Writes the *orphans*: bodies that no register refers to, and that only their extent headers
-    /// describe, in the key ranges that no read quorum covers.
+    /// Writes the *orphans* in the key ranges that no read quorum covers. An orphan is a body that
+    /// no register refers to, so only its extent headers describe it.
     fn write_orphans(&mut self, range: &PrefixRange) -> io::Result<()> {
         let drives = self.drives;
         let mut cursors = Vec::new();

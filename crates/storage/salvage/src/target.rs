@@ -40,7 +40,7 @@ pub(crate) struct OutputFile<'a> {
     pub modified_micros: Option<u64>,
 }
 
-/// Refuses a target at which an object could land on a drive.
+/// Refuses a target that is inside a drive or contains a drive.
 pub(crate) fn check_outside(target: &Path, drives: &[PathBuf]) -> Result<(), SalvageError> {
     let refuse = |cause: String| {
         let cause = format!("cannot write to {}: {cause}", target.display());
@@ -68,13 +68,14 @@ pub(crate) fn check_outside(target: &Path, drives: &[PathBuf]) -> Result<(), Sal
     }
 }
 
-/// Creates temporary files in the target. Each is unlinked at once, so no run leaves one behind.
+/// Creates temporary files in the target. Each is unlinked at once, so it disappears when the run
+/// ends.
 pub(crate) fn scratch_space(target: &Path) -> Arc<ScratchSpace> {
     let target = target.to_owned();
     ScratchSpace::new(move || {
         fs::create_dir_all(&target)?;
         let path = target.join(format!("{OWN_DIRECTORY}.{}", std::process::id()));
-        // A killed run with the same process ID may have left it.
+        // A killed run with the same process ID may have left this file behind.
         _ = fs::remove_file(&path);
         let file =
             File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
@@ -126,7 +127,7 @@ impl TargetDirectory {
         let mut partial = create_new(&self.own, PARTIAL)?;
         let stored = produce(&mut |piece| Ok(partial.write_all(piece)?)).and_then(|()| {
             if let Some(micros) = file.modified_micros {
-                // The report has the time too, so a file system that refuses it loses nothing.
+                // An error is ignored, because the report also has the modification time.
                 _ = partial.set_modified(SystemTime::UNIX_EPOCH + Duration::from_micros(micros));
             }
             Ok(self.publish(file.paths)?)

@@ -30,13 +30,14 @@ impl Layout {
     /// first node.
     ///
     /// # Errors
-    /// [`PlacementError`] when the pool cannot be divided into sets, or has a directory that
-    /// another pool uses.
+    /// [`PlacementError`] when the pool cannot be divided into sets, has a directory that another
+    /// pool uses, or makes the layout invalid.
     pub fn with_pool(&self, spec: &PoolSpec, random: &dyn Random) -> Result<Self, PlacementError> {
         self.with_unchecked_pool(spec, None, random)?.checked()
     }
 
-    /// As [`Self::with_pool`], for a pool that may have the volumes of the pool that it `widens`.
+    /// As [`Self::with_pool`], but the result is not validated, and the new pool may use the
+    /// volumes of the pool with the index `widens`.
     fn with_unchecked_pool(
         &self,
         spec: &PoolSpec,
@@ -60,8 +61,8 @@ impl Layout {
     /// pool's parity, limited to half the size of its own sets.
     ///
     /// # Errors
-    /// [`PlacementError`] when the pool cannot be divided into sets, cannot have that parity, or
-    /// has a volume of a third pool.
+    /// [`PlacementError`] when the pool cannot be divided into sets, cannot have that parity, has a
+    /// volume of a third pool, or makes the layout invalid.
     pub fn with_widening(
         &self,
         old: usize,
@@ -80,7 +81,7 @@ impl Layout {
         next.with_parity(new, Parity(parity), &setting)?.checked()
     }
 
-    /// The old and the new pool of a widening, while both have drives.
+    /// The old and the new pool of a widening, while neither is retired.
     #[must_use]
     pub fn widening(&self) -> Option<(usize, usize)> {
         let has_drives = |pool: &Pool| pool.state != PoolState::Retired;
@@ -175,7 +176,8 @@ impl Layout {
     /// The next generation, with `map` as its goal.
     ///
     /// # Errors
-    /// [`PlacementError`] when the map has no weight, or one for a pool that is not active.
+    /// [`PlacementError`] when the map makes the layout invalid, for example because all its
+    /// weights are 0, or a pool that is not active has a weight.
     pub fn with_goal(&self, map: PoolMap) -> Result<Self, PlacementError> {
         let mut next = self.next_generation();
         next.maps.push(map);
@@ -204,7 +206,8 @@ impl Layout {
     /// given to other sets yet. A pool that loses its last set is retired.
     ///
     /// # Errors
-    /// [`PlacementError`] when one of the sets stores the registry.
+    /// [`PlacementError`] when the new layout is invalid, for example because one of the sets
+    /// stores the registry.
     pub fn with_loss(&self, sets: &[SetIndex]) -> Result<Self, PlacementError> {
         let pool =
             sets.first().and_then(|set| self.pool_of(*set)).expect("the first set is in a pool");
@@ -250,9 +253,10 @@ impl Layout {
     }
 
     /// The same generation with a node at another address. An address has its own epoch, like a
-    /// set's membership. The change cannot use a new generation, because writing one takes a
-    /// quorum, and nodes that have all moved cannot reach a quorum until they know the new
-    /// addresses.
+    /// set's membership.
+    ///
+    /// The change cannot use a new generation, because writing a generation takes a quorum. If all
+    /// nodes have moved, they cannot reach a quorum until they know the new addresses.
     ///
     /// # Errors
     /// [`PlacementError`] when the URL is malformed or belongs to another node.
@@ -328,9 +332,9 @@ impl Layout {
         self.sets().find_map(|set| Some((set, set.slot_of(drive)?)))
     }
 
-    /// The set and slot whose home is this directory. The slot's drive may be elsewhere, because
-    /// moving a drive changes neither its slot nor that home. Retired pools and lost sets are
-    /// skipped.
+    /// The set and slot that the layout assigns to this directory. The slot's drive may be
+    /// elsewhere, because moving a drive does not change the node and path of its slot. Retired
+    /// pools and lost sets are skipped.
     #[must_use]
     pub fn slot_at(&self, node: NodeIndex, path: &str) -> Option<(&SetLayout, usize)> {
         self.unretired_sets().find_map(|set| {
@@ -354,8 +358,8 @@ impl Layout {
         }
     }
 
-    /// The node of the drive that an operator names as `endpoint`. A drive without a host is on the
-    /// only node.
+    /// The node of the drive that an operator names as `endpoint`. An endpoint without a host
+    /// matches only in a cluster with a single node.
     #[must_use]
     pub fn node_of(&self, endpoint: &Endpoint) -> Option<NodeIndex> {
         match &endpoint.node {

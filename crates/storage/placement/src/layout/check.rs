@@ -14,7 +14,8 @@ use crate::{
 /// The most pools in a cluster. Placing a key computes a score for every pool.
 const POOLS_MAX: usize = 256;
 
-/// The most maps in a cluster. Each pool command adds one, and none is ever removed.
+/// The most maps in a cluster. Each change of the pools' weights adds a map, and no map is ever
+/// removed.
 const MAPS_MAX: usize = 10_000;
 
 /// Checks everything that the users of a [`Layout`] rely on.

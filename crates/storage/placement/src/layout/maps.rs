@@ -62,7 +62,7 @@ pub enum MapReason {
     /// Only the weights changed.
     #[default]
     Rebalance,
-    /// The previous command was undone.
+    /// An earlier command was undone.
     Cancel,
     /// Sets were declared lost.
     Abandon,

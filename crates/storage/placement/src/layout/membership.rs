@@ -60,8 +60,8 @@ impl SetLayout {
     /// Decodes and validates a membership document.
     ///
     /// # Errors
-    /// [`PlacementError`] when the document is malformed or inconsistent, has an unknown version,
-    /// or fails its checksum.
+    /// [`PlacementError`] when the document is too large, malformed or inconsistent, has an unknown
+    /// version, or fails its checksum.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PlacementError> {
         let syntax = |cause: String| PlacementError::DocumentSyntax { cause };
         if bytes.len() > BYTES_MAX {
@@ -107,9 +107,9 @@ impl SetLayout {
     /// keeps its node and path.
     ///
     /// # Errors
-    /// [`PlacementError::MemberRebuilding`] when the slot's drive counts and another drive is being
-    /// rebuilt. Each drive that does not count reduces the failures that the set tolerates, so
-    /// counting drives are replaced one at a time.
+    /// [`PlacementError::MemberRebuilding`] when another drive is being rebuilt and the slot's
+    /// drive is not. A drive does not count towards read quorums during its rebuild. That reduces
+    /// the failures that the set tolerates, so counting drives are replaced one at a time.
     pub fn with_replaced(&self, slot: usize, drive: DriveId) -> Result<Self, PlacementError> {
         let other = self.rebuilding().find(|other| *other != slot);
         if let Some(other) = other.filter(|_| !self.drives[slot].rebuilding) {
@@ -122,8 +122,8 @@ impl SetLayout {
         }))
     }
 
-    /// As [`Self::with_replaced`], for a drive that is already lost. It need not wait for other
-    /// rebuilds as long as a write quorum of drives still counts (INV-MEMBER-7).
+    /// As [`Self::with_replaced`], for a drive that is already lost. The replacement need not wait
+    /// for other rebuilds as long as a write quorum of drives still counts (INV-MEMBER-7).
     ///
     /// # Errors
     /// As [`Self::with_replaced`], but only if fewer drives than a write quorum would count.

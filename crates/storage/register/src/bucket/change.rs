@@ -85,8 +85,8 @@ pub enum BucketReply<E> {
 /// The outcome of a [`BucketChange`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum BucketOutcome<E> {
-    /// There is nothing to wait for. The bucket is live, or its creation is not overdue yet. `None`
-    /// if it does not exist.
+    /// There is nothing to wait for. The value is the registration of a bucket that is live or
+    /// whose creation is not overdue yet, or `None` if the bucket does not exist.
     Settled(Option<Registration>),
     /// This request created the bucket.
     Created,
@@ -94,7 +94,7 @@ pub enum BucketOutcome<E> {
     Exists,
     /// This incarnation is gone.
     Deleted(BucketId),
-    /// The bucket is not empty, and stays.
+    /// The bucket stays, because it is not empty or another request reverted the deletion.
     NotEmpty,
     /// The bucket has the new settings, and no request uses the old ones any more.
     Configured(BucketStamp),
@@ -110,7 +110,7 @@ pub enum BucketOutcome<E> {
 }
 
 /// One change of a bucket. The caller carries out [`Self::command`] and passes the reply to
-/// [`Self::on_reply`], until that breaks with the outcome.
+/// [`Self::on_reply`], until that method returns the outcome as `ControlFlow::Break`.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct BucketChange<E> {
     goal: BucketGoal,
@@ -167,7 +167,7 @@ impl<E> BucketChange<E> {
         Self { goal: BucketGoal::Delete, state: BucketStep::Reading, rounds: 1, is_settling: true }
     }
 
-    /// Changes a bucket's settings. `settings` is a new ID for the settings that the caller writes.
+    /// Changes a bucket's settings. `settings` is a new ID that identifies this change.
     #[must_use]
     pub const fn configure(settings: OperationId) -> Self {
         let goal = BucketGoal::Configure(settings);
@@ -369,7 +369,7 @@ impl<E> BucketChange<E> {
             _ => return self.enter(BucketStep::Claiming(fresh)),
         };
         match met.stamp.phase {
-            // Completing another request's creation is idempotent, so this one need not wait.
+            // Completing another request's creation is idempotent, so this request need not wait.
             BucketPhase::Creating => {
                 let live = next(met, BucketPhase::Live, now_micros);
                 self.enter(BucketStep::Informing(met, live))

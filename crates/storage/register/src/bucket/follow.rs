@@ -2,8 +2,8 @@
 //! carry while the bucket changes.
 //!
 //! If a drive refuses a command and names a newer stamp, the next round uses that stamp. A client's
-//! write must first be authorized and decided again under the new stamp. If that fails, the write
-//! sends no more commands (INV-BUCKET-5).
+//! write must first be *decided* again: authorized and checked against the bucket's new settings.
+//! If that fails, the write sends no more commands (INV-BUCKET-5).
 
 use holdfast_types::BucketStamp;
 
@@ -36,8 +36,9 @@ impl<E> FollowedBucket<E> {
         }
     }
 
-    /// Switches to the newest stamp before a round, and returns it if it has changed. A client's
-    /// write must then be decided again, with the result passed to [`Self::decided`].
+    /// Switches to the newest stamp before a round, and returns that stamp if it differs from the
+    /// previous one. A client's write must then be decided again, with the result passed to
+    /// [`Self::decided`].
     pub fn advance(&mut self) -> Option<BucketStamp> {
         let newer = self.newest.filter(|newest| newest.epoch > self.stamp.epoch)?;
         self.stamp = newer;

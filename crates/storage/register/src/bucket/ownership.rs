@@ -1,5 +1,6 @@
 //! [`Ownership`]: the map that places each key of a bucket, and the *window*, which is the one
-//! range of keys that is being moved from a source set to a target set.
+//! range of keys that is being moved from its old sets (the *source*) to its new sets. A *mover* is
+//! the background task that moves the keys.
 //!
 //! ```text
 //!  no window --open--> Copying --freeze--> Frozen --hand over--> Clearing --close--> no window
@@ -63,7 +64,7 @@ impl KeyRange {
 pub enum WindowState {
     /// Clients use the source while the mover copies.
     Copying = 1,
-    /// Requests for the keys that move wait while the mover copies the rest.
+    /// The mover copies the remaining changes. Meanwhile, requests for the moving keys wait.
     Frozen = 2,
     /// It is decided which set owns each key, and the mover deletes each key's copies from the sets
     /// that do not own it.
@@ -121,7 +122,7 @@ impl Ownership {
         self.ranges.len()
     }
 
-    /// The parts of `within` that `map` places, in key order.
+    /// The subranges of `within` whose keys have the map `map`, in key order.
     pub fn ranges_of(&self, map: u32, within: &KeyRange) -> impl Iterator<Item = KeyRange> {
         let indexes = self.index_of(&within.start)..self.ranges.len();
         let indexes = indexes.take_while(|at| within.ends_after(&self.ranges[*at].0));
@@ -163,7 +164,7 @@ impl Ownership {
     }
 
     /// The first range from `cursor` on whose map is older than `goal`, and that map. A key's map
-    /// only rises, so a mover with an old goal cannot undo a newer move (INV-MOVE-6).
+    /// number only increases, so a mover with an old goal cannot undo a newer move (INV-MOVE-6).
     #[must_use]
     pub fn next_range(&self, goal: u32, cursor: &Bytes) -> Option<(KeyRange, u32)> {
         let at = (self.index_of(cursor)..self.ranges.len()).find(|at| self.ranges[*at].1 < goal)?;
@@ -315,7 +316,7 @@ impl Ownership {
     /// The inverse of [`Self::to_bytes`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not such a form, or the ranges are out of order.
+    /// [`CodecError`] when the bytes are malformed, or the ranges are out of order.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(bytes);
         let mut ranges: Vec<(Bytes, u32)> = Vec::new();

@@ -1,21 +1,23 @@
 //! [`Registration`]: a bucket's state in the registry, and its legal transitions.
 //!
 //! ```text
-//!            create            complete            mark              list again: empty
-//!  (absent) -------> Creating ---------> Live <===========> Deleting ----------------> (tombstone)
-//!                    epoch 1             +1     +1    +1 revert                        +1, Deleted
-//!                                      |    ^
-//!                                      `----' other settings, +1
+//! (absent) --create-------------------------> Creating, with epoch 1
+//! Creating --complete the creation----------> Live
+//! Live     --change the settings------------> Live
+//! Live     --start a deletion---------------> Deleting
+//! Deleting --revert the deletion------------> Live
+//! Deleting --a second listing is empty too--> Deleted, stored as a tombstone
 //! ```
 //!
 //! Every transition raises the epoch by one, and names the registration that it starts from
-//! (INV-BUCKET-1). Of two transitions from the same registration, exactly one is carried out.
+//! (INV-BUCKET-1). Of two transitions from the same registration, at most one is carried out.
 
 use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, OperationId};
 
-/// The time after which a creation or deletion is overdue, and any request may complete it. It is
-/// longer than the clock skew limit and than the calls that either change makes, but shorter than
-/// the timeouts of clients.
+/// The time after which a creation or deletion is overdue, and any request may complete it.
+///
+/// This time exceeds both the clock skew limit and the duration of the calls that a creation or
+/// deletion makes. It is shorter than the timeouts of clients.
 pub const STEP_MICROS: u64 = 15_000_000;
 
 /// The part of a bucket's record that the protocol depends on. If two registrations are equal, the

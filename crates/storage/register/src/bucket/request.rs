@@ -1,7 +1,8 @@
 //! The stamp that a request to a bucket uses, and the rule for erasing a deleted bucket's data.
 //!
-//! A request uses the node's cached stamp. If there is none, or a drive knows a newer one, it reads
-//! the registry. Only the registry can establish that the bucket does not exist (INV-BUCKET-2).
+//! A request uses the node's cached stamp. If there is none, or a drive knows a newer stamp, the
+//! request reads the registry. Only the registry can establish that the bucket does not exist
+//! (INV-BUCKET-2).
 
 use holdfast_types::{BucketPhase, BucketStamp};
 
@@ -38,9 +39,9 @@ impl BucketRequest {
 /// Whether the stamps that a set's drives know for an incarnation show that it was deleted.
 ///
 /// The bucket's data is erased only if this is true and the registry does not know the incarnation
-/// either (INV-BUCKET-4). Losing the registry therefore erases nothing. A reverted deletion that
-/// drives still show as `Deleting` erases nothing either, because the registry still has that
-/// bucket.
+/// either (INV-BUCKET-4). Losing the registry therefore erases nothing. Drives may still show
+/// `Deleting` after a deletion was reverted. Nothing is erased then either, because the registry
+/// still has that bucket.
 #[must_use]
 pub fn is_deleted(known: impl IntoIterator<Item = BucketStamp>) -> bool {
     let newest = known.into_iter().max_by_key(|stamp| stamp.epoch);

@@ -24,8 +24,9 @@ impl Conditional {
     /// [`crate::Failure::Unknown`].
     ///
     /// The retry first determines the effect of the earlier attempts. If an earlier encoding is the
-    /// head, the new one replaces it. The condition still holds then, because no client can have
-    /// seen another write in between. If no attempt can have been chosen, the caller decides again.
+    /// head, the new encoding replaces it. The condition still holds then, because no client can
+    /// have seen another write in between. If no attempt can have been chosen, the caller decides
+    /// again.
     ///
     /// `entry` has the same content as the last attempt. A new encoding needs a new operation ID.
     #[must_use]

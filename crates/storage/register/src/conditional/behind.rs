@@ -29,7 +29,8 @@ pub(super) const fn before(anchor: VersionId) -> VersionId {
     VersionId(anchor.0 - 1)
 }
 
-/// The live versions from the newest to `anchor`. The last one may be an open register instead.
+/// The live versions from the newest to `anchor`. The list may end with the head of an open
+/// register.
 pub(super) fn down_to(anchor: VersionId, quorum: Quorum, answers: &[Answer]) -> Vec<Candidate> {
     let mut heads =
         VersionWalk::new(Basis::Prepare, quorum, answers, &[], Some(before(anchor))).heads;

@@ -161,7 +161,7 @@ impl Conditional {
     fn fall_back(&mut self, mut adopting: Adopting, short: TooFew) -> Step<DecideOutcome> {
         // Only a write that expires an old version adopts the same chosen entry twice. That write
         // needs the newer versions to be firm (settled, with `A_v` holders now or earlier), so it
-        // must fail if one is still thin.
+        // must fail if any of them is still thin.
         let is_repeated = self.has_resolved(adopting.candidate());
         match adopting.fall_back(self.drives) {
             Fallback::Thin if !is_repeated => self.adopted(adopting, AfterAdoption::Resolved),

@@ -38,7 +38,7 @@ pub(super) enum AfterAdoption {
     Written,
     /// Report [`Decided::Kept`](super::Decided::Kept): the seal is the value that the caller kept.
     Kept,
-    /// Decide again: the entry was another writer's open or thin head.
+    /// Decide again: the entry was a head that was open or had too few holders.
     Resolved,
     /// The entry is a seal, so no entry that this write has left on a drive can be adopted. Decide
     /// again, unless the write was overtaken, or its caller has withdrawn it.

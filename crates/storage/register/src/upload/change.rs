@@ -1,9 +1,9 @@
 //! [`UploadChange`]: the state machine that writes a part, or completes, aborts or settles an
 //! upload.
 //!
-//! To *settle* an upload is to wait until no completion is in progress, and to end one that is
-//! overdue ([`SETTLE_AFTER_MICROS`]). It is unrelated to the Settle of a register. A completion
-//! first *freezes* the upload, so that drives accept no more parts from clients.
+//! To *settle* an upload is to wait until no completion is in progress, and to end a completion
+//! that is overdue ([`SETTLE_AFTER_MICROS`]). It is unrelated to the Settle of a register. A
+//! completion first *freezes* the upload, so that drives accept no more parts from clients.
 //!
 //! ```text
 //! part:     WritingPart --accepted--> PartWritten
@@ -117,7 +117,7 @@ pub enum UploadOutcome<T, E> {
 }
 
 /// One change of an upload. The caller carries out [`Self::command`] and passes the reply to
-/// [`Self::on_reply`], until that breaks with the outcome.
+/// [`Self::on_reply`], until that method returns the outcome as `ControlFlow::Break`.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct UploadChange<T, E> {
     goal: UploadGoal,
@@ -171,7 +171,8 @@ impl<T: Clone, E> UploadChange<T, E> {
         Self { goal, state, rounds: 1 }
     }
 
-    /// Waits for the outcome of a completion in progress, and ends it if it is overdue.
+    /// Waits for the outcome of a completion in progress, and ends that completion if it is
+    /// overdue.
     #[must_use]
     pub const fn settle() -> Self {
         Self::new(UploadGoal::Settle, UploadStep::Reading)

@@ -1,9 +1,9 @@
 //! The life cycle of a multipart upload: writing parts, completing or aborting, and freeing parts.
 //!
-//! An upload and each of its parts are registers in the object's set. A drive accepts a part only
-//! while its own copy of the upload is in the phase `Open` (INV-UPLOAD-1). A completion *freezes*
-//! the upload, so that drives accept no more parts from clients. Once R drives have frozen or
-//! removed the upload, a part that none of them shows can never be acknowledged.
+//! An upload and each of its parts are registers in the object's set. A drive accepts a client's
+//! new part only while its own copy of the upload is in the phase `Open` (INV-UPLOAD-1). A
+//! completion *freezes* the upload, so that drives accept no more parts from clients. Once R drives
+//! have frozen or removed the upload, a part that none of them shows can never be acknowledged.
 //!
 //! | module | contents |
 //! |---|---|

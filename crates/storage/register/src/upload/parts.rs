@@ -19,7 +19,8 @@ use crate::{
 pub enum FreezeStatus {
     /// These drives have frozen the upload, so their parts are final. Only these drives are used to
     /// determine the parts. A drive that missed the freeze could still accept a part that other
-    /// drives accepted earlier, so that the part would be chosen after the parts were determined.
+    /// drives accepted earlier. That part could then be chosen after the object's parts were
+    /// determined.
     By(HolderMask),
     /// Another request treated the completion as overdue, or the upload has ended.
     Not,

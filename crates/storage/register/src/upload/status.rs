@@ -122,7 +122,8 @@ impl<T> UploadStatus<T> {
 /// A conditional write of an upload's register.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadTransition<T> {
-    /// Starts a completion. From then on, drives accept parts only on behalf of that completion.
+    /// Starts a completion. From then on, drives accept new parts only on behalf of that
+    /// completion.
     Freeze {
         /// The operation that writes the object.
         operation: OperationId,

@@ -74,7 +74,7 @@ impl RemainingPart {
 pub enum SweepOutcome {
     /// No part's register is needed any more, and a delete was attempted for each.
     Clean,
-    /// Some parts' registers are still needed.
+    /// The upload is still open or completing, or some parts' registers are still needed.
     Kept,
     /// The object's register is open.
     Undecided,
