@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-/// The selected bytes, which are none if the range starts after the end. As in S3, a malformed
-/// header or one with several ranges is ignored, which gives `None`.
+/// The bytes that the header selects. The range is empty if it starts beyond the file's last byte.
+/// As in S3, a malformed header or one with several ranges is ignored, which gives `None`.
 pub(crate) fn select(header: &str, size: u64) -> Option<Range<u64>> {
     let number = |text: &str| text.parse::<u64>().ok();
     match header.strip_prefix("bytes=")?.split_once('-')? {

@@ -38,7 +38,7 @@ pub struct HubError {
     headers: Vec<(String, String)>,
     /// The time until upstream's rate limit ends.
     pub(crate) wait_seconds: Option<u64>,
-    /// Whether this node cannot reach upstream. Another one may.
+    /// Whether this node cannot reach upstream. Another node may still reach it.
     pub(crate) is_offline: bool,
 }
 

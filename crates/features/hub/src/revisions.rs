@@ -2,8 +2,9 @@
 //!
 //! A commit's *list* is the stored document that names its files.
 //!
-//! A directory's commit ID is a hash of its name followed by a hash of its listing. Any node can
-//! therefore find the directory of such a commit, and check that it has not changed.
+//! A *plain directory* is a prefix in a repository whose objects are served without such a list.
+//! Its commit ID is a hash of its name followed by a hash of its listing. Any node can therefore
+//! find the directory from the ID, and check that the directory has not changed.
 //!
 //! The cache is shared by all users. Nothing from it is shown before an S3 request of the caller
 //! has succeeded.
@@ -148,7 +149,8 @@ impl RepoAccess<'_> {
         if has_commits || !names.is_empty() { Ok(names) } else { Err(HubError::no_repository()) }
     }
 
-    /// The commit of each directory and tag that the caller can read.
+    /// The commit of each plain directory and tag that the caller can read, including the upstream
+    /// hub's branches and tags.
     pub(crate) async fn named_commits(&self) -> HubResult<BTreeMap<String, String>> {
         let mut commits = lookup::upstream_refs(self.node, self.client, self.repository).await?;
         let directories = self.directories().await;

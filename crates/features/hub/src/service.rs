@@ -108,7 +108,8 @@ impl Hub {
                 return node.serve_peer(&parts.headers, &read_body(body).await?).await;
             }
             _ => {
-                // Closing the connection with an unread body could cost the client the message.
+                // Closing the connection with an unread body could keep the error message from
+                // reaching the client.
                 let _ = read_body(body).await;
                 let message = "this hub is read-only for Hugging Face clients; publish with \
                                `adminctl hub push DIRECTORY ORG/NAME`";

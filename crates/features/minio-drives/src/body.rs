@@ -54,7 +54,8 @@ pub(crate) struct ShardFiles {
 }
 
 impl ShardFiles {
-    /// Checks that enough files exist, so that a listing can name a version that has lost them.
+    /// Checks that enough shard files exist, so that a listing can already report a version that
+    /// has too few.
     pub(crate) fn find(coding: XlCoding, mut shards: Vec<ShardFile>) -> Result<Self, MinioError> {
         shards.sort_by_key(|shard| shard.index);
         let files = Self { coding, shards };

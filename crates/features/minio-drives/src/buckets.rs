@@ -22,16 +22,17 @@ const FIELDS: [(&str, &str); 9] = [
     ("versioning", "VersioningConfigXML"),
 ];
 
-/// The settings of a bucket. One that was created with `mkdir` has none.
+/// The settings of a bucket. A bucket that was created with `mkdir` has none.
 #[derive(Debug, Default)]
 pub struct MinioBucketSettings {
-    /// The time at which the bucket was created, since 1970.
+    /// The time at which the bucket was created, in nanoseconds since 1970.
     pub created_nanos: Option<u64>,
     fields: BTreeMap<String, Vec<u8>>,
 }
 
 impl MinioBucketSettings {
-    /// A setting's XML or JSON: empty if it is not set, `None` if MinIO has no such setting.
+    /// A setting's XML or JSON: empty if it is not set, `None` if `name` is not a setting that this
+    /// crate reads.
     #[must_use]
     pub fn document(&self, name: &str) -> Option<&[u8]> {
         let (_, field) = FIELDS.iter().find(|(known, _)| *known == name)?;

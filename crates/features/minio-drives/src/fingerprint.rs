@@ -1,7 +1,7 @@
 //! Hashes of what clients would see, which show whether MinIO was used again after an import.
 //!
-//! They are stored, so their input must stay the same between releases. It includes no paths, file
-//! times or shard positions, which change when drives are copied or healed.
+//! The hashes are stored, so their input must stay the same between releases. The input includes no
+//! paths, file times or shard positions, which change when drives are copied or healed.
 
 use xxhash_rust::xxh3::Xxh3;
 
@@ -25,9 +25,10 @@ const SETTINGS: [&str; 8] = [
 /// The state of one bucket.
 #[derive(Debug, PartialEq, Eq)]
 pub struct MinioFingerprint {
-    /// Covers its settings, and the ID, time, ETag, metadata, tags and lock of every version.
+    /// Covers the bucket's settings except replication, and the ID, time, ETag, metadata, tags and
+    /// lock of every version.
     pub hash: String,
-    /// The time of its newest version, since 1970.
+    /// The time of its newest version, in nanoseconds since 1970.
     pub newest_nanos: u64,
 }
 

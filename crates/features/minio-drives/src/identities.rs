@@ -34,11 +34,13 @@ pub struct MinioIdentities {
 }
 
 impl MinioIdentities {
-    /// Reads all entries except temporary credentials. Old releases signed access keys with MinIO's
-    /// root password, so those keys are verified only if `root_password` is that password.
+    /// Reads all entries except temporary credentials and the access key of site replication. Old
+    /// releases signed access keys with MinIO's root password, so those keys are verified only if
+    /// `root_password` is that password.
     ///
     /// # Errors
-    /// If any entry cannot be read, because it may be a policy that limits the others.
+    /// If an entry other than a leftover cannot be read. Skipping it would be unsafe, because it
+    /// may be a policy that restricts users.
     pub fn read(drives: &MinioDrives, root_password: &str) -> Result<Self, MinioError> {
         let mut identities = Self::default();
         for (file, directory, suffix, convert) in FILES {

@@ -58,8 +58,9 @@ impl MinioDrives {
     /// are drives.
     ///
     /// # Errors
-    /// If the drives are not of one deployment, or so many are missing that keys could be lost
-    /// without a trace.
+    /// If the drives are not of one deployment, a drive is given twice, or so many are missing that
+    /// keys could be lost without a trace. Also if a format is unsupported or `pool.bin` is
+    /// malformed.
     pub fn open(paths: &[PathBuf]) -> Result<Self, MinioError> {
         let mut warnings = Vec::new();
         let mut found = Vec::new();

@@ -1,5 +1,5 @@
 //! Reads the drives of a stopped MinIO (`docs/internals/format/minio.md`). It opens files only for
-//! reading, returns no byte whose checksum it has not verified, and names whatever it cannot read.
+//! reading, verifies the checksums of object data, and reports whatever it cannot read.
 //! All calls block.
 //!
 //! | module | holds |

@@ -51,7 +51,8 @@ pub(crate) fn field<'v, 'a>(map: &'v ValueRef<'a>, name: &str) -> &'v ValueRef<'
     entry.map_or(&ValueRef::Nil, |(_, value)| value)
 }
 
-/// The entries of a map whose values are strings or binaries.
+/// The entries of a map, with their values as bytes. A value that is not a string or binary becomes
+/// empty.
 pub(crate) fn pairs(map: &ValueRef<'_>) -> std::collections::BTreeMap<String, Vec<u8>> {
     let text = |key| String::from_utf8_lossy(bytes(key)).into_owned();
     entries(map).iter().map(|(key, value)| (text(key), bytes(value).to_vec())).collect()

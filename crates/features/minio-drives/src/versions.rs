@@ -39,7 +39,7 @@ pub struct MinioKey {
 pub struct MinioVersion {
     /// A UUID or `null`.
     pub id: String,
-    /// The time of its last modification, since 1970.
+    /// The time of its last modification, in nanoseconds since 1970.
     pub modified_nanos: u64,
     /// `etag`, `X-Amz-Tagging`, and the headers of the object and its lock.
     pub metadata: BTreeMap<String, Vec<u8>>,

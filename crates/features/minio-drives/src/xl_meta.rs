@@ -101,8 +101,9 @@ fn other_release() -> MinioError {
     MinioError::Unsupported("it is in the format of an unsupported MinIO release".to_owned())
 }
 
-/// The offset in `file` of each inline shard, by name. The checksum does not cover their `section`.
-/// If that section is damaged, the drive only lacks these shards.
+/// The offset in `file` of each inline shard, by name. `section` is the part of the file with those
+/// shards, which the file's checksum does not cover. Damage there loses only the shards, not the
+/// metadata.
 fn inline_offsets(file: &[u8], section: &[u8]) -> BTreeMap<Vec<u8>, u64> {
     let map = take(&mut section.get(1..).unwrap_or_default()).unwrap_or(ValueRef::Nil);
     let offsets = entries(&map).iter().filter_map(|(name, shard)| {
@@ -184,7 +185,7 @@ fn parse_coding(map: &ValueRef<'_>, is_compressed: bool) -> Result<XlCoding, Min
 }
 
 /// Finds the index of the drive's shard in `EcDist`. `EcIndex` cannot be used, because a copy of an
-/// object onto itself overwrites it with the slot.
+/// object onto itself overwrites that field with the drive's position in its set.
 fn shard_index(map: &ValueRef<'_>, coding: &XlCoding, slot: usize) -> Result<usize, MinioError> {
     let valid = 1..=(coding.data_shards + coding.parity_shards) as u64;
     match items(field(map, "EcDist")).get(slot).and_then(ValueRef::as_u64) {

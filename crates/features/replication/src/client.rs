@@ -19,7 +19,7 @@ const MINIO_PROXY: &str = "x-minio-source-proxy-request";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A new client of a destination, which need not be stored yet.
+/// Creates a client for a destination. The destination need not be in `registry` yet.
 ///
 /// # Errors
 /// Why the destination's settings cannot be used.

@@ -36,9 +36,10 @@ const HASH_DIGITS: usize = 8;
 /// Where an object at a mirror came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyOrigin {
-    /// The source's object of this order under the same key.
+    /// A copy of the source's object with this order and the same key.
     Own(HybridTime),
-    /// An object of this order. The copy is from before level 5, and names no source or key.
+    /// A copy of an object with this order. The copy is from before cluster level 5, and names no
+    /// source or key.
     Unnamed(HybridTime),
     /// Another bucket or cluster.
     OtherSource,

@@ -1,4 +1,4 @@
-//! Removes a destination. Nothing is sent to it, because it may be gone.
+//! Removes a destination. No request is sent to its server, which may no longer exist.
 
 use std::collections::BTreeMap;
 

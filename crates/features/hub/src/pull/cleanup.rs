@@ -1,6 +1,7 @@
 //! The worker that checks stale tags again, and deletes what interrupted fetches have left.
 //!
-//! A tag is *stale* while it fails to follow the upstream hub.
+//! A tag is *stale* while it fails to follow the upstream hub. A *fetch* downloads one file from
+//! that hub.
 
 use std::{sync::Arc, time::Duration};
 

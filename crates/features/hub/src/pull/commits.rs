@@ -1,4 +1,5 @@
-//! Asks upstream for a revision, and stores its whole list of files.
+//! Asks the upstream hub for the commit of a *revision* (a branch, tag or commit ID), and stores
+//! that commit's whole list of files.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -57,8 +58,8 @@ pub(super) async fn check_allowed(
     Err(HubError::forbidden(format!("the repository {why}; {fix}")))
 }
 
-/// Writes the repository's `.upstream` marker and the commit's list. After a crash, the next
-/// request does the rest.
+/// Writes the repository's `.upstream` marker and the commit's list of files. After a crash between
+/// the two writes, the next request writes the list.
 pub(super) async fn store_commit(
     hub: &HubNode,
     repository: &Repository,

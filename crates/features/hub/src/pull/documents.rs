@@ -21,7 +21,8 @@ pub(super) struct HubRules {
     pub(super) limit_bytes: Option<u64>,
     /// The repositories that `adminctl hub pull` has allowed, in lower case.
     pub(super) allowed: BTreeSet<String>,
-    /// When the fetch for a key last had a wrong hash, in microseconds since 1970.
+    /// By object key, when the file's download from upstream last failed its hash check, in
+    /// microseconds since 1970.
     pub(super) wrong_hashes: BTreeMap<String, u64>,
 }
 
@@ -33,8 +34,8 @@ pub(super) struct UseRecord {
     pub(super) used_at: BTreeMap<String, u64>,
     /// Uses before this time may be missing.
     pub(super) known_since: u64,
-    /// The site's term when `known_since` was last reset. A *term* numbers a period in which one
-    /// site is the primary. This is 0 until all nodes run a release that records uses.
+    /// The site's term when recording last started or restarted. A *term* numbers a period in which
+    /// one site is the primary. The field is 0 until all nodes run a release that records uses.
     pub(super) term: u64,
 }
 

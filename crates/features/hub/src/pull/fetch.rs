@@ -44,7 +44,7 @@ pub(super) async fn serve_file(
 }
 
 /// Serves a small range: from the file's running fetch if those bytes have arrived, and otherwise
-/// from upstream.
+/// from upstream. A range that may resume an unverified download goes to [`serve_file`] instead.
 pub(super) async fn peek(
     hub: &Arc<HubNode>,
     request: FileRequest,

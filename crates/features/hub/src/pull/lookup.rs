@@ -1,4 +1,5 @@
-//! Finds a missing revision for a client, and lets tags follow upstream.
+//! Gets a missing *revision* (a branch, tag or commit ID) from the upstream hub for a client, and
+//! moves stored tags when upstream has moved them.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -25,8 +26,9 @@ use crate::{
 /// A request waits this long for its tag to move, which is enough if only small files have changed.
 const MOVE_WAIT: Duration = Duration::from_secs(2);
 
-/// Stores a missing revision, and returns the repository that has it. `None` if the caller
-/// may not fetch it, or if it belongs to a local repository.
+/// Stores a missing revision, and returns the repository that has it. Returns `None` if the
+/// revision cannot be fetched, for example because the caller lacks the permission or the
+/// repository is local.
 pub(crate) async fn pull_revision(
     hub: &Arc<HubNode>,
     client: &HubClient,

@@ -10,10 +10,11 @@
 //!                                                        `-- parts of the open upload
 //! ```
 //!
-//! Owners keep their state in memory. Two owners at once, as during a partition, only repeat work,
-//! because every write is conditional. A download gets the end of a file only from the finished
-//! object, which exists once its hash has matched. A download from a fetch with a wrong hash
-//! therefore does not complete. Reads of small ranges do not wait for the hash (see `fetch::peek`).
+//! Owners keep their state in memory. During a partition, a file can have two owners. That only
+//! repeats work, because the write that stores the file is conditional. A download gets the end of
+//! a file only from the finished object, which exists once its hash has matched. If upstream sends
+//! wrong bytes, the client's download therefore does not complete. Reads of small ranges do not
+//! wait for the hash (see `fetch::peek`).
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,9 +1,10 @@
 //! Shares the hub's bucket with nodes of release 0.3, and deletes what their fetches have left.
 //!
-//! Such a node keeps a *record* of each fetch in the bucket. A running record that is renewed is a
-//! *claim*: only its holder may store the file. If another node stores it at the same moment, the
-//! holder breaks off its clients' downloads. Until the cluster level is raised, a fetch therefore
-//! takes the claim for its last write, which is short enough to need no renewal.
+//! Such a node keeps a *record* of each fetch in the bucket. A record in the state `running` is a
+//! *claim* until it expires: only the node that holds the claim may store the file. If another node
+//! stores it at the same moment, the holder breaks off its clients' downloads. Until the cluster
+//! level is raised, a fetch therefore takes the claim for its last write, which is short enough to
+//! need no renewal.
 
 use std::time::Duration;
 
@@ -27,11 +28,12 @@ const RECORD_SECONDS: u64 = 600;
 
 const POLL: Duration = Duration::from_millis(200);
 
-/// The longest wait for another node's claim. A holder that is still downloading after it will find
-/// the stored file, and use that.
+/// The longest wait for another node's claim. If that node is still downloading by then, it later
+/// finds the file stored and uses the stored copy.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The same for a file that is held back whole, whose clients get an error after 8 seconds.
+/// Replaces `WAIT_MAX` for a file of at most `TAIL_BYTES`. Clients get no byte of such a file until
+/// it is stored, and get an error after 8 seconds.
 const SHORT_WAIT_MAX: Duration = Duration::from_secs(4);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -64,8 +66,8 @@ pub(super) struct OldFetchClaim {
 }
 
 impl OldFetchClaim {
-    /// Waits for the claim on a file. Returns `None` if none is needed, or none can be had: a
-    /// failure here is no reason to lose a verified download.
+    /// Waits for the claim on a file. Returns `None` if the claim is not needed or cannot be taken.
+    /// The caller then stores the file anyway, so that a verified download is not lost.
     pub(super) async fn take(bucket: &ServedBucket, request: &FileRequest) -> Option<Self> {
         if !bucket.has_older_nodes().await {
             return None;
@@ -93,7 +95,7 @@ impl OldFetchClaim {
     }
 
     /// Tells the nodes that follow the record to read the stored file, which must be in its
-    /// commit's list by now. A claim that is dropped instead expires.
+    /// commit's list of files by now. A claim that is dropped without this call is left to expire.
     pub(super) async fn release(mut self, bucket: &ServedBucket, file_etag: &str) {
         file_etag.clone_into(&mut self.record.etag);
         if let Err(error) = self.write(bucket, "stored").await {

@@ -24,7 +24,8 @@ use crate::{
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl HubNode {
-    /// The work of all storage nodes. Running fetches come first, and otherwise the newest.
+    /// The work of this process and of the connected storage nodes. Running fetches come before
+    /// ended ones, and each group is sorted newest first.
     pub async fn status(self: &Arc<Self>) -> Result<HubStatus, HubError> {
         let rules = self.rules.read().await?;
         let allowed = rules.allowed.clone();
@@ -73,8 +74,8 @@ impl HubNode {
         Ok(found)
     }
 
-    /// Allows `repository`, and starts the pull. `name` is what the user typed, and becomes an
-    /// alias.
+    /// Adds `repository` to those that may be fetched, and starts the pull. `name` is what the user
+    /// typed, and becomes an alias.
     pub async fn begin_pull(
         self: &Arc<Self>,
         name: &Repository,

@@ -1,10 +1,11 @@
-//! The state of one file's fetch, which its download writes and its readers watch.
+//! The state of a *fetch*, the download of one file from the upstream hub. The download updates
+//! this state, and readers watch it. The file is divided into parts, which have these stages:
 //!
 //! ```text
 //! Missing --> Loading --> Loaded --> Stored
 //! ```
 //!
-//! Parts that readers wait for are downloaded first, so a range waits for no earlier one.
+//! Parts that readers wait for are downloaded first, unless upstream does not support ranges.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -46,7 +47,7 @@ pub(super) enum PartBytes {
 #[derive(Default)]
 pub(super) struct FetchProgress {
     pub(super) parts: Vec<FilePart>,
-    /// The indices of the missing parts, and of those that readers wait for.
+    /// The indices of the missing parts. `wanted` has those that readers wait for.
     missing: BTreeSet<usize>,
     wanted: VecDeque<usize>,
     pub(super) upload: Option<OperationId>,

@@ -26,13 +26,14 @@ use crate::{
 /// The path of calls between nodes, relative to [`ROOT`].
 pub(crate) const PEER_PATH: &str = "api/holdfast/peer";
 
-/// In a call, this header has the signature. In a reply, it shows that the node serves such calls.
+/// In a call, this header carries the signature. In a reply, it shows that the node serves such
+/// calls.
 const PEER_HEADER: &str = "x-holdfast-peer";
 
 /// How long a call's signature is valid, which is the same as for S3's signatures.
 const SIGNATURE_SECONDS: u64 = 900;
 
-/// The codes of errors after which the next node is called.
+/// After an error with this code or with `DECLINED`, the next node is called.
 const UNREACHED: &str = "NodeUnreached";
 pub(super) const DECLINED: &str = "NodeDeclined";
 

@@ -3,7 +3,8 @@
 //!
 //! The *owner* of a repository or file is the node that fetches it for the whole cluster. A
 //! commit's *list* is the stored document that names its files. A *hold* is an object that keeps
-//! the files that a writer needs from being deleted.
+//! the files that a writer needs from being deleted. A *pin* is a tag that does not follow
+//! upstream.
 //!
 //! A pull that is lost with its node is started again by the command or by the tag's next check,
 //! and the new pull skips the files that are already stored.
@@ -81,8 +82,9 @@ async fn has_commit(hub: &HubNode, repository: &Repository, revision: &str) -> H
     Ok(is_commit(revision) && hub.bucket.describe(&key).await?.is_some())
 }
 
-/// Starts a pull unless it is running. `moved_to` is the commit to which upstream has moved the
-/// tag. If it is given, the pull fetches only the files that the tag needs, and then moves the tag.
+/// Starts a pull, or returns the known pull with the same ID. `moved_to` is the commit to which
+/// upstream has moved the tag. With `moved_to`, the pull fetches only the files that the tag needs
+/// and then moves the tag, and a known pull is reused only while it runs.
 pub(super) fn start_pull(
     hub: &Arc<HubNode>,
     repository: Repository,

@@ -22,8 +22,9 @@ use super::{
 use crate::response::{HubChunks, HubError, HubResult};
 
 /// The size of an *advance*: bytes that a reader gets straight from upstream while its part of the
-/// fetch is queued. The first advance lets the response begin. Later ones refill the reserve that
-/// keeps the client connected (see `with_reserve` in `stream`).
+/// fetch is queued. The first advance lets the response begin. Later ones refill the buffer from
+/// which the client gets single bytes, so that it does not time out (see `with_reserve` in
+/// `stream`).
 const ADVANCE_BYTES: u64 = 1 << 10;
 pub(super) const FIRST_ADVANCE: Duration = Duration::from_secs(3);
 const NEXT_ADVANCE: Duration = Duration::from_secs(300);
@@ -54,7 +55,7 @@ pub(super) fn read_upstream(
 }
 
 /// Streams the bytes of `left` below `stop`, and waits for the end of the fetch if `left` goes
-/// beyond that. The stream ends early once the file is stored, and fails if the fetch fails.
+/// beyond `stop`. The stream ends early once the file is stored, and fails if the fetch fails.
 pub(super) fn read_fetch(
     hub: &Arc<HubNode>,
     fetch: Arc<FileFetch>,

@@ -52,7 +52,8 @@ struct FetchedVersion {
     etag: String,
     size: u64,
     is_latest: bool,
-    /// The time of the file's last use, since 1970. The fetch counts as the first use.
+    /// The time of the file's last use, in microseconds since 1970. The fetch counts as the first
+    /// use.
     used_micros: u64,
     /// The key prefix of the most recently used commit that has this file.
     used_by: String,
@@ -249,8 +250,8 @@ async fn scan_bucket(hub: &HubNode) -> HubResult<BucketScan> {
 }
 
 /// Takes the versions that may be evicted out of `scan`, and sets the time of their last use. It
-/// reads the file lists of commits in only as many repositories as it takes to find the oldest
-/// `excess` bytes.
+/// skips the remaining repositories once it has found the oldest `excess` bytes, which saves
+/// reading their lists of files.
 async fn rank(
     hub: &HubNode,
     scan: &mut BucketScan,

@@ -61,10 +61,11 @@ const OFFLINE_MICROS: u64 = 120_000_000;
 /// For this long after a wrong hash, a client may come back with a partial file of wrong bytes.
 pub(super) const NO_RESUMING_MICROS: u64 = 86_400_000_000;
 
-/// A download fails at this many rate limits in a row, as it does in `huggingface_hub`.
+/// A download fails once upstream has rate-limited it this many times, as it does in
+/// `huggingface_hub`.
 pub(super) const RATE_LIMITS_MAX: u32 = 6;
 
-/// The code of the error for a call that needs upstream, at a node without it.
+/// The code of the error for a call that needs the upstream hub, if this node has none configured.
 pub(crate) const OFF: &str = "PullThroughOff";
 
 /// Carries out a call as its owner. If the `bool` is true, it does so even if upstream has timed
@@ -90,7 +91,8 @@ pub struct HubConfig {
     pub view_cluster: ViewCluster,
     /// A secret of the whole cluster, which signs the calls between processes.
     pub secret: Vec<u8>,
-    /// The process's memory, of which fetches take an eighth, but between 64 MiB and 8 GiB.
+    /// The process's memory. The budget for fetches is an eighth of it, but at least 64 MiB and at
+    /// most 8 GiB.
     pub memory_bytes: u64,
     /// The length of a day, which tests shorten.
     pub day: Duration,
@@ -124,7 +126,7 @@ pub trait HubPeers: Send + Sync {
 /// The metrics of one node's pull-through.
 #[derive(Default)]
 pub struct PullCounters {
-    /// Files that it is fetching.
+    /// Files that the node is fetching.
     pub running: AtomicU64,
     /// Files that it has verified and stored.
     pub stored: AtomicU64,
@@ -147,7 +149,7 @@ pub struct HubNode {
     pub(super) rules: HubDocument<HubRules>,
     pub(super) use_record: HubDocument<UseRecord>,
 
-    // The state of this process as the one that clients ask.
+    // The state of this process as the receiver of clients' requests.
     pub(super) peer_client: Mutex<Option<HttpClient>>,
     pub(super) lookups: SharedCalls<Option<Repository>>,
     pub(super) rechecks: SharedCalls<()>,
@@ -157,7 +159,8 @@ pub struct HubNode {
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
-    // The state of this process as an owner, which asks upstream for its share of the names.
+    // The state of this process as an owner, which fetches its repositories and files from
+    // upstream.
     pub(super) execute: CallHandler,
     upstream: Option<UpstreamHub>,
     /// The monotonic time until which this node declines new work because upstream has timed out.
@@ -302,8 +305,8 @@ impl HubNode {
         self.offline_until_micros.store(if is_slow { now + OFFLINE_MICROS } else { 0 }, Relaxed);
     }
 
-    /// The time at which a fetch to this key last had a wrong hash; `None` unless that is so recent
-    /// that clients may still have some of the wrong bytes.
+    /// The time at which a fetch to this key last failed its hash check; `None` if there was no
+    /// such failure within the last [`NO_RESUMING_MICROS`].
     pub(crate) async fn rejected_at(&self, key: &str) -> HubResult<Option<u64>> {
         let at = self.rules.read().await?.wrong_hashes.get(key).copied();
         Ok(at.filter(|at| self.bucket.clock.wall_micros().saturating_sub(*at) < NO_RESUMING_MICROS))

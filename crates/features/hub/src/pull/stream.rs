@@ -119,8 +119,8 @@ impl ClientReader {
                 if calls > CALLS_MAX {
                     return Err(HubError::unavailable("the fetch has failed"));
                 }
-                // A task runs this, because it takes shared locks, and this reader is not polled
-                // while its client reads nothing.
+                // `reopen` takes locks that other requests need, so it runs in its own task. This
+                // reader is not polled while its client pauses, and would keep those locks.
                 let (task, reopening) =
                     async move { (self.reopen().await, self) }.boxed().remote_handle();
                 tokio::spawn(task);

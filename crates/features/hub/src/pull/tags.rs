@@ -1,7 +1,8 @@
 //! Which commit a tag stands for, and the *stale* tags, which fail to follow upstream.
 //!
 //! Replication delivers writes in any order, so a tag can arrive before its files. A tag that is a
-//! replica therefore stands for the newest commit in its history whose files are all here.
+//! replica therefore stands for the newest commit in its history whose files are all here. The
+//! *history* is the list of the tag's last commits, which is stored in the tag's metadata.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 

@@ -30,7 +30,8 @@ use crate::{
     response::{HubChunks, HubError, HubResult},
 };
 
-/// Files up to this size never queue for memory, and are not worth a search for a copy.
+/// Files up to this size never queue for memory. For files below it, other commits are not searched
+/// for a copy.
 const SMALL_BYTES: u64 = 1 << 20;
 
 /// The most commits that are searched for a copy, the newest first.
@@ -110,9 +111,9 @@ impl FileTransfer<'_> {
         is_intact.then_some(etag)
     }
 
-    /// Finishes a fetch. An `etag` is recorded in the commit's list of files, which is needed if
-    /// the object lacks `VERIFIED_HEADER` or older nodes must find it. If the commit was removed
-    /// meanwhile, this fails, and deletes the object unless another commit uses it.
+    /// Finishes a fetch. If `etag` is given, it is recorded in the commit's list of files. That is
+    /// needed if the object lacks `VERIFIED_HEADER` or older nodes must find it. If the commit was
+    /// removed meanwhile, this fails, and deletes the object unless another commit uses it.
     async fn publish(&self, etag: Option<&str>) -> HubResult<()> {
         let FileRequest { repository, commit, path, .. } = self.request;
         let repo = self.bucket.repository(repository);

@@ -11,13 +11,13 @@ use holdfast_hub_format::{CommitUses, Repository};
 use super::{calls::OwnerCall, documents::UseRecord, state::HubNode};
 use crate::response::HubResult;
 
-/// How often the sender looks for new uses. If all of them are of commits in its last batch, it
-/// waits until `REPEAT_MICROS` after that batch.
+/// How often the sender looks for new uses. If the last batch already named all their commits, the
+/// next batch is delayed until `REPEAT_MICROS` after the last.
 const SEND_TICK: Duration = Duration::from_millis(50);
 const REPEAT_MICROS: u64 = 2_000_000;
 
-/// The stored times may lag by this much, plus some more for each entry. The share of time that is
-/// spent on writing them is then the same for any number of entries.
+/// The stored times may lag by this much, plus `LAG_MICROS_PER_ENTRY` for each stored entry. The
+/// share of time that is spent on writing them is then the same for any number of entries.
 const LAG_MICROS: u64 = 5_000_000;
 const LAG_MICROS_PER_ENTRY: u64 = 50_000;
 
@@ -97,8 +97,8 @@ pub(super) async fn all_uses(hub: &HubNode) -> HubResult<UseRecord> {
 }
 
 /// Sets `known_since`, the time from which the record is complete. That happens once all nodes
-/// record uses, and again after a switch of sites. Returns false while there may be a node that
-/// records none.
+/// record uses, and again after the primary site has changed. Returns false while the cluster may
+/// have nodes of a release that does not record uses.
 async fn begin_record(hub: &HubNode) -> HubResult<bool> {
     if hub.bucket.has_older_nodes().await {
         return Ok(false);

@@ -102,8 +102,8 @@ async fn send_spare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     }
 }
 
-/// Runs `sending`, unless the destination would misread the key. The change of a key that the
-/// destination cannot store fails only while the source has that key.
+/// Runs `sending`, unless the destination would misread the key. If the destination cannot store
+/// the key, the result is [`SendError::UnstorableKey`] as long as the source has a version to send.
 async fn unless_refused(
     transfer: &ChangeTransfer<'_>,
     sending: BoxFuture<'_, SendResult<Arrival>>,

@@ -31,8 +31,8 @@ const HASHED_INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) type Md5Digest = [u8; 16];
 
-/// The MD5 that was computed when a client sent the object. A replica's ETag is only what its
-/// source claimed.
+/// The MD5 that was computed when a client sent the object. Returns `None` if the ETag is not an
+/// MD5. It also returns `None` for a replica, whose ETag is only what its source claimed.
 pub(super) fn stored_md5(meta: &ObjectMeta) -> Option<Md5Digest> {
     let is_md5 = meta.origin.is_none() && meta.envelope().is_none_or(|it| it.mode() == Mode::S3);
     md5_in(&meta.etag).filter(|_| is_md5)
@@ -42,7 +42,8 @@ pub(super) fn md5_in(etag: &str) -> Option<Md5Digest> {
     hex::decode(etag).ok()?.try_into().ok()
 }
 
-/// Whether a body is sent in parts. Fails if this attempt has no resources for it.
+/// Whether a body is sent in parts. Fails if the body must move to the queue of large bodies, or
+/// exceeds the memory and bandwidth that this attempt has reserved.
 pub(super) fn goes_in_parts(transfer: &ChangeTransfer<'_>, meta: &ObjectMeta) -> SendResult<bool> {
     if transfer.queue == ChangeQueue::Large {
         Ok(true)

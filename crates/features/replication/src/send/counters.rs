@@ -19,7 +19,7 @@ pub struct SendCounters {
     pub sent: u64,
     /// Bytes of the bodies and parts that the destination has accepted.
     pub sent_bytes: u64,
-    /// Attempts that failed.
+    /// Deliveries that failed. Each may include several attempts.
     pub failed: u64,
     /// The cause of the last failure; empty after a success.
     pub error: String,

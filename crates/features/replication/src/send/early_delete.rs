@@ -3,7 +3,7 @@
 //!
 //! A delete waits for earlier writes only because one of them may be its object under a new name.
 //! The object is compared with every unsent write of its size. If `n` writes match, the delete
-//! waits unless `n` other objects with the same bytes stay (`kept_deletes`).
+//! waits unless `n` other objects with the same bytes stay at the destination (see `kept_deletes`).
 
 use holdfast_engine_api::{StoreError, replication::ChangeKind};
 use holdfast_services::destinations::DestinationKind;
@@ -67,10 +67,10 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<bool> {
     Ok(true)
 }
 
-/// Removes the version at a standby if the delivery skipped the delete because the source's bucket
-/// is gone. The standby deletes the whole bucket only after all earlier writes have arrived, and
-/// those writes may need the version's space. This runs after the delivery, because the bucket can
-/// be deleted at any moment until then.
+/// Removes the version at a standby if the source's bucket is gone, in which case the normal
+/// delivery skips the delete. The standby deletes the whole bucket only after all earlier writes
+/// have arrived, and those writes may need the version's space. This runs after the delivery,
+/// because the bucket can be deleted at any moment until then.
 pub(super) async fn finish(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     if transfer.destination.kind == DestinationKind::Site
         && transfer.change.kind == ChangeKind::Removed
@@ -94,7 +94,8 @@ async fn read_etag(
         Err(StoreError::NoSuchBucket { .. }) => None,
         read => read?.1,
     };
-    // The content of a version that is gone or replaced may be in a write after the scan.
+    // If the version was deleted or replaced, its content may have moved to a write that the scan
+    // has not seen.
     let state = state.filter(|it| {
         it.order <= write.order || it.order.micros() + CLOCK_SKEW_MICROS_MAX < scan.began_micros
     });

@@ -94,8 +94,8 @@ impl SendError {
         )
     }
 
-    /// The reason why a write cannot arrive, however often it is retried. A failed read at the
-    /// source counts only if the failure `has_lasted`.
+    /// The reason why a write is stuck: the destination is full, or the write cannot be sent. A
+    /// failed read at the source counts only if the failure `has_lasted`.
     pub(super) fn obstacle(&self, has_lasted: bool) -> Option<SendObstacle> {
         use StoreError::{AccessDenied, NoSuchKmsKey};
         let is_full = matches!(self, Self::Call(error) if error.has_cause(ErrorCause::NoSpace))

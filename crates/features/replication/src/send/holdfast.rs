@@ -1,6 +1,7 @@
 //! Sends a change to another Holdfast cluster: a bucket's destination or a standby site.
 //!
-//! The receiver orders duplicates and late requests itself, so a small change is one request.
+//! The receiver orders duplicates and late requests itself, so a small change usually takes one
+//! request.
 
 use futures::FutureExt as _;
 use holdfast_engine_api::{
@@ -60,8 +61,9 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     }
 }
 
-/// The fast path for a small, new version that a client wrote, which waits for only one read.
-/// Returns `None` on any failure, and the general path then takes over.
+/// The fast path for a small, new version that a client wrote. It does not wait for the version's
+/// state before it reads the body. Returns `None` on any failure, and the general path then takes
+/// over.
 async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
     let change = transfer.change;
     if change.kind != ChangeKind::Written

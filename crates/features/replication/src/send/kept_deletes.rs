@@ -23,8 +23,9 @@ pub(super) type DeleteRank = (u64, u64);
 pub(super) struct KeptDeletes(Mutex<BTreeSet<(SizeAndEtag, DeleteRank)>>);
 
 impl KeptDeletes {
-    /// Whether a delete must wait for this many unsent `copies` of its object. `is_next` tells
-    /// whether a delete is the oldest unsent one of its key, so that no other precedes it.
+    /// Whether a delete must wait. `copies` is the number of unsent writes that may have its
+    /// object's content. `is_next` tells whether a delete is the oldest unsent one of its key, so
+    /// that no other precedes it.
     pub(super) fn keeps(
         &self,
         content: SizeAndEtag,

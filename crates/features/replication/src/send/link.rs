@@ -37,7 +37,7 @@ const SMALL_CHANGES_MAX: u64 = 128;
 /// Parts in flight to one server. Each is streamed through a few MiB of memory.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
 
-/// A body of this size is sent in one request, however slow the link is.
+/// A body up to this size counts as small, however slow the link is.
 const TINY_BYTES: u64 = 64 << 10;
 
 /// Under a bandwidth limit, a body that takes longer than this counts as large.
@@ -46,11 +46,11 @@ const SMALL_SECONDS_MAX: u64 = 2;
 /// A request this slow comes near the age at which the receiver refuses it.
 const SLOW_REQUEST_MICROS: u64 = 30_000_000;
 
-/// For this long after such a request, bodies are sent in parts.
+/// For this long after such a request, bodies above `TINY_BYTES` count as large.
 const SLOW_PERIOD_MICROS: u64 = 600_000_000;
 
-/// A change that waits longer for its key goes back to the feed, and lets the feed send another
-/// one.
+/// A change that waits longer than this for its key's lock goes back to the feed, so that the feed
+/// can send another change.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Limits for all destinations on one server, so that a hung server delays no other.

@@ -1,4 +1,4 @@
-//! Sends a change to MinIO, in the requests of its own replication.
+//! Sends a change to MinIO, with the requests that MinIO's own replication uses.
 //!
 //! MinIO does not order duplicates or late requests. The sender therefore normally sends a HEAD
 //! before it writes. Afterwards it checks whether the version has changed at the source meanwhile.
@@ -22,7 +22,7 @@ use super::{
     upload,
 };
 
-/// A new version up to this size is sent without a HEAD. MinIO refuses a larger duplicate by
+/// The largest new version that may be sent without a HEAD. MinIO refuses a larger duplicate by
 /// closing the connection.
 const UNCHECKED_BYTES_MAX: u64 = 128 << 10;
 
@@ -152,8 +152,8 @@ async fn put_body(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendRe
     // Send no time: MinIO would use it as the upload's start, and abort the upload if that is old.
     let create = described(without_time(transfer.version_call(Method::POST)));
     let started = Box::pin(upload::start(transfer, state, create)).await?;
-    // MinIO decrypts an object with the ETag of a single PUT as one stream. It would accept
-    // encrypted parts, and then never be able to read them.
+    // If an object's ETag has the form of a single PUT's, MinIO decrypts the object as one stream.
+    // MinIO would accept such an object in encrypted parts, but could never read it.
     if meta.etag.len() == 32
         && (meta.encryption.is_some() || is_encrypted(transfer, &started.id).await?)
     {

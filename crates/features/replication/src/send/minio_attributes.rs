@@ -64,7 +64,8 @@ pub(super) fn of_new_version(meta: &ObjectMeta, lock: ObjectLock, now_micros: u6
 }
 
 /// Sends the attributes that differ from those that a HEAD has `found`. An attribute that never
-/// changed at the source may have been changed at MinIO, so only a repair overwrites it.
+/// changed at the source may have been changed at MinIO, so it is overwritten only by a change that
+/// a repair job queued.
 pub(super) async fn update(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
@@ -197,7 +198,8 @@ pub(crate) fn lock_in(found: &HeaderMap) -> ObjectLock {
     }
 }
 
-/// The parts of a lock that protect the version. MinIO refuses past dates, and keeps milliseconds.
+/// The parts of a lock that protect the version. An expired retention is dropped, because MinIO
+/// refuses past dates. Dates are rounded down to milliseconds, which is MinIO's precision.
 fn in_force(lock: ObjectLock, now_micros: u64) -> ObjectLock {
     let rounded = |it: Retention| Retention { until_micros: it.until_micros / 1000 * 1000, ..it };
     ObjectLock {

@@ -18,8 +18,8 @@ use crate::client::object_call;
 /// A change of the configuration takes effect within this time.
 const CACHED_MICROS: u64 = 10_000_000;
 
-/// Whether the replica gets the default retention, because the version has never had a retention.
-/// If a client has removed the retention, the replica gets none either.
+/// Whether the replica gets the default retention. It does if the version has never had a
+/// retention. If a client has removed the retention, the replica gets none either.
 pub(super) const fn gets_default(meta: &ObjectMeta) -> bool {
     meta.lock.retention.is_none() && meta.times.retention == 0
 }

@@ -4,8 +4,8 @@
 //! difference. A write is *gone* if its version was deleted before it was sent.
 //!
 //! A HEAD comes first, so that a retry adds no version or delete marker to a versioned mirror. A
-//! mirror without deletes ignores delete markers: it gets the key's newest object, and never
-//! returns to an older object.
+//! *mirror without deletes* is configured to keep deleted objects. It ignores delete markers: it
+//! gets the key's newest object, and never returns to an older object.
 
 use futures::FutureExt as _;
 use holdfast_engine_api::{
@@ -118,8 +118,7 @@ async fn may_replace(
     };
     let Some(order) = origin.order().filter(is_deleted) else { return Ok(true) };
     // The source no longer has the mirror's object. Leave that object alone if it is later than
-    // this change. If it was deleted, that delete has its own change. Otherwise the source has lost
-    // the object.
+    // this change. Either the source has lost the object, or its delete has a change of its own.
     let deleted = change.expired_order.unwrap_or(change.order);
     if transfer.keeps_deleted() || order > deleted || may_be_lost(transfer, order).await? {
         return Ok(false);
@@ -207,7 +206,7 @@ async fn copy(
     transfer.note_sending(meta)?;
     let attributes = ObjectAttributes::from(meta.clone());
     // A repair sends the body again because it may be corrupt, unless the copy was written after
-    // the repair was queued. Otherwise each retry of the tags would send it too.
+    // the repair was queued. Otherwise each retry of the tags would send the body too.
     let is_suspect = change.kind == ChangeKind::Repair
         && !headers::is_later(&found, change.time_micros + CLOCK_SKEW_MICROS_MAX);
     let needs_body = is_suspect

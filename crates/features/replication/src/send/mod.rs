@@ -187,7 +187,8 @@ impl Replicator {
         }
     }
 
-    /// Delivers a change, and a correction if another change of the key overtook it.
+    /// Delivers a change. If the source changed meanwhile, this also sends a correcting change, or
+    /// returns that change for the feed to send.
     async fn deliver(
         &self,
         destination: &Arc<RemoteDestination>,

@@ -11,10 +11,11 @@ use holdfast_types::limits::PARTS_MAX;
 
 use super::body::{Md5Digest, md5_in, stored_md5};
 
-/// The size of parts for an object that has none of its own.
+/// The size of the parts into which the sender splits a body. Larger parts are used if there would
+/// be more than `PARTS_MAX`.
 const PART_BYTES: u64 = 8 << 20;
 
-/// Up to this size, an object without parts is first tried as one part, which saves hashing it
+/// Up to this size, an object whose MD5 is known may be sent as one part, which saves hashing it
 /// again.
 const ONE_PART_BYTES_MAX: u64 = 128 << 20;
 

@@ -1,4 +1,5 @@
-//! The scan of the feed for unsent deletes, and for the writes that may have their content.
+//! The scan of the feed for unsent deletes, and for the writes that may be the deleted objects
+//! under new keys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,11 +22,12 @@ use super::error::{SendError, SendResult};
 /// The pause after a scan is this many times as long as the scan.
 const PAUSE_FACTOR: u64 = 4;
 
-/// A change that would wait longer for the next scan is left to the backlog.
+/// A change that would wait longer for the next scan fails, and the feed retries it later.
 const WAIT_MICROS_MAX: u64 = 1_000_000;
 
 /// The only purpose of a search (see `DeleteSearch`) is to save a HEAD. A write therefore waits
-/// only this long for one, and after a timeout none is tried for `QUICK_PAUSE_MICROS`.
+/// only this long for a search. After a timeout or an error, no search is tried for
+/// `QUICK_PAUSE_MICROS`.
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 const QUICK_PAUSE_MICROS: u64 = 10_000_000;
 
@@ -43,7 +45,7 @@ pub(super) struct ReusedKeys {
     last: tokio::sync::Mutex<Arc<ReuseScan>>,
     searches_begun: AtomicU64,
     last_search: tokio::sync::Mutex<DeleteSearch>,
-    /// The monotonic time until which no search is tried, because one has timed out.
+    /// The monotonic time until which no search is tried, because one has timed out or failed.
     slow_until_micros: AtomicU64,
 }
 

@@ -10,7 +10,7 @@
 //! for two groups of unsent writes:
 //!
 //! 1. All writes before the delete whose keys are not reused, unless they cannot be sent
-//!    (INV-FEED-7). Those never wait for other writes, and this rule involves no guess.
+//!    (INV-FEED-7). Such writes never wait for other writes. This group is known exactly.
 //! 2. Other writes that seem to have the content of the replaced object (INV-FEED-8). This covers
 //!    renames between reused keys, and objects that were renamed again. Among reused keys, only a
 //!    newer object waits for an older one, so a swap cannot deadlock. The write of the older object
@@ -115,14 +115,15 @@ pub(super) async fn check(
     let next = scan.delete_after(key, change.time_micros);
     if scan.oldest_write_micros.is_some_and(|oldest| oldest <= next.unwrap_or(first)) {
         // If the key was deleted again, the change is marked as *gone*: deleted before it was sent.
-        // As a write, it would hold back the deletion of a bucket, for which the earlier writes may
-        // be waiting.
+        // Without that mark, the change would hold back the deletion of a bucket, and the earlier
+        // writes may be waiting for that deletion.
         let is_deleted = next.is_some() && change.gone_micros == 0;
         return Err(if is_deleted { SendError::Gone } else { SendError::KeyReused });
     }
     let Some(replaced) = replaced else { return Ok(()) };
-    // The new key may be one that only a repair finds, so a mirror waits for the repair. A standby
-    // does not, because the repair's writes there can be waiting for this one.
+    // The renamed object's new key may be missing from the feed until a repair job finds it, so a
+    // write to a mirror waits for that job. A write to a standby does not, because the job's writes
+    // can be waiting for this write.
     if transfer.destination.kind == DestinationKind::Mirror {
         let repaired = feed.repair_horizon(id).await?;
         if repaired == u64::MAX || scan.oldest_write_micros.is_some_and(|it| it <= repaired) {

@@ -17,7 +17,7 @@ const DOCUMENT: &str = "replication-uploads";
 /// Keeps the document small while a destination refuses a large backlog.
 const PER_DESTINATION_MAX: usize = 128;
 
-/// An entry this old is dropped, because its change or its destination no longer exists.
+/// An entry this old is dropped, because its change or its destination probably no longer exists.
 const KEPT_MICROS: u64 = 30 * 86_400 * 1_000_000;
 
 /// An open multipart upload at a destination.

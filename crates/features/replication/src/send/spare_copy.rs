@@ -1,8 +1,9 @@
 //! A temporary copy that keeps an object at the destination while keys swap objects (INV-FEED-8).
 //!
-//! Each write of a swap replaces the only copy of the other's object, so no order is safe. The
-//! newer object is therefore first sent under a temporary key. The delete of that key is queued
-//! before the copy is sent, and like any delete it waits for the earlier writes (INV-FEED-5).
+//! When keys `a` and `b` swap objects, sending `a` overwrites the destination's only copy of the
+//! object that moves to `b`, and vice versa. The newer object is therefore first sent under a
+//! temporary key. The delete of that key is queued before the copy is sent, and like any delete it
+//! waits for the earlier writes (INV-FEED-5).
 
 use bytes::Bytes;
 use holdfast_engine_api::replication::{ChangeKind, LocalVersion, VersionChange};

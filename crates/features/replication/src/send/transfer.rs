@@ -99,8 +99,9 @@ impl ChangeTransfer<'_> {
         self.context.clock.wall_micros()
     }
 
-    /// As [`Self::read_state`], but a write whose version is gone must wait like a delete, because
-    /// its content may have moved to a later write (INV-FEED-5).
+    /// As [`Self::read_state`], but fails with [`SendError::Gone`] when it first finds that a
+    /// write's version was deleted. The write must then wait like a delete, because its content may
+    /// have moved to a later write (INV-FEED-5). A mirror that keeps deleted objects is exempt.
     pub(super) async fn read_for_sending(&self) -> SendResult<SourceState> {
         let state = self.read_state().await?;
         let is_there = matches!(&state, SourceState::Present(now) if !now.is_delete_marker
@@ -133,7 +134,7 @@ impl ChangeTransfer<'_> {
         }
     }
 
-    /// Whether the destination is a mirror without deletes.
+    /// Whether the destination is a mirror to which deletes are not sent.
     pub(super) fn keeps_deleted(&self) -> bool {
         self.destination.kind == DestinationKind::Mirror && !self.destination.deletes
     }

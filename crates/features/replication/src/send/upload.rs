@@ -1,7 +1,7 @@
 //! Multipart uploads to a destination, which any node can resume.
 //!
-//! An upload's ID is saved once the transfer has taken a while, or when it fails. A quick transfer
-//! therefore writes nothing at the source.
+//! For a large body, the upload's ID is saved at the source once the transfer has taken a second,
+//! or when it fails and will be retried. A quick transfer avoids that write.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -156,8 +156,8 @@ async fn begin(
 }
 
 /// Identifies the bytes in an upload's parts. The previous release always keeps a multipart
-/// object's original parts. For an object that this release splits differently, the order is
-/// inverted, so that neither release resumes the other's upload.
+/// object's original parts. For an object that this release splits differently, the bits of the
+/// version's order are inverted, so that neither release resumes the other's upload.
 fn saved_order(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> u64 {
     let order = state.order.0;
     if is_split_again(&state.meta, transfer.destination.kind) { !order } else { order }

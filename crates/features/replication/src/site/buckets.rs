@@ -102,8 +102,8 @@ fn is_outdated(texts: &BucketTexts, state: &SiteState) -> bool {
         && SiteSetting::of(texts).map_or(state.is_paired(), |it| it.revision < state.revision)
 }
 
-/// Whether this cluster is or is becoming a standby, and the bucket is still writable. Such a
-/// bucket becomes local, because it may have objects that the primary never had.
+/// Whether this cluster is or is becoming a standby, and the bucket has no role or is still
+/// writable. Such a bucket becomes local, because it may have objects that the primary never had.
 fn is_stray(texts: &BucketTexts, state: &SiteState) -> bool {
     matches!(state.role, ClusterRole::Standby | ClusterRole::HandingOver)
         && SiteSetting::of(texts).is_none_or(|role| role.accepts_writes())

@@ -20,10 +20,12 @@ use super::{
 /// A switch is refused beyond this lag, because clients cannot write until the backlog is sent.
 const SWITCH_LAG_SECONDS_MAX: u64 = 300;
 
-/// Starts a switch, after checking that it can finish. Returns what only one of the sites has.
+/// Starts a switch, after checking that it can finish. Returns one sentence for each thing that
+/// only one of the sites has.
 ///
 /// # Errors
-/// When the standby is unreachable, behind or incomplete.
+/// When this site's role does not allow a switch, a site has lost data, the store fails, or the
+/// standby is unreachable, behind or incomplete.
 #[dyn_async]
 pub async fn switch(site: &LocalSite) -> Result<Vec<String>, StoreError> {
     let state = site.state().read().await?;
@@ -60,7 +62,7 @@ pub async fn switch(site: &LocalSite) -> Result<Vec<String>, StoreError> {
 /// Ends a switch that has not handed the role over yet.
 ///
 /// # Errors
-/// When it is too late.
+/// When this site is not the primary, or the store fails.
 #[dyn_async]
 pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
     let before = site.state().read().await?;
@@ -85,7 +87,8 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
 /// pair without being promoted, the command lets the health check pass.
 ///
 /// # Errors
-/// When the role does not allow it, or the other site would stay a primary too.
+/// When this site's role does not allow a promotion, the other site would stay a primary too, or
+/// the store fails. A demoted site may also refuse while it cannot learn the other site's role.
 #[dyn_async]
 pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
     let other = Box::pin(rival::exchange_roles(site)).await?;
@@ -154,7 +157,8 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
 /// Starts to make a former primary the standby.
 ///
 /// # Errors
-/// When the other site is unreachable or not the primary.
+/// When this site's role does not allow a rejoin, the other site is unreachable or not the primary,
+/// or the store fails.
 #[dyn_async]
 pub async fn rejoin(site: &LocalSite) -> Result<(), StoreError> {
     let state = site.state().read().await?;
@@ -186,7 +190,8 @@ pub async fn rejoin(site: &LocalSite) -> Result<(), StoreError> {
 }
 
 /// Makes this cluster independent and writable, even if the other site is unreachable. At a cluster
-/// that has left its pair, it ends the warnings about revocations that the other site lacks.
+/// that has left its pair, it ends the warnings about revocations of access that never reached the
+/// other site.
 ///
 /// # Errors
 /// When the store does not respond.

@@ -36,7 +36,8 @@ pub(super) async fn of(
     })
 }
 
-/// The secret of the link key. It is stored again if an old cluster secret encrypted it.
+/// The secret of the link key. If it was encrypted with an old cluster secret, this stores it again
+/// under the current one.
 pub(super) async fn secret(site: &LocalSite, state: &SiteState) -> Result<String, StoreError> {
     let keys = site.services.users.keys().await?;
     let why = "the link key was encrypted with another cluster secret; set \
@@ -77,9 +78,9 @@ pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), Sto
     }
 }
 
-/// Prepares the term that a switch begins. The switch has just compared the sites, so no repair
-/// follows unless this site may have more versions. The destination must therefore exist before the
-/// first write, because no repair would send a write that it has missed.
+/// Prepares the term that a switch begins. The switch has just compared the sites, so they are
+/// compared again only if this site may have versions that the other lacks. The destination must
+/// therefore exist before the first write, or that write would not be sent.
 pub(super) async fn take_over(site: &LocalSite, next: &SiteState) -> Result<(), StoreError> {
     if !next.needs_resync
         && site.services.destinations.find(&next.destination_id()).await?.is_none()

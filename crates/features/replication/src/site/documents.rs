@@ -1,5 +1,5 @@
-//! The cluster documents that both sites have. Their secrets travel under the link key, and are
-//! encrypted again with the standby's cluster secret.
+//! The cluster documents that both sites have. Their secrets are encrypted with the link key for
+//! sending, and then stored under the standby's cluster secret.
 //!
 //! The *link key* is the access key with which the two sites call each other. Here, a *revision* is
 //! the ID of a document's last change.
@@ -63,7 +63,8 @@ pub(super) async fn read(
 }
 
 /// Encrypts a document again under other keys. A document that was never written becomes an empty
-/// one. `edit_users` lets a standby add what it keeps of its own users.
+/// one. `edit_users` is applied to the users' document first, so that a standby can keep some of
+/// its own entries.
 pub(super) fn reencrypt(
     site: &LocalSite,
     name: &str,

@@ -4,9 +4,10 @@
 //! the destination, and sends those that it lacks.
 //!
 //! Each site stores a counter, its *position*, and the highest position that the other site has
-//! reported. A site whose position is below the one that the other has seen went back in time. The
-//! position rises when the other site has seen it, and when a loss is recorded or cleared. It never
-//! rises with time, so a restored site cannot catch up just by running.
+//! reported. If a site's position is lower than a position that it reported earlier, the site has
+//! gone back in time. The position rises when the other site has seen it, and when a loss is
+//! recorded or cleared. It never rises with time, so a restored site cannot catch up just by
+//! running.
 
 use holdfast_types::sabotage::{Bug, planted};
 use serde::{Deserialize, Serialize};
