@@ -104,9 +104,9 @@ impl Codec {
                 .find(|shard| unused & 1 << shard != 0 && rows[*shard][missing] != 0)
                 .expect("any k rows of a Reed-Solomon matrix are independent");
             unused &= !(1 << parity);
-            // Addition in GF(2^8) is XOR, so a parity shard plus the weighted sum of shards that
-            // computes it is zero. The row `zero` has the factors of that expression, so adding a
-            // multiple of it to another row does not change that row's result.
+            // `rows[parity]` computes the parity shard. Addition in GF(2^8) is XOR, so adding the
+            // parity shard itself gives a row whose result is zero. Any multiple of `zero` can
+            // therefore be added to a row without changing that row's result.
             let mut zero = rows[parity];
             zero[parity] = 1;
             for row in rows[..self.n].iter_mut().filter(|row| row[missing] != 0) {

@@ -39,7 +39,7 @@ impl StripeBody {
     }
 }
 
-/// Collects chunks into full stripes and a shorter last one. It copies only tiny chunks.
+/// Collects chunks into full stripes and a shorter last one. It copies only pieces below 4 KiB.
 ///
 /// ```text
 /// loop { push(chunk); while let Some(stripe) = next_stripe() { encode, send } }

@@ -1,8 +1,8 @@
 //! Encodes one stripe of a streamed body directly into the buffers that are sent to the drives.
 //!
-//! The work goes slice by slice across all shards: a slice is copied, its parity is computed and
-//! both are hashed while they are in the CPU cache. Buffers only grow by appending, so no byte of
-//! reused memory can end up in a block.
+//! The encoder copies a short slice of each data shard, computes the parity of those slices, and
+//! hashes the data and the parity while they are in the CPU cache. Buffers only grow by appending,
+//! so no byte of reused memory can end up in a block.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_types::Geometry;
@@ -33,8 +33,8 @@ pub struct StripeEncoder<'a> {
 }
 
 impl<'a> StripeEncoder<'a> {
-    /// Starts encoding stripe number `stripe`. Each of `groups` lists shards whose blocks are
-    /// wanted in one buffer, in that order.
+    /// Starts encoding stripe number `stripe`. Each element of `groups` is a list of shard indexes.
+    /// The blocks of those shards are written to one buffer, in the order of the list.
     ///
     /// # Panics
     /// When `body` is empty or longer than a stripe, a salt is missing, or a shard is listed twice.

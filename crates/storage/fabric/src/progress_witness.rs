@@ -2,9 +2,9 @@
 
 use holdfast_proto::v1;
 
-/// A node's record of how far the cluster's drives have written. A new session is used only after
-/// each side has received the other's stored progress marks (INV-MEMBER-3). The methods must not
-/// block.
+/// A node's record of how far the cluster's drives have written. A new session between two nodes is
+/// used only after each side has received the other's stored progress marks (INV-MEMBER-3). The
+/// methods must not block.
 pub trait ProgressWitness: Send + Sync {
     /// The marks that this node stores.
     fn stored(&self) -> Vec<v1::ProgressMark>;

@@ -3,7 +3,8 @@
 //! An *exchange* is a long-lived stream of *calls*, and a call is a batch of requests to drives. A
 //! *read stream* is a long-lived stream that carries many shard reads. A reader's *credit* is the
 //! number of blocks that it allows the peer to send. A *bulk connection* carries uploads and large
-//! reports. A *first message* is the one that a request's signature covers.
+//! reports. A *session* is a group of connections to one peer, with a common key. A *first message*
+//! is the message that a request's signature covers.
 
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 /// keeps the network busy, because sending 8 MiB takes 0.3 ms at 200 Gbit/s.
 pub(crate) const READ_CONNECTION_BYTES: u64 = 4 << 20;
 
-/// No window shrinks below this size, which is the full window on a node with little memory.
+/// No window shrinks below this size. On a node with little memory, windows start at this size.
 pub(crate) const READ_WINDOW_BYTES_MIN: u64 = 2 * limits::CHUNK_BYTES as u64;
 
 /// The HTTP/2 window of a read stream. It is never used up, because credits limit the memory.
@@ -109,7 +110,7 @@ pub(crate) const BACK_OFF_MAX: Duration = Duration::from_millis(400);
 /// The pause between two probes of a session, which notice a lost peer even without traffic.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The longest time without progress on a bulk stream.
+/// The longest time without progress on an upload or a shard read.
 pub(crate) const STREAM_IDLE: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 
 /// The longest pause between two messages of an upload. It is generous because an S3 client may be
@@ -140,9 +141,9 @@ pub(crate) const CALL_BYTES_MAX: usize = 512 << 20;
 /// Each has a limited number of bytes in flight, so this also limits their memory.
 pub(crate) const STREAMS_MAX: usize = 1024;
 
-/// The most exchanges and read streams that a node serves: those of 4,096 sessions. They have a
-/// limit of their own, because every runtime of every peer has a session, and their streams would
-/// otherwise use up [`STREAMS_MAX`].
+/// The most exchanges and read streams that a node serves, enough for 4,096 sessions. Each tokio
+/// runtime of each peer may open a session. Without this separate limit, the streams of those
+/// sessions would use up [`STREAMS_MAX`].
 pub(crate) const EXCHANGES_MAX: usize = 4096 * (CONTROL_CONNECTIONS + READ_CONNECTIONS);
 
 /// The longest message of an upload or a read. It fits one block of the maximum size, or several

@@ -1,5 +1,5 @@
-//! Settings that must be the same on all nodes. A handshake compares fingerprints of their values,
-//! and the caller reports those that differ.
+//! Settings that must be the same on all nodes. In a handshake, the connecting node compares
+//! fingerprints of their values, and reports the settings that differ.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -51,7 +51,7 @@ impl SharedSettings {
     }
 
     /// The names of the settings whose values differ at the peer. A setting that only one side
-    /// knows belongs to another release, and does not count.
+    /// knows, for example because the releases differ, is ignored.
     pub(crate) fn differing_settings(
         &self,
         key: &CallKey,

@@ -2,8 +2,9 @@
 //! long pass over the objects of a bucket, such as lifecycle expiration.
 //!
 //! This crate decides which node runs a job, and keeps its position, pace and status. The
-//! [`JobWork`] of each kind decides what is done with an object. A job's *pace* is the percentage
-//! of the time in which it works. It *rests* for the remainder.
+//! [`JobWork`] of each kind decides what is done with an object. A job's *owner* is the node that
+//! runs it, and its *position* is the key up to which it is done. Its *pace* is the percentage of
+//! the time in which it works.
 //!
 //! ```text
 //! waiting --a node has a free slot--> running --> done, failed or cancelled

@@ -16,7 +16,7 @@ const RETRY_PAUSES_SECONDS: [u64; 4] = [1, 2, 4, 8];
 /// The names of all buckets.
 ///
 /// # Errors
-/// When the store does not respond.
+/// When the listing fails.
 pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
     let mut names = Vec::new();
     let mut after = String::new();
@@ -30,8 +30,8 @@ pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreE
     }
 }
 
-/// Repeats `attempt` while the store is unavailable, overloaded or timing out, so that a short
-/// outage does not end hours of work.
+/// Retries `attempt` up to four times while the store is unavailable, overloaded or timing out, so
+/// that a short outage does not end hours of work.
 ///
 /// # Errors
 /// The error of the last attempt.
@@ -67,10 +67,11 @@ impl<'a> VersionPages<'a> {
         Self { store, request: Some(ListVersions { list, after_version: None }), reached: None }
     }
 
-    /// Marks the previous page as done, and returns the next; `None` after the last.
+    /// Advances the job's position over the previous page, and returns the next page. After the
+    /// last page, returns `None` and leaves the position unchanged.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the listing fails.
     pub async fn next(&mut self, run: &mut JobRun) -> Result<Option<VersionPage>, StoreError> {
         let Some(request) = &mut self.request else { return Ok(None) };
         if let Some(key) = &self.reached {

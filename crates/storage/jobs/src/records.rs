@@ -1,5 +1,5 @@
 //! The rules for changes of the stored list of jobs. This module does no I/O. A job's *owner* is
-//! the node that runs it, and stores its position in regular *checkpoints*.
+//! the node that runs it. The owner stores the job's progress in regular *checkpoints*.
 
 use std::collections::BTreeMap;
 

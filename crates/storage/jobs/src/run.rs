@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use crate::document::JsonDocument;
 
-/// The most findings (texts of failures and differences) that a job keeps. They are limited because
-/// they are stored each time with its position.
+/// The most findings (descriptions of problems) that a job keeps. They are limited because they are
+/// written each time that the job's position is stored.
 const FINDINGS_MAX: usize = 50;
 const FINDINGS_BYTES_MAX: usize = 8 << 10;
 
@@ -25,7 +25,7 @@ const REST_MICROS_MAX: u64 = 1_000_000;
 /// Why a job ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum JobError {
-    /// This cluster failed or refused.
+    /// This cluster's object store returned an error.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Any other cause, such as another server's error.
@@ -73,7 +73,8 @@ impl JobRun {
         }
     }
 
-    /// Counts a failure or a difference, and keeps its text if it is among the first.
+    /// Counts a problem in `counter`. Keeps its description, `finding`, unless the job's findings
+    /// have reached their limit.
     pub fn report(&mut self, counter: &str, finding: String) {
         self.add(counter, 1);
         let findings = &mut self.job.progress.findings;

@@ -1,7 +1,8 @@
 //! Starts, resumes and cancels jobs, and stores the positions of those that this node runs.
 //!
 //! A job's *owner* is the node that runs it. Its *pace* is the percentage of the time in which it
-//! works.
+//! works. Its *position* is the key up to which it is done, which the owner stores in regular
+//! *checkpoints*.
 
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -35,7 +36,7 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(3);
 /// A node looks for jobs without an owner this often.
 const RESUME_EVERY: Duration = Duration::from_secs(5);
 
-/// The argument of a job that names the node on which its last attempt failed.
+/// The name of a job argument. Its value is the node on which the job's last attempt failed.
 const FAILED_ON: &str = "failed_on";
 
 /// The node that [`FAILED_ON`] names leaves the job to the other nodes for this long, which is
@@ -51,7 +52,7 @@ const UNFINISHED_MAX: usize = 1000;
 
 /// The jobs of the cluster, and this node's part in running them.
 pub struct Jobs {
-    /// The store, without any request's permissions.
+    /// The object store, which is not restricted to any user's permissions.
     pub store: Arc<dyn ObjectStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
@@ -163,7 +164,8 @@ impl Jobs {
     /// The reason why the job ended early.
     ///
     /// # Panics
-    /// If its kind is not registered.
+    /// If the job's kind is not registered, or this node is already running the job. Also if the
+    /// draft continues a job that failed on this node, and is still left to the other nodes.
     #[dyn_async]
     pub async fn run(self: &Arc<Self>, job: JobView) -> Result<(), JobError> {
         let slot = self.take_slot(&job, usize::MAX).expect("the job's kind is registered");
@@ -254,7 +256,8 @@ impl Jobs {
         Ok(())
     }
 
-    /// Stores an owner's copy. Returns `false` if the job was cancelled or taken over.
+    /// Stores this node's state of a job that it runs. Returns `false` if the job was cancelled or
+    /// taken over.
     async fn save(&self, mut job: JobView) -> bool {
         job.updated_micros = self.clock.wall_micros();
         match self.list.change(&|list| records::update(list, &job)).await {

@@ -4,10 +4,10 @@
 
 use holdfast_types::ErrorClass;
 
-/// The reason why volume arguments, a layout document or a change of it are rejected.
+/// Why volume arguments, parity settings, a layout document or a layout change were rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    // ---- the operator changes an argument ----------------------------------------------------
+    // ---- errors of arguments and settings ---------------------------------------------------
     /// No arguments at all.
     #[error("invalid volumes: none given")]
     NoVolumes,
@@ -126,25 +126,25 @@ pub enum PlacementError {
     /// Arguments with and without ranges.
     #[error("invalid volumes: {pattern} has a range and {plain} has none")]
     MixedNotation {
-        /// One with a range.
+        /// An argument with a range.
         pattern: String,
-        /// One without.
+        /// An argument without a range.
         plain: String,
     },
     /// Arguments with and without hosts.
     #[error("invalid volumes: {url} names a host and {path} names none")]
     MixedHosts {
-        /// One with a host.
+        /// An argument with a host.
         url: String,
-        /// One without.
+        /// An argument without a host.
         path: String,
     },
     /// Arguments with http and with https.
     #[error("invalid volumes: {http} does not use TLS, but {https} does")]
     MixedSchemes {
-        /// One with http.
+        /// An argument with http.
         http: String,
-        /// One with https.
+        /// An argument with https.
         https: String,
     },
     /// The same drive twice.
@@ -222,7 +222,7 @@ pub enum PlacementError {
     ParityConflict {
         /// One setting and its value.
         one: String,
-        /// The other one.
+        /// The other setting and its value.
         other: String,
     },
     /// Two nodes whose settings give a new pool different parities.
@@ -232,11 +232,11 @@ pub enum PlacementError {
         pool: usize,
         /// One node and its parity.
         one: String,
-        /// Another one.
+        /// Another node and its parity.
         other: String,
     },
 
-    // ---- the document is damaged or not ours -------------------------------------------------
+    // ---- errors of layout documents and of changes to them ----------------------------------
     /// Not a layout document.
     #[error("invalid layout document: {cause}")]
     DocumentSyntax {
@@ -262,7 +262,7 @@ pub enum PlacementError {
     /// A counting drive cannot be replaced while another drive of its set is being rebuilt.
     #[error("cannot replace the drive: drive {drive} ({path}) of its set is still being rebuilt")]
     MemberRebuilding {
-        /// The drive that does not count yet.
+        /// The drive that is being rebuilt.
         drive: holdfast_types::DriveId,
         /// Its path.
         path: String,

@@ -2,8 +2,9 @@
 //!
 //! The results are part of the on-disk format (INV-PLACE-1). They are computed with integers only,
 //! because floating-point logarithms differ between machines. A *draw* is a pseudo-random 64-bit
-//! number that depends on the key, a purpose and an index. The *placing name* is the object's key,
-//! also for its uploads and parts. Numbers within the hashed bytes are big-endian.
+//! number that depends on the key, a purpose and an index. The *placing name* is the object's key.
+//! Multipart uploads and their parts use the key of their object. Numbers within the hashed bytes
+//! are big-endian.
 //!
 //! ```text
 //! base  = XXH3-128(bucket id 16 | placing name), seed = XXH3-64("holdfast placement" | cluster id)

@@ -8,9 +8,9 @@
 //!   `<-----------+ overtaken among the key's versions, and sealed: retry as a new operation
 //! ```
 //!
-//! A retry that needs the body in another *shape* (number of data shards) is a new operation,
-//! because drives may hold shards of the old shape. An attempt leaves *traces* if some drives may
-//! have accepted its entry.
+//! A *draft* is the content of a write before it is encoded. An attempt leaves *traces* if some
+//! drives may have accepted its entry. After such an attempt, a retry that needs another *shape*
+//! (number of data shards) is a new operation, because drives may hold shards of the old shape.
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,14 +42,16 @@ use super::{
     staged::Staged,
 };
 
-/// The pause before the third attempt and later ones. A write that has failed twice is probably
-/// blocked by another write. That other write has too few holders, and its writer is still waiting
-/// for offline drives. No other writer can succeed meanwhile. Without a pause, this write would use
-/// up all its attempts before the other write retries.
+/// The pause before the third attempt and later ones, unless the write uses [`back_off`] instead. A
+/// write that has failed twice is probably blocked by another write. That other write has too few
+/// holders, and its writer is still waiting for offline drives. No other writer can succeed
+/// meanwhile. Without a pause, this write would use up all its attempts before the other write
+/// retries.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
 /// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, the lock's owner
-/// probably waits for offline drives. A waiting write then skips the lock, and risks being outbid.
+/// probably waits for offline drives. A waiting write then skips the lock, and risks losing to a
+/// higher ballot.
 const LOCK_SLACK: Duration = Duration::from_secs(1);
 
 /// The longest time that a write without traces waits for its key's lock, even if the lock keeps
@@ -107,11 +109,11 @@ pub(super) struct Writing<'a> {
     was_overtaken: bool,
     /// How often the write was retried under a newer membership.
     set_changes: u32,
-    /// An attempt that begins after this time is the last. The time is set after the first wait for
-    /// the key's lock.
+    /// An attempt that begins after this time is the last, with the exception in `may_retry`. The
+    /// time is set after the first wait for the key's lock.
     end: Option<Instant>,
-    /// During a backup, whether the write replaces something, once that is known. The value is
-    /// passed on from one attempt's coordinator to the next.
+    /// Whether the write replaces something, which matters during a backup; `None` while unknown.
+    /// The value is passed on from one attempt's coordinator to the next.
     replaces: Option<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! The loop for 64-bit ARM, with vectors of 16 bytes.
+//! The inner loop of the matrix multiplication for 64-bit ARM, with vectors of 16 bytes.
 #![allow(unsafe_code)]
 
 use std::arch::aarch64::{
@@ -7,7 +7,7 @@ use std::arch::aarch64::{
 
 use super::NibbleTables;
 
-/// With NEON; see [`super::Loop`].
+/// The [`super::Loop`] that uses NEON.
 pub(super) fn by_16_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],

@@ -1,4 +1,4 @@
-//! Loops for x86-64, with vectors of 32 and of 16 bytes.
+//! The inner loops of the matrix multiplication for x86-64, with vectors of 32 and of 16 bytes.
 #![allow(unsafe_code)]
 
 use std::arch::x86_64::{
@@ -14,7 +14,7 @@ use super::NibbleTables;
 /// The bytes in one iteration of the AVX2 loop. Two vectors share each load of a factor's tables.
 const PAIR: usize = 64;
 
-/// With AVX2; see [`super::Loop`].
+/// The [`super::Loop`] that uses AVX2.
 pub(super) fn by_32_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
@@ -25,7 +25,7 @@ pub(super) fn by_32_bytes<const M: usize>(
     unsafe { long(factors, payloads, results) }
 }
 
-/// With SSSE3; see [`super::Loop`].
+/// The [`super::Loop`] that uses SSSE3.
 pub(super) fn by_16_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],

@@ -55,7 +55,7 @@ impl Dialer for TcpDialer {
 /// of the timeout, so that an address that drops packets does not use up the time of the next.
 ///
 /// # Errors
-/// The error of the last address.
+/// The error of the DNS lookup, or of the last address that was tried.
 pub async fn connect_tcp(uri: &Uri) -> io::Result<TcpStream> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });

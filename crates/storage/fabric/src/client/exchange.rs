@@ -1,10 +1,11 @@
-//! The client's side of an exchange: calls to one peer over one stream, with replies in any order.
+//! The client's side of an *exchange*: a stream of *calls* to one peer, with replies in any order.
+//! A call is a batch of requests to drives.
 //!
 //! ```text
-//! call --QueuedCall--> [queue] --body polled--> pending, frame --> peer
-//!                         | stream lost            | stream lost        | reply
-//!                         v                        v                    v
-//!                      NotSent                   Lost              reply or Refused
+//! queued --the stream takes the call--> pending --the peer responds--> a reply, or Refused
+//!    | stream lost                         | stream lost
+//!    v                                     v
+//! NotSent                                 Lost
 //! ```
 //! A call that never left the queue was certainly not sent. Once it has left, its outcome is
 //! unknown until its reply arrives. If the reply has several parts, the call is pending until the

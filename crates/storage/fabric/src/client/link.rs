@@ -3,14 +3,13 @@
 //! lost, with growing pauses while the peer is unreachable.
 //!
 //! ```text
-//!            connected                 lost
-//! Connecting ---------> Up(session) ---------> Connecting
-//!     | failed  ^
-//!     v         | pause over, and connected
-//!     Down(why) +------------------------> Up
+//! Connecting --connected--> Up(session) --lost--> Connecting
+//!     | failed                  ^
+//!     v                         | connected
+//! Down(why) --pause, retry------'
 //! ```
-//! Callers wait while the link is `Connecting`. While it is `Down`, they fail at once with the
-//! reason.
+//! Callers wait while the link is `Connecting`. While the link is `Down`, which includes its
+//! retries, they fail at once with the reason.
 
 use std::sync::Arc;
 

@@ -112,8 +112,8 @@ impl RemoteNode {
         Self::start_with_runtimes(config, &[])
     }
 
-    /// As [`Self::start`]. Calls and streams from each tokio runtime in `others` get their own
-    /// connections.
+    /// As [`Self::start`], but each tokio runtime in `others` gets its own connections for its
+    /// calls, uploads and shard reads.
     #[must_use]
     pub fn start_with_runtimes(config: RemoteConfig, others: &[Handle]) -> Self {
         let (config, heard) = (Arc::new(config), PeerActivity::default());
@@ -124,7 +124,8 @@ impl RemoteNode {
         Self { config, link, runtime_links, heard }
     }
 
-    /// Whether a session is open now. Without traffic, a lost node is noticed at the next probe.
+    /// Whether a session is open now. A lost node is noticed at the latest when a periodic probe
+    /// fails.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.link.is_up()
@@ -226,7 +227,8 @@ impl RemoteNode {
     /// Queries the node's cluster level, or raises it.
     ///
     /// # Errors
-    /// When the node is unreachable, or could not store the level on a drive.
+    /// When the node is unreachable, does not belong to the request's cluster, or could not store
+    /// the level on a drive.
     #[dyn_async]
     pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
         self.startup(|mut client| async move { client.level(request).await }).await
@@ -236,7 +238,8 @@ impl RemoteNode {
     /// are streamed as the node produces them, until the last one or the end of the connection.
     ///
     /// # Errors
-    /// When the node is unreachable, or its release does not know the query.
+    /// When the node is unreachable, is still starting, or runs a release that does not know the
+    /// query.
     #[dyn_async]
     pub async fn report(
         &self,
@@ -428,7 +431,7 @@ fn is_large(batch: &[(DriveId, DriveRequest)]) -> bool {
 /// A generous estimate of a request's encoded size. An entry that several requests share is counted
 /// for each of them.
 fn weight(request: &DriveRequest) -> usize {
-    /// Identifiers, ballots, scopes and tags.
+    /// The allowance for a request's small fields, such as IDs and ballots, and protobuf tags.
     const FIXED_BYTES: usize = 512;
     let entry = |metadata: usize, parts: usize| metadata + parts * 48;
     let source = |source: &ShardSource| match source {

@@ -6,10 +6,11 @@
 //!    '-- [replies of this read] <-- one task per stream <-------'
 //! ```
 //!
-//! Commands that wait together share a frame, so a GET sends one request to each node. The peer
-//! sends a chunk only if the reader has given it *credit* for the chunk's first block. The stream's
-//! task therefore never waits for a reader, and a paused reader delays no other. The *window* of a
-//! read is the limit on its credit: how far the peer may send ahead of the reader.
+//! Commands that are queued at the same time share one message (*frame*), so a GET usually opens
+//! all its reads on a node with one message. The peer sends a *chunk* (one or more blocks) only if
+//! the reader has given it *credit* for the chunk's first block. The stream's task therefore never
+//! waits for a reader, and a paused reader delays no other. The *window* of a read is the limit on
+//! its credit: how far the peer may send ahead of the reader.
 
 use std::{
     collections::HashMap,
@@ -62,7 +63,8 @@ struct ReadConnection {
     channel: Channel,
     stream: tokio::sync::Mutex<Option<Arc<ReadStream>>>,
     /// The connection's *load*: the sum of the windows of its reads. A high load shrinks the
-    /// windows, but each read still counts here with its original window.
+    /// windows, but each read still counts here with its original window. A read of an excerpt (a
+    /// part of a block) counts with the excerpt's length.
     load_bytes: Arc<AtomicU64>,
 }
 

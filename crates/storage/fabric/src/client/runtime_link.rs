@@ -1,9 +1,10 @@
-//! An additional session with a peer, for the calls of one tokio runtime. Its connections and tasks
-//! run on that runtime, and the peer serves it with tasks of its own.
+//! An additional *session* (a group of authenticated connections) with a peer, for the calls of one
+//! tokio runtime. The session's tasks run on that runtime, and the peer serves each session with
+//! separate tasks.
 //!
-//! The [`Link`] alone decides whether the peer is up. An additional session is opened at its
-//! runtime's first call, and ends with the link's session. Calls never wait for it to open: they
-//! use the link's session meanwhile.
+//! The [`Link`] keeps the main session, and alone decides whether the peer is up. An additional
+//! session is opened at its runtime's first call, and ends with the link's session. Calls never
+//! wait for an additional session to open: they use the link's session meanwhile.
 
 use std::sync::Arc;
 

@@ -102,7 +102,8 @@ impl ClientSession {
     /// Connects and shakes hands.
     ///
     /// # Errors
-    /// The peer's refusal, an error of the transport, or a peer whose release is too old.
+    /// When the peer is unreachable or refuses, or its reply fails a check, such as that of its
+    /// secret, release or clock.
     pub async fn open(config: Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Self, Status> {
         let endpoint = endpoint(&config.url, config.read_chunk_bytes as u32)?;
         let dial = || channel(&endpoint, &config.dialer, heard);
@@ -118,7 +119,7 @@ impl ClientSession {
         let (exchanges, ()) = futures::future::try_join(exchanges, compared).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
-        // HTTP/2 frames may be as large as a message, because a chunk that arrives in two frames
+        // HTTP/2 frames may be as large as a message, because a message that arrives in two frames
         // has to be copied.
         let for_reads = endpoint
             .clone()
@@ -144,8 +145,8 @@ impl ClientSession {
     }
 
     /// The exchange for a call. Large calls, and calls with large replies, use the last exchange,
-    /// so that they delay no small ones. Small calls share the first exchange and its frames until
-    /// its queue is long, and then spill over to the next one.
+    /// so that they delay no small ones. Small calls share the first exchange until its queue is
+    /// long, and then spill over to the next one.
     pub fn exchange(&self, is_large: bool) -> &Exchange {
         let (last, small) = self.exchanges.split_last().expect("a session has exchanges");
         if is_large {
@@ -210,8 +211,8 @@ fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
         .tcp_nodelay(true))
 }
 
-/// INV-MEMBER-3: when this returns, each node has closed those of its drives that are stale
-/// according to the other node's progress marks.
+/// INV-MEMBER-3: swaps progress marks with the peer, if this process has drives. On success, each
+/// node has closed those of its drives that the other node's marks show to be stale.
 async fn compare_progress(channel: SignedChannel, config: &RemoteConfig) -> Result<(), Status> {
     if let Some(witness) = &config.progress {
         let report = v1::ProgressReport { own: Vec::new(), stored: witness.stored() };

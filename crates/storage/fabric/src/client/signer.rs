@@ -1,4 +1,5 @@
-//! Signs the requests of a session: its calls and streams.
+//! Signs the gRPC calls and streams to a peer. A *session* begins with a handshake, which yields
+//! the key for these signatures.
 
 use std::{
     sync::{

@@ -38,7 +38,7 @@ struct RemoteUpload {
     targets: Vec<UploadTarget>,
     queue: mpsc::Sender<OutgoingFrame>,
     answer: MessageReader<Body>,
-    /// The error that ended the stream early. Every later call returns it.
+    /// The error that ended the stream early. Later attempts to send blocks return this error.
     ended: Option<DriveError>,
     /// A single permit, which joined blocks hold until they are written to the socket. Without the
     /// permit, HTTP/2 would queue several such messages, whose memory no limit would account for.

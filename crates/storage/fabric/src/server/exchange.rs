@@ -110,7 +110,7 @@ impl ServedExchange {
         let mut calls: FuturesUnordered<BoxFuture<'static, ReplyPart>> = FuturesUnordered::new();
         let mut drain = self.host.draining();
         let draining = async {
-            // The wait cannot fail, because this task keeps the host, and so the sender, alive.
+            // The wait cannot fail, because the host owns the sender, and this task holds the host.
             let _ = drain.wait_for(|draining| *draining).await;
         };
         tokio::pin!(draining);

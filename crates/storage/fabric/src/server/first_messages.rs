@@ -8,9 +8,9 @@
 //!                     refused
 //! ```
 //!
-//! A peer sends its message at once, while an attacker may hold one back. When memory is short, the
-//! message that has waited longest is evicted. A peer is therefore refused only if attackers can
-//! fill all of the memory while its message is in transit.
+//! A peer sends its message at once, while an attacker may hold one back. When a limit is exceeded,
+//! the message that has waited longest is evicted. A peer's message is therefore evicted only if
+//! newer messages use up the limit on bytes or on messages while it is in transit.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,7 +87,7 @@ impl WaitingMessages {
     }
 }
 
-/// Removes a message from the list when it is dropped.
+/// A guard whose drop removes a message from the waiting messages.
 struct MessageSlot<'a>(&'a FirstMessages, u64);
 
 impl Drop for MessageSlot<'_> {
@@ -100,7 +100,7 @@ impl FirstMessages {
     /// Reads the first message of a call or stream, with its header.
     ///
     /// # Errors
-    /// When it is truncated, is too long, takes too long, or is evicted.
+    /// When the stream fails, or the message is malformed, too long, too slow or evicted.
     pub async fn read<B>(
         &self,
         messages: &mut MessageReader<B>,

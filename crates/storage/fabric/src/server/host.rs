@@ -178,7 +178,7 @@ impl Host {
 
     /// Begins a shutdown: exchanges and read streams end once their requests in progress are
     /// complete, and uploads fail. This is needed because a connection closes only after its
-    /// streams.
+    /// streams have ended.
     pub fn drain(&self) {
         self.draining.send_replace(true);
     }
@@ -448,10 +448,10 @@ mod tests {
         }
     }
 
-    /// INV-LEVEL-2: a peer of the previous level's protocol is reported while it is connected. Once
-    /// the level is raised, the peer's next frame ends its exchange, and it cannot open another
-    /// one. The test opens the session directly, because a handshake would refuse that protocol if
-    /// it is below `PROTOCOL_MIN`.
+    /// INV-LEVEL-2: a peer with the previous level's protocol is listed in `older_peers` while it
+    /// is connected. Once the level is raised, the peer's next frame ends its exchange, and it
+    /// cannot open another one. The test opens the session directly, because a handshake would
+    /// refuse that protocol if it is below `PROTOCOL_MIN`.
     #[tokio::test]
     async fn older_peers_are_reported_and_then_refused() {
         let key = CallKey::of_secret(b"the secret of this cluster");

@@ -82,13 +82,13 @@ impl FabricService {
         }
     }
 
-    /// Ends the streams of peers once the calls in progress have their replies ([`Host::drain`]).
+    /// Begins to end the streams of peers, for a shutdown (see [`Host::drain`]).
     pub fn drain(&self) {
         self.host.drain();
     }
 
     /// Checks the headers, the size of the first message and its signature, and then dispatches the
-    /// request. A request that fails one check uses no memory for the next check (INV-FAB-4).
+    /// request. The body is read only after the headers have passed their checks (INV-FAB-4).
     async fn handle<B>(self, request: http::Request<B>) -> Result<http::Response<Body>, Status>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin + 'static,

@@ -12,9 +12,9 @@ use crate::wire::auth::{AuthError, CallKey, check_clock};
 /// the least recently used session is evicted.
 const SESSIONS_MAX: usize = 4096;
 
-/// The most handshakes that are remembered within the allowed clock skew. Further handshakes are
-/// refused until the oldest expire, because evicting the oldest early would let a flood enable
-/// replays.
+/// The most handshake nonces that are stored. A nonce expires once it is older than the allowed
+/// clock skew. While the table is full, new handshakes are refused, because evicting a nonce early
+/// would allow a replay of its handshake.
 const HANDSHAKES_MAX: usize = 65_536;
 
 /// The requests of a session may arrive out of order by this many numbers, and older numbers are
@@ -57,7 +57,8 @@ impl Sessions {
     /// Admits a handshake, unless its nonce was seen before.
     ///
     /// # Errors
-    /// [`AuthError::Skewed`], [`AuthError::Replayed`].
+    /// [`AuthError::Skewed`] if the clocks differ too much. [`AuthError::Replayed`] if the nonce is
+    /// known, or the table of nonces is full.
     pub(crate) fn admit_handshake(
         &mut self,
         now_micros: u64,

@@ -10,16 +10,16 @@
 //! ```
 //!
 //! A MAC covers the method, the time, the session, the request's number and the digest of the first
-//! message. A captured request is therefore refused if it is sent again, later, or to another
-//! method. Another node, or the same node after a restart, refuses the request because it does not
-//! know the request's session.
+//! message. A captured request is therefore refused if it is repeated, delayed too long, or sent to
+//! another method. Another node, or the same node after a restart, refuses the request because it
+//! does not know the request's session.
 //!
 //! Other nodes do reply to a captured handshake, but the reply does not reveal the session's key.
 //! So only a request within a session proves that its sender is a peer.
 //!
-//! The first message authenticates a stream. The messages (*frames*) of an *exchange*, which is a
-//! stream of calls, and the commands on a stream of shard reads have their own MACs. Only TLS
-//! protects the other messages against tampering.
+//! The first message authenticates a stream. On an *exchange* (a stream of calls), each later
+//! message (*frame*) has its own MAC. So do the client's messages on a *read stream* (a stream of
+//! shard reads). Only TLS protects the other messages against tampering.
 
 use hmac::{Hmac, KeyInit, Mac};
 use holdfast_types::limits;
@@ -49,13 +49,13 @@ impl std::fmt::Debug for CallKey {
 /// Why a call was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
-    /// No MAC, or a malformed one.
+    /// A header of the signature is missing or malformed.
     #[error(
         "authentication failed: the call has no valid signature; only nodes of this cluster can \
          call, and HOLDFAST_CLUSTER_SECRET must be the same on all of them"
     )]
     Unsigned,
-    /// The MAC was computed with another key.
+    /// The MAC was computed with another key, or over other content.
     #[error(
         "authentication failed: the call was signed with a different cluster secret; set \
          HOLDFAST_CLUSTER_SECRET to the same value on all nodes"
@@ -146,7 +146,7 @@ pub fn sign(
 /// Reads a request's headers. The result must not be trusted before [`verify`].
 ///
 /// # Errors
-/// [`AuthError::Unsigned`] when a header is missing or malformed.
+/// [`AuthError::Unsigned`] when the time header or the session header is missing or malformed.
 pub fn stamp_of(headers: &HeaderMap) -> Result<Stamp, AuthError> {
     let time_micros = text(headers, TIME)?.parse().map_err(|_| AuthError::Unsigned)?;
     let (session, number) = text(headers, SESSION)?.split_once('-').ok_or(AuthError::Unsigned)?;
@@ -158,7 +158,8 @@ pub fn stamp_of(headers: &HeaderMap) -> Result<Stamp, AuthError> {
 /// Checks the signature of a call.
 ///
 /// # Errors
-/// [`AuthError::WrongSecret`] when it does not match this key, path and message.
+/// [`AuthError::WrongSecret`] when the signature does not match this key, path and message.
+/// [`AuthError::Unsigned`] when a header is missing or malformed.
 pub fn verify(
     key: &CallKey,
     path: &str,

@@ -1,5 +1,5 @@
-//! Converts drive errors to and from messages. A refusal keeps its ballot, and a failure its class
-//! (INV-FAB-1).
+//! Converts drive errors to and from messages. The conversion preserves the details of a refusal,
+//! such as its ballot, and the class of a failure (INV-FAB-1).
 
 use holdfast_drive_api::DriveError;
 use holdfast_proto::{WireError, v1, value};

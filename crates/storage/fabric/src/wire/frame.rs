@@ -41,8 +41,9 @@ pub fn message_frame(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// Encodes a frame up to the payload of its last field, which has the number `field` and is
-/// `blocks` bytes long. `others` has the message's other fields.
+/// Encodes the *head* of a frame: everything before the payload of its last field. That field has
+/// the number `field`, and its payload is `blocks` bytes long. `others` has the message's other
+/// fields.
 #[must_use]
 fn blocks_head(others: &impl Message, field: u32, blocks: usize) -> Bytes {
     let key_and_length = encoding::key_len(field) + encoding::encoded_len_varint(blocks as u64);
@@ -338,8 +339,8 @@ where
                 let kept = piece.split_to(piece.len().min(wanted - message.len()));
                 hold(kept.len())?;
                 message.extend_from_slice(&kept);
-                // The rest of the piece is kept for later. It is the body of this message if only
-                // the header was wanted so far, and otherwise the start of the next message.
+                // Keep the rest of the piece, which belongs to this message's body or to later
+                // messages.
                 self.received.push(piece);
             }
             if wanted > HEADER_BYTES {

@@ -1,4 +1,4 @@
-//! Converts requests, replies and errors to and from messages, without loss (INV-FAB-2).
+//! Converts requests, replies and errors to and from gRPC messages, without loss (INV-FAB-2).
 
 pub mod auth;
 mod error;

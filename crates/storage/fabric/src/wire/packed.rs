@@ -1,15 +1,21 @@
 //! The *packed* form of a batch of requests that only accept, settle or read: a compact encoding
-//! that replaces one protobuf message for each request. A request is encoded and decoded once for
-//! all drives of the node.
+//! that replaces one protobuf message for each request. If consecutive requests differ only in
+//! their drives and shards, their common body is encoded and decoded once.
+//!
+//! Below, a number is a length in bytes, and a *blob* is bytes preceded by their length.
 //!
 //! ```text
-//! request  drive 16 | kind u8 | body, unless it repeats the previous one | shard, for an Accept
-//! body     bucket stamp | set varint | set epoch varint | ahead of clock u8 | key blob
-//!            | version 16 | Accept: entry | Settle: operation 16, holders varint, set size u8
-//!            | Read: extent u8, inline u8, known u8, and if known: operation 16, ballot
-//! batch    of Settles, as a body: the same up to `ahead of clock` | set size u8 | count varint
-//!            | each: register blob, operation 16, holders varint
-//! shard    index u8 | inline u8: 0 no data, 1 the next of `CallRequest.shards`
+//! request       drive 16 | kind u8 | body (omitted if kind is REPEAT) | shard (only for an Accept)
+//! shard         index u8 | inline u8 (0: no data; 1: the next element of `CallRequest.shards`)
+//! scope         bucket stamp | set varint | set epoch varint | `ahead_of_clock` u8
+//!
+//! The body of each kind:
+//! ACCEPT        scope | key blob | version 16 | entry
+//! SETTLE        scope | key blob | version 16 | operation 16 | holders varint | set size u8
+//! READ          scope | key blob | version 16 | `KeyExtent` u8 | inline u8 | known u8
+//!                 | if known is 1: operation 16, ballot
+//! SETTLE_BATCH  scope | set size u8 | count varint
+//!                 | for each item: register blob, operation 16, holders varint
 //! ```
 
 use std::time::Duration;

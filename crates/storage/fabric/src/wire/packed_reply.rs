@@ -1,15 +1,19 @@
-//! The packed form of the results of a call whose requests were in the compact encoding of
-//! `packed`. Registers on which a node's drives agree are encoded and decoded once.
+//! The *packed* form of results: a compact encoding for replies to the requests of the `packed`
+//! module. If consecutive results have the same registers, those are encoded and decoded once.
 //!
 //! ```text
-//! result    kind u8: the shard status of Accepted, Done, or a view | view
-//! view      registers, unless they repeat those of the previous result | more u8 | remembers u8
-//!             | counts u8 | highest ballot | promise | shards
-//! register  version 16 | entries, each: entry, shard status u8, settled u8, holders varint
-//! shard     operation 16 | index u8; its bytes are the next of `CallReply.shards`
+//! result    kind u8, and then, depending on the kind:
+//!             VIEW                     list of register | view
+//!             REPEATED_VIEW            view (the registers are those of the previous result)
+//!             DONE                     nothing
+//!             a shard status           nothing (the result is `Accepted` with this status)
+//! register  version 16 | list of (entry | shard status u8 | settled u8 | holders varint)
+//! view      more u8 | remembers u8 | counts u8 | highest ballot | promised ballot | list of shard
+//! shard     operation 16 | index u8 (the shard's bytes are the next element of `CallReply.shards`)
 //! ```
 //!
-//! Each list begins with its length as a varint.
+//! A number is a length in bytes. Each list begins with its length as a varint. `more`, `remembers`
+//! and `counts` are fields of [`KeyView`].
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveResult, InlineShard};

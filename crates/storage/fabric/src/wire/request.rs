@@ -1,5 +1,5 @@
 //! Converts between drive requests and gRPC messages. The requests of one message refer to keys and
-//! entries by index, so a batch for all drives of a node carries each of them only once.
+//! entries by index, so a batch for all drives of a node carries each key and entry only once.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ use super::{
     values::{operation, read_source, source},
 };
 
-/// The most operations of one [`Pin`]: all parts of a completed object, and its own operation.
+/// The most operations of one [`Pin`]: one for each part of a multipart object, and one for the
+/// object itself.
 const PIN_OPERATIONS_MAX: usize = limits::PARTS_MAX + 1;
 
 /// A call's deadline and requests, as received.
@@ -96,7 +97,7 @@ pub fn open_upload(targets: &[UploadTarget]) -> v1::OpenUpload {
 /// The inverse of [`open_upload`].
 ///
 /// # Errors
-/// [`WireError`] when the message is malformed, or names more drives than a set has.
+/// [`WireError`] when the message is malformed, or names more drives than a set can have.
 pub fn read_open_upload(message: &v1::OpenUpload) -> Result<Vec<UploadTarget>, WireError> {
     const TARGETS_MAX: usize = 16;
     if message.targets.len() > TARGETS_MAX {

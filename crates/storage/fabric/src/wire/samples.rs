@@ -1,4 +1,4 @@
-//! Requests and replies with every variant and optional field, for tests and as fuzzing seeds.
+//! Sample requests and replies, for tests and as fuzzing seeds.
 
 use bytes::Bytes;
 use holdfast_drive_api::{
@@ -91,7 +91,7 @@ fn repair_requests(key: &RegisterKey) -> Vec<DriveRequest> {
     all
 }
 
-/// Requests of every kind.
+/// Requests of every kind except `SettleBatch`.
 pub fn requests() -> Vec<DriveRequest> {
     let key = RegisterKey::part(BucketId(7), b"k", OperationId(3), 9);
     let (scope, version, operation) = (scope(), VersionId::NULL, OperationId(u128::MAX));

@@ -1,15 +1,17 @@
 //! The frames of an *exchange* (a stream of calls to drives), and of the commands on a stream of
-//! shard reads. A *part* is one call, reply or command. Whenever the stream can send, the queued
-//! parts, up to a size limit, are joined into one *frame*, which is one gRPC message. A frame's
-//! *seal* is the sender's time and a MAC, and is unrelated to the sealing of a register.
+//! shard reads. A *part* is one call, reply or command. A *frame* is one gRPC message. Whenever the
+//! stream can send, it joins the queued parts into a frame, up to a size limit. A frame's *seal* is
+//! the sender's time and a MAC, and is unrelated to the sealing of a register.
 //!
 //! ```text
-//! 0 | length u32 | 1: time fixed64 | 2: mac 32 bytes | 3: content = parts
-//!                                    part = 1: number | 2 call, 3 reply, 4 refused or 5 read
+//! frame  compressed u8 = 0 | length u32 | 1: time fixed64 | 2: MAC, 32 bytes | 3: content (parts)
+//! part   1: number | one of 2: call, 3: reply, 4: refusal, 5: read command
+//!
+//! "1:" to "5:" are protobuf field numbers.
 //! ```
 //! A single call is sent at once, in its own frame. Calls that are queued while the connection is
-//! busy share the next frame, and so its MAC, its system call and the wake-ups at both ends. A call
-//! is never delayed to wait for others.
+//! busy share the next frame, which saves MACs, system calls and wake-ups at both ends. A call is
+//! never delayed to wait for others.
 
 use std::{
     pin::Pin,

@@ -1,8 +1,10 @@
-//! Chooses the node for work that needs only one.
+//! Chooses where to run work that needs only one node.
 //!
-//! A node does the work if every node before it (see [`WorkerScope`] for the order) is offline, or
-//! has been failing at that work for five seconds. A failing node keeps trying, and the later ones
-//! stop when it succeeds. Nothing is stored, so this also works without a quorum.
+//! A node does the work if every node before it (see [`WorkerScope`] for the order) is offline or
+//! *failing*. A node is failing if it lacks the worker, has stopped replying, or reports that it
+//! needs a failover, as it does after five seconds of failed rounds. A failing node keeps trying,
+//! and the later nodes stop when it succeeds. Nothing is stored, so this also works without a
+//! quorum.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -12,8 +14,8 @@ use parking_lot::Mutex;
 
 use super::worker::WorkerScope;
 
-/// The next node also starts the work once a node has been failing at it, or has not replied to
-/// requests for its report, for this long.
+/// How long a node's rounds may fail, or requests for its report may go unanswered, before the next
+/// node also starts the work.
 pub(super) const FAILOVER_MICROS: u64 = 5_000_000;
 
 /// A peer's report on its workers is cached for this long. All local workers use the same copy.

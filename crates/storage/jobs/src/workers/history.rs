@@ -15,11 +15,13 @@ const NEW_WARNING_MICROS: u64 = 10_000_000;
 /// store.
 const REMINDER_MICROS: u64 = 600_000_000;
 
-/// A round hangs if nothing that it waits for has happened for this long.
+/// A round is *silent* if its future has not been polled for this long. A silent round counts as
+/// hung, unless it has [`RunningRound::may_wait`].
 const SILENCE_MICROS_MAX: u64 = 60_000_000;
 
-/// If a round takes longer than this, one more node starts the work. The round does not count as
-/// failed, but it may be retrying without success.
+/// If a round on the first-choice node takes longer than this, one more node starts the work. The
+/// round does not count as failed, but it may be retrying without success. Rounds with
+/// [`RunningRound::may_wait`] are exempt.
 const ALONE_MICROS_MAX: u64 = 600_000_000;
 
 /// After a failure, a worker counts as working again once its next round has run for this long.
@@ -60,10 +62,11 @@ pub(super) struct RoundHistory {
     failing_since: Option<u64>,
     /// The time and text of the last warning about that series.
     warned: Option<(u64, String)>,
-    /// The present series of rounds that ended because they had to wait. Only a success ends it,
-    /// so that rounds which wait and fail in turn are still reported.
+    /// The present series of rounds that ended because they had to wait. A failure does not end the
+    /// series, so that rounds which wait and fail in turn are still reported.
     pub(super) wait: Option<WorkerWait>,
-    /// The lack of progress that the work's owner reports, whatever the outcome of its rounds.
+    /// The lack of progress that `WorkerTask::report_stall` has reported. The outcome of a round
+    /// does not change it.
     stall: Option<WorkerWait>,
 }
 
@@ -142,7 +145,7 @@ impl RoundHistory {
         }
     }
 
-    /// Returns whether a warning is due.
+    /// Records a failed round. Returns whether a warning is due.
     pub(super) fn record_failure(&mut self, error: &WorkerError, began: u64, now: u64) -> bool {
         self.running = None;
         let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `worker` | [`Worker`], which each kind of work implements |
 //! | `runner` | [`WorkerRunner`] and [`WorkerTask`]: timers, recovery from panics, and shutdown |
-//! | `election` | which node does the work that needs only one |
+//! | `election` | the choice of a node for work that needs only one node |
 //! | `history` | the results of a worker's rounds, and which of them are logged |
 
 mod election;

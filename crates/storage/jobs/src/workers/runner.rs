@@ -1,4 +1,4 @@
-//! Runs the workers of one process.
+//! Runs the workers of one process. A *round* is one run of a worker's work.
 
 use std::{
     any::Any,
@@ -43,9 +43,9 @@ pub struct WorkerRunner {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// A part of a worker, such as the healing of one erasure set. The task's owner schedules its
-/// rounds. All tasks with one name are listed as one worker, in the worst state of any of them.
-/// Their rounds may wait, as with [`Worker::may_wait`].
+/// A part of a worker, such as the healing of one erasure set. The code that holds the task
+/// schedules its rounds. All tasks with one name are listed as one worker, in the worst state of
+/// any of them. Their rounds may wait, as with [`Worker::may_wait`].
 pub struct WorkerTask {
     runner: Arc<WorkerRunner>,
     key: HistoryKey,
@@ -70,8 +70,8 @@ impl WorkerTask {
         outcome
     }
 
-    /// Reports why the task's work makes no progress, or with `None` that it does. A stall that
-    /// lasts becomes a problem in `adminctl status`.
+    /// Reports why the task's work makes no progress. `None` reports that the work makes progress.
+    /// A stall that lasts becomes a problem in `adminctl status`.
     pub fn report_stall(&self, reason: Option<&str>) {
         let now = self.runner.clock.monotonic_micros();
         self.runner.update(self.key, |history| history.record_stall(reason, now));
@@ -136,7 +136,8 @@ impl WorkerRunner {
         AssertUnwindSafe(item).catch_unwind().await.map_err(|it| self.count_panic(name, &*it))
     }
 
-    /// Stops all workers, even in the middle of a round.
+    /// Stops the workers that this runner started, even in the middle of a round. The rounds of
+    /// [`WorkerTask`]s continue.
     pub fn stop(&self) {
         self.tasks.lock().abort_all();
     }
@@ -161,7 +162,7 @@ impl WorkerRunner {
         self.view(name).is_some_and(|view| view.is_active)
     }
 
-    /// The error of a worker's last round, if that failed.
+    /// The last error of a worker that is failing or hung at present.
     #[must_use]
     pub fn current_error(&self, name: &str) -> Option<String> {
         self.view(name).filter(|view| view.failing_seconds.is_some()).map(|view| view.last_error)
@@ -228,8 +229,8 @@ impl WorkerRunner {
             let running = RunningRound { began, moved: began, rank, may_wait: worker.may_wait() };
             let outcome = self.watch_round((name, 0), running, worker.round()).await;
             self.record((name, 0), &outcome, began);
-            // If the work fails everywhere, all nodes try it. Nodes that come later in the order
-            // therefore pause longer after a failure.
+            // If the work fails everywhere, all nodes try it. Nodes that come later in the failover
+            // order therefore pause longer after a failure.
             pause = worker.pause() * if outcome.is_err() { rank.max(1) } else { 1 };
         }
     }
@@ -250,8 +251,8 @@ impl WorkerRunner {
         .await
     }
 
-    /// Waits until the pause is over and the work is this node's, and returns how many nodes before
-    /// this one fail at the work.
+    /// Waits until the pause is over and this node should do the work. Returns the number of
+    /// failing nodes before this node in the failover order.
     async fn wait_for_round(&self, worker: &mut dyn Worker, mut pause: Duration) -> u32 {
         if matches!(worker.scope(), WorkerScope::EveryNode) {
             let _ = timeout(pause, worker.wait_for_trigger()).await;

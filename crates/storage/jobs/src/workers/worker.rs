@@ -19,12 +19,12 @@ pub trait Worker: Send + 'static {
     /// The pause before the next round. It applies after both successful and failed rounds.
     fn pause(&self) -> Duration;
 
-    /// Does the work once. A round may take any time, but it counts as failing if nothing that it
-    /// waits for happens for a minute.
+    /// Does the work once. A round may take any time, but it counts as failing if its future is not
+    /// woken for a minute.
     async fn round(&mut self) -> Result<(), WorkerError>;
 
-    /// Whether a round may wait for longer on purpose, as for a rate limit. Such a wait is
-    /// reported, but is not a failure.
+    /// Whether a round may wait for more than a minute on purpose, as for a rate limit. Such a wait
+    /// is reported, but is not a failure.
     fn may_wait(&self) -> bool {
         false
     }
@@ -44,12 +44,12 @@ pub trait Worker: Send + 'static {
     }
 }
 
-/// The nodes that run a worker. Choosing one only avoids duplicate work: several run it during a
-/// failover or a partition, so its rounds must be safe to overlap.
+/// The nodes that run a worker. Choosing a single node only avoids duplicate work. Several nodes
+/// run the worker during a failover or a partition, so its rounds must be safe to overlap.
 pub enum WorkerScope {
     /// Every process that starts it.
     EveryNode,
-    /// The first node by name that can do the work.
+    /// The first node that can do the work, with the nodes ordered by host and port.
     OneNode,
     /// This node, if none of the nodes with these URLs can do the work.
     After(Vec<String>),
