@@ -5,8 +5,8 @@
 //! was made with the secret key, for this very request. The variants are:
 //!
 //! - The path is signed with AWS's escapes, or as it was sent.
-//! - Runs of ASCII white space in headers are collapsed, or runs of Unicode white space (Python's
-//!   `split`).
+//! - In header values, only ASCII white space is collapsed, or all Unicode white space is (as by
+//!   Python's `split`).
 //! - The values of a repeated parameter are sorted, or signed in the order sent (Go).
 //! - A header that is not UTF-8 is Latin-1 on the wire and UTF-8 in the signature (Python's
 //!   `http.client`).

@@ -32,7 +32,7 @@ pub struct Request<'a> {
     pub query: &'a str,
     /// Names in lower case with their values, in any order; all of them are signed.
     pub headers: &'a [(&'a str, &'a str)],
-    /// SHA-256 of the body in hexadecimal, or [`UNSIGNED_PAYLOAD`].
+    /// The body's SHA-256 in hexadecimal, or a placeholder such as [`UNSIGNED_PAYLOAD`].
     pub payload_hash: &'a str,
     /// The request's timestamp, such as `20130524T000000Z`.
     pub date: &'a str,

@@ -1,8 +1,8 @@
 //! Signature version 2, which older clients use: HMAC-SHA1 under the secret key itself.
 //!
-//! It covers the method, the bucket and the key, `x-amz-*` headers and [`SUB_RESOURCES`], but not
-//! the host, the body or other parameters. Source: S3 user guide, "Signing and authenticating REST
-//! requests".
+//! The signature covers the method, `Content-MD5`, `Content-Type`, the time, the bucket, the key,
+//! `x-amz-*` headers and [`SUB_RESOURCES`]. It does not cover the host, the body or other
+//! parameters. Source: S3 user guide, "Signing and authenticating REST requests".
 
 use std::borrow::Cow;
 
@@ -114,8 +114,8 @@ pub fn verifies(secret: &str, text: &str, signature: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The URL in AWS's "Query string request authentication alternative" verifies, and fails to if
-    /// any signed part changes.
+    /// The URL in AWS's "Query string request authentication alternative" verifies. The
+    /// verification fails if a signed part changes.
     #[test]
     fn the_published_url() {
         let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";

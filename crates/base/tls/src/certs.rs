@@ -136,8 +136,8 @@ impl Certs {
         config.alpn_protocols = vec![HTTP_1.to_vec(), H2.to_vec()];
         // Use the server's order of cipher suites, because OpenSSL's clients list AES-256 first.
         config.ignore_client_order = true;
-        // Tickets cost the server no memory. This fails only if there is no randomness, and the
-        // server then works without tickets.
+        // Tickets cost the server no memory. `Ticketer::new` fails only if there is no randomness,
+        // and the server then works without tickets.
         if let Ok(ticketer) = rustls::crypto::ring::Ticketer::new() {
             config.ticketer = ticketer;
         }
@@ -165,8 +165,8 @@ impl Certs {
         Ok(())
     }
 
-    /// Each file with certificates in use, and the earliest of their expiry times (seconds since
-    /// the Unix epoch). This includes the file in `CAs/` whose CA issued a served chain.
+    /// For each file, the earliest expiry time of its certificates that are in use, in seconds
+    /// since the Unix epoch. The list includes the file in `CAs/` whose CA issued a served chain.
     #[must_use]
     pub fn expiries(&self) -> Vec<(PathBuf, u64)> {
         self.current().review.expiries.clone().into_iter().collect()
@@ -264,7 +264,7 @@ impl Loaded {
             }
             None => {}
         }
-        // An additional certificate may have expired, because that affects only its own names.
+        // An expired additional certificate is accepted, because it affects only its own names.
         let further: Vec<_> =
             files.further.iter().map(ServedCertificate::of).collect::<Result<_, _>>()?;
         let mut store = RootCertStore::empty();

@@ -15,7 +15,8 @@ use rustls::{
 
 use crate::{TlsError, provider, self_signed::SelfSignedVerifier};
 
-/// The maximum size of a PEM file. An operating system's whole CA bundle has a quarter of that.
+/// The maximum size of a PEM file. An operating system's whole CA bundle is about a quarter of this
+/// size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The paths of the operating system's CA bundle on Debian, Red Hat and Alpine.

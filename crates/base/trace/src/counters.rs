@@ -1,6 +1,6 @@
-//! Counters for benchmarks: the CPU time of sections that only one thread can run at a time, and
-//! the number of some events. Only the testbed turns them on. While they are off, each use costs a
-//! load and a branch.
+//! Counters for benchmarks: the CPU time of code sections that only one thread can run at a time,
+//! and the number of some events. Only the testbed turns them on. While they are off, each use
+//! costs a load and a branch.
 
 use std::{
     future::poll_fn,

@@ -27,7 +27,8 @@ impl Default for Sampling {
 }
 
 impl Sampling {
-    /// Parses the values of the two variables. Without a `sampler`, the result is the default.
+    /// Parses the values of `OTEL_TRACES_SAMPLER` and `OTEL_TRACES_SAMPLER_ARG`. Without a
+    /// `sampler`, the result is the default.
     ///
     /// # Errors
     /// A message that names the invalid variable and its value.

@@ -2,7 +2,8 @@
 //!
 //! Usually the two are the same. A pool that `adminctl pool widen` has created keeps each drive in
 //! the subdirectory `pool@N` of its volume, so that it can share the disk with the pool that it
-//! replaces. That name is not valid for a bucket.
+//! replaces. `pool@N` is not a valid bucket name, so the subdirectory cannot be mistaken for a
+//! bucket.
 
 const PREFIX: &str = "pool@";
 

@@ -13,7 +13,7 @@ use crate::{
 /// checksums and the location of the shard.
 const VERSION_RECORD_BYTES: u64 = 200;
 
-/// The same for each part of a version.
+/// The additional bytes that a drive stores for each part of a version.
 const PART_RECORD_BYTES: u64 = 80;
 
 /// A record needs space three times: in the log, in a sorted run, and in the space that the drive

@@ -14,7 +14,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A generation of formats and messages.
+/// A generation of formats and messages. The comments on the constants name only some of the
+/// features that each level adds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterLevel(pub u8);

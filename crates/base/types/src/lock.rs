@@ -55,7 +55,8 @@ pub struct Retention {
 pub struct ObjectLock {
     /// The retention, which stays recorded after it has ended.
     pub retention: Option<Retention>,
-    /// Whether a legal hold is on. `None` if it was never set, which S3 reports differently.
+    /// Whether a legal hold is on. `None` if it was never set, which S3 distinguishes from a hold
+    /// that is off.
     pub legal_hold: Option<bool>,
 }
 

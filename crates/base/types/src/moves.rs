@@ -22,7 +22,7 @@ pub struct MoveStatus {
     pub versions_moved: u64,
     /// Registers that were found equal in both pools before the new pool took over their keys.
     pub versions_compared: u64,
-    /// Unreadable versions and parts that were given up.
+    /// Unreadable versions and parts that the move has given up as lost.
     pub versions_lost: u64,
     /// Object bytes copied per second, recently.
     pub bytes_per_second: u64,

@@ -1,9 +1,9 @@
-//! The *event note* of an object's entry: what the feed needs to store the entry's event if its
-//! writer dies (INV-FEED-1).
+//! The *event note* of an object's entry: the data from which the entry's event can be added to the
+//! feed if the entry's writer dies (INV-FEED-1).
 //!
-//! A note follows the [lock record](crate::lock), or begins the metadata if there is none, so that
-//! the register protocol can find it without understanding the rest. It is a valid protobuf field,
-//! number 31, which readers of the remaining metadata skip.
+//! A note is at the start of the metadata, after the [lock record](crate::lock) if there is one.
+//! The register protocol can therefore find the note without understanding the rest. A note is a
+//! valid protobuf field, number 31, which readers of the remaining metadata skip.
 //!
 //! ```text
 //! 0xfa 0x01 | length varint | the engine's record

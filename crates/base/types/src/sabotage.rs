@@ -37,7 +37,8 @@ pub enum Bug {
     EventsNotStored,
     /// A write during which a node failed is re-encoded only if its version is the latest.
     ReencodeOnlyLatest,
-    /// The deletion of a version counts as lost only if the drives remember what they accepted.
+    /// A writer does not conclude from a register's head that its deletion of a version was never
+    /// chosen. It relies only on what the drives remember about the attempt.
     DeleteNeedsMemory,
     /// Writers ignore the ballot that a restarted drive treats as promised for every key.
     CeilingIgnored,
@@ -49,11 +50,11 @@ pub enum Bug {
     ReplicaDeleteUnrecorded,
     /// A replica replaces a tombstone that is newer than its sender's read.
     ReplicaTombstoneIgnored,
-    /// A replica delete does not merge the lock that it carries.
+    /// A replica delete does not apply the sender's newer object lock to the version.
     ReplicaDeleteKeepsLock,
     /// A replica delete of `null` also removes a later `null`.
     ReplicaDeleteAnyNull,
-    /// A replica delete that removed a version is not sent back.
+    /// A replica delete that removed a version is not replicated back to its sender.
     ReplicaDeleteNotEchoed,
     /// A delete is sent before earlier writes have arrived.
     DeleteOvertakesWrite,
@@ -61,7 +62,7 @@ pub enum Bug {
     UnsentVersionExpires,
     /// A site does not notice that it was restored to an earlier state.
     RestoreUnnoticed,
-    /// A site does not report to the other one that it has abandoned a set.
+    /// A site that has abandoned a set does not report the loss to the other site.
     LostSetUnreported,
     /// A repair of a replication destination removes the versions that its source has lost.
     RepairRemovesLost,

@@ -1,10 +1,12 @@
-//! Version IDs. An ID is the inverted order of its version, so newer versions sort first.
+//! Version IDs. An ID encodes its version's *order*, the ballot under which the version was first
+//! written. The bits are inverted, so that newer versions sort first.
 //!
 //! ```text
 //! UUID version 8:  !time 48 | 0x8 | !time 12 | 0b10 | !time 4 | !writer 58
 //! ```
 //!
-//! The order is a ballot, whose generation is not part of an ID.
+//! `!time 48` means 48 inverted bits of the ballot's time. The ballot's generation is not part of
+//! an ID.
 
 use std::{fmt, str::FromStr};
 

@@ -2,7 +2,8 @@
 //! `adminctl` prints. The bodies of some admin requests are defined here too.
 //!
 //! The name of a state appears only as the value of a `state` field, so that scripts can search for
-//! it. Fields are added but never renamed, and a reader uses the default for a missing field.
+//! it. Fields are added but never renamed, and a reader uses the default for a field that an older
+//! release does not send.
 
 mod acceptance;
 mod backup;
@@ -160,7 +161,7 @@ pub struct SetView {
     pub epoch: u64,
     /// How many more drives can fail before writes stop; `None` if they have already stopped.
     pub write_failures_left: Option<u32>,
-    /// How many more drives can fail before the weakest version is unreadable; `None` if reads have
+    /// How many more drives can fail before some version is unreadable; `None` if reads have
     /// already stopped.
     pub read_failures_left: Option<u32>,
     /// Like `write_failures_left`, but counts whole nodes, and holds no matter which nodes fail.
@@ -244,7 +245,8 @@ pub struct RebuildView {
     /// Its path on the node.
     pub path: String,
     /// `starting`, `urgent`, `all`, `proof` or `done`. `urgent` restores the versions that are most
-    /// at risk, and `proof` is the final check.
+    /// at risk, `all` restores the rest, and `proof` is the final check. The repair of a drive's
+    /// corrupt key ranges also reports `listing corrupt key ranges`.
     pub phase: String,
     /// Registers compared in this phase.
     pub seen: u64,
@@ -436,7 +438,7 @@ pub struct QuarantineView {
     pub error: String,
 }
 
-/// A version that all drives together cannot restore.
+/// A version that all drives together cannot restore, or a reverted write.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QuarantineRow {

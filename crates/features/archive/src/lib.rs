@@ -13,16 +13,16 @@ use zip::{
     write::SimpleFileOptions,
 };
 
-/// The most files in an archive. MinIO's have seven files for all users, or up to ten for each
-/// bucket.
+/// The most files in an archive. MinIO's export of users has seven files, and its export of bucket
+/// settings has up to ten for each bucket.
 pub const FILES_MAX: usize = 16_384;
 
 /// The limit for the unpacked size of all files, which is enough for the JSON of the largest
 /// possible set of users.
 const BYTES_MAX: usize = 128 << 20;
 
-/// The signature of a file's entry in the central directory, and the offset of its 32-bit size
-/// (APPNOTE.TXT, 4.3.12).
+/// The signature of a file's entry in the central directory, and the offset of the file's 32-bit
+/// unpacked size in that entry (APPNOTE.TXT, 4.3.12).
 const ENTRY: &[u8] = b"PK\x01\x02";
 const SIZE_AT: usize = 24;
 

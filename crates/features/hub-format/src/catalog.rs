@@ -50,18 +50,19 @@ pub struct RevisionSummary {
     pub files: u64,
     /// Their total size.
     pub bytes: u64,
-    /// When it was published or its newest file was written, as in RFC 3339.
+    /// When it was published or its newest file was written, whichever is later, in RFC 3339.
     pub modified: String,
     /// The number of its files that are in the directories of other commits.
     pub shared_files: u64,
-    /// The number of its files that pull-through has not fetched. `files` does not include them.
+    /// The number of its files that have not been fetched from the upstream hub. `files` does not
+    /// include them.
     pub unfetched_files: u64,
-    /// Whether a prune keeps it without a tag.
+    /// Whether `adminctl hub prune` keeps it even if it has no tag.
     pub pinned: bool,
     /// Why clients cannot load all of it.
     pub damage: Option<String>,
     /// Whether the commit could not be checked for damage, because the caller may not read its list
-    /// or the list has just changed.
+    /// of files or the list has just changed.
     pub unchecked: bool,
 }
 

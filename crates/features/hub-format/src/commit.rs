@@ -1,6 +1,7 @@
 //! The list of a commit's files.
 //!
-//! *Pull-through* fetches missing files from another hub, the *upstream*.
+//! *Pull-through* fetches missing files from another hub, the *upstream*. A *prune* removes old
+//! commits that have no tag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +42,8 @@ const ETAG_BYTES_MAX: usize = 80;
 pub struct CommitFile {
     /// The file's size in bytes.
     pub size: u64,
-    /// Git's blob hash of the content or, with `sha256`, of its Git LFS pointer.
+    /// Git's blob hash of the content. If `sha256` is set, this is the blob hash of the file's Git
+    /// LFS pointer instead.
     pub oid: String,
     /// The hash of the content of a Git LFS file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -197,9 +199,9 @@ impl CommitList {
         Ok(list)
     }
 
-    /// The stored form. A list that is `on_demand` or has shared files gets version 2, which needs
-    /// [`SHARING_LEVEL`], because a reader of version 1 would look for its files in the wrong
-    /// place. Other lists get version 1.
+    /// The stored form. A list that is `on_demand` or has shared files gets version 2, because a
+    /// reader of version 1 would look for the files in the wrong place. Version 2 needs
+    /// [`SHARING_LEVEL`]. Other lists get version 1.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let document = VersionedList { version: self.version(), list: self };
@@ -246,13 +248,17 @@ impl CommitList {
 
     /// The paths that this commit must have stored before a tag moves to it from `old`.
     ///
-    /// A path that both commits have is needed if `old` has stored it. New paths are decided by
-    /// their *family*, which is their directory and extension. Weights are often split differently
-    /// in a new commit, so a new path is needed if `old` has stored its whole family, or if this
-    /// commit drops a stored file of that family. A path of a new family is needed if `old` has
-    /// stored all of its files. It is also needed if this commit drops a stored Git LFS file from
-    /// the same directory and adds none to that file's family, because the weights may have been
-    /// converted to another format.
+    /// A *family* consists of the paths with the same directory and extension. A file is *dropped*
+    /// if `old` has stored it and this commit does not have its path. A piece of a split file
+    /// counts as dropped only if `old` has stored all pieces.
+    ///
+    /// - A path that both commits have is needed if `old` has stored it.
+    /// - A new path in an existing family is needed if `old` has stored the whole family, or if a
+    ///   file of the family is dropped. Weights are often split differently in a new commit.
+    /// - A path in a new family is needed if every file of `old` is stored.
+    /// - A path in a new family is also needed if a Git LFS file in the same directory is dropped,
+    ///   and the dropped file's family gets no new path. The weights may have been converted to
+    ///   another format.
     #[must_use]
     pub fn successors_of(&self, old: &Self) -> BTreeSet<String> {
         let mut is_whole = BTreeMap::new();

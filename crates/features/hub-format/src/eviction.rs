@@ -3,7 +3,8 @@
 //! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
 //! the files that a writer needs from being deleted. A *sweep* deletes files under a lock object.
 //!
-//! Lists stay, so that an evicted file is fetched again instead of being reported as absent.
+//! Eviction deletes no lists, so an evicted file is fetched from the upstream hub again instead of
+//! being reported as absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +34,10 @@ pub struct FetchedFiles<'a> {
 
 #[dyn_async]
 impl FetchedFiles<'_> {
-    /// The keys that may be evicted, each with the commits that use it. Files of pinned, imported
-    /// and pushed commits are left out. Fails if a list is unreadable, because that list may name
-    /// any file.
+    /// The keys that may be evicted, each with the commits that use it. Files under a hold are left
+    /// out. So are the files of commits that are pinned, imported or pushed, or that have a tag
+    /// that does not follow the upstream hub. Fails if a list is unreadable, because that list may
+    /// name any file.
     pub async fn evictable(&self) -> Result<BTreeMap<String, Vec<String>>, CallError> {
         let repo = self.repo;
         let repository = repo.repository;

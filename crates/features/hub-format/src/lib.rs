@@ -1,5 +1,5 @@
-//! What nodes, the console and `adminctl` share about the model hub: the keys and documents in its
-//! bucket (docs/internals/format/hub.md), and its tokens. Never reads or writes a file's content.
+//! The model hub's tokens, and the keys and documents in its bucket (docs/internals/format/hub.md).
+//! Nodes, the console and `adminctl` share this crate. It never reads or writes a file's content.
 //!
 //! | module | holds |
 //! |---|---|
@@ -7,11 +7,11 @@
 //! | `commit` | the list of a commit's files |
 //! | `metadata` | the fields of a model's description |
 //! | `reader` | reading and listing the bucket |
-//! | `store` | a repository's lists and aliases |
+//! | `store` | a repository's file lists and alternative names |
 //! | `locating` | which files of a commit are stored now |
-//! | `locks` | the holds of writers and the locks of deletions |
+//! | `locks` | preventing the deletion of files that a writer needs |
 //! | `publishing`, `removal` | adding and deleting commits and tags |
-//! | `eviction` | which fetched files may make room |
+//! | `eviction` | deleting files that can be fetched again from another hub |
 //! | `views` | the documents of the admin API |
 //! | `catalog` | repositories with their revisions, sizes and damage |
 //! | `token` | the values of `HF_TOKEN` |

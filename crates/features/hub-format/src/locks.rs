@@ -32,8 +32,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SWEEP: &str = "sweep";
 
-/// While this hold is stored and has not expired, no sweep deletes the commit's files, and no prune
-/// removes the commit. An explicit removal of the commit cancels the hold.
+/// While this hold is stored and has not expired, no sweep deletes the commit's files, and
+/// `adminctl hub prune` does not remove the commit. An explicit removal of the commit cancels the
+/// hold.
 pub struct CommitHold<'a> {
     pub(crate) repo: RepoStore<'a>,
     pub(crate) commit: String,
@@ -67,8 +68,8 @@ impl<'a> CommitHold<'a> {
 
 #[dyn_async]
 impl CommitHold<'_> {
-    /// Extends the hold by a day. Fails if the hold's object is gone, because a sweep has deleted
-    /// it after it expired, or `adminctl hub remove` has cancelled it.
+    /// Makes the hold last for a day from now. Fails if the hold's object is gone, because a sweep
+    /// has deleted it after it expired, or `adminctl hub remove` has cancelled it.
     pub async fn renew(&self) -> Result<(), CallError> {
         if let Some((etag, json)) = self.repo.read(&self.key).await? {
             self.repo.replace(&self.key, Some(&etag), json).await?;

@@ -98,7 +98,7 @@ impl Repository {
         format!("{}/{}/{}/", self.kind.plural(), self.organization, self.name)
     }
 
-    /// The start of the keys of a commit's or a plain directory's files.
+    /// The key prefix of the files in `directory`. A commit's directory is named by its ID.
     #[must_use]
     pub fn files_prefix(&self, directory: &str) -> String {
         format!("{}{directory}/", self.prefix())
@@ -122,13 +122,14 @@ impl Repository {
         self.files_prefix(".removed") + commit
     }
 
-    /// The key of the alias for this name in any letter case.
+    /// The key of the object that makes this name an alias of another repository. The key does not
+    /// depend on the name's letter case.
     #[must_use]
     pub fn alias_key(&self) -> String {
         self.to_lowercase().prefix() + ".alias"
     }
 
-    /// The key whose presence lets pull-through fetch into the repository.
+    /// The key whose presence allows nodes to fetch the repository's files from another hub.
     #[must_use]
     pub fn upstream_key(&self) -> String {
         self.prefix() + ".upstream"

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The most earlier commits in a tag's history (see [`HISTORY_HEADER`]). A replica whose files lag
-/// by up to this many moves of the tag still finds a complete commit there.
+/// by up to this many moves of the tag still finds a complete commit in the history.
 const EARLIER_COMMITS_MAX: usize = 15;
 
 impl<'a> RepoStore<'a> {
@@ -71,7 +71,7 @@ impl RepoStore<'_> {
         stored
     }
 
-    /// Stores a tag, with a header that makes the write conditional if there is a `condition`.
+    /// Stores a tag. `condition` is a header, such as `If-Match`, that makes the write conditional.
     pub async fn write_tag(
         &self,
         name: &str,
@@ -117,7 +117,7 @@ impl CommitHold<'_> {
         self.confirm().await?;
         let is_first = self.repo.replace(&key, None, list.to_json().into()).await?;
         if let Err(error) = self.confirm().await {
-            // The `remove` that cancelled the hold may have missed this list.
+            // The `adminctl hub remove` that cancelled the hold may have missed this list.
             if is_first && !error.is_transient() {
                 self.repo.delete(&key).await?;
             }
@@ -129,7 +129,7 @@ impl CommitHold<'_> {
         self.repo.read_list(&self.commit).await?.ok_or_else(|| contended(&key))
     }
 
-    /// Points a tag to the published commit. Such a tag does not follow upstream.
+    /// Points a tag to the published commit. The tag is not updated from the upstream hub.
     pub async fn set_tag(&self, tag: &str) -> Result<(), CallError> {
         let target = HubTag { commit: self.commit.clone(), follows_upstream: false };
         self.repo.write_tag(tag, &target, None).await

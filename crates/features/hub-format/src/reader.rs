@@ -32,7 +32,7 @@ pub trait HubReader: Send + Sync {
 pub struct HubTag {
     /// The commit that it points to.
     pub commit: String,
-    /// Whether pull-through has written the tag, and may move it.
+    /// Whether the tag was fetched from the upstream hub, and may move when it moves there.
     pub follows_upstream: bool,
 }
 
@@ -84,7 +84,7 @@ pub struct HubObject {
     pub modified: String,
     /// The value of [`VERIFIED_HEADER`], if the listing has metadata.
     pub(crate) verified: String,
-    /// The same for [`HISTORY_HEADER`].
+    /// The value of [`HISTORY_HEADER`], if the listing has metadata.
     pub(crate) history: String,
 }
 
@@ -114,7 +114,7 @@ impl<'a> HubListing<'a> {
         Self(ListingCursor::new(lister, &prefix))
     }
 
-    /// Also lists the metadata that marks fetched files.
+    /// Also lists the values of [`VERIFIED_HEADER`] and [`HISTORY_HEADER`].
     pub(crate) fn with_metadata(mut self) -> Self {
         self.0.lister.has_metadata = true;
         self

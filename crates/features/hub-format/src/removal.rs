@@ -36,7 +36,7 @@ pub struct RemovalReport {
     pub kept_files: u64,
 }
 
-/// Which commits without a tag a prune removes.
+/// The rules that select the untagged commits that [`prune`] removes.
 #[derive(Default)]
 pub struct PruneRules {
     /// The number of most recently used commits to keep.
@@ -74,7 +74,7 @@ pub async fn remove_revisions(
     lock.run(removing).await
 }
 
-/// Deletes those of the objects that no list names or is about to name.
+/// Deletes each of `keys` that no list names or is about to name, and returns the deleted keys.
 #[dyn_async]
 pub async fn delete_unused(
     repo: RepoStore<'_>,

@@ -66,7 +66,8 @@ pub enum RepoOrigin {
 type ListChange<'a> = dyn Fn(&mut CommitList) + Sync + 'a;
 
 impl RepoIndex {
-    /// The only commit whose ID starts with `digits`.
+    /// The commit whose ID starts with `digits`. `None` unless exactly one commit matches and there
+    /// are at least `SHORT_DIGITS_MIN` digits.
     #[must_use]
     pub fn expand(&self, digits: &str) -> Option<&str> {
         let digits = digits.to_ascii_lowercase();
@@ -146,7 +147,7 @@ impl RepoStore<'_> {
         Ok(())
     }
 
-    /// The current names, from listings.
+    /// Lists the repository's tags and published commits.
     pub async fn list_names(&self) -> Result<RepoIndex, CallError> {
         let tags = self.list(&self.repository.tag_key("")).await?;
         let commits = self.list(&self.repository.commit_key("")).await?;
@@ -169,7 +170,8 @@ impl RepoStore<'_> {
     }
 
     /// Finds out where the repository's revisions come from. A repository with a plain directory
-    /// counts as local, because a fetched tag could hide that directory.
+    /// (one that is not named by a commit ID) counts as local, because a fetched tag could hide
+    /// that directory.
     pub async fn origin(&self) -> Result<RepoOrigin, CallError> {
         let mut listing = HubListing::new(self.store, self.repository.prefix()).shallow();
         let mut first_directory = None;

@@ -118,7 +118,7 @@ pub struct PullView {
 pub struct StaleTagView {
     /// The repository's name, as `adminctl hub list` shows it.
     pub repository: String,
-    /// Its name.
+    /// The tag's name.
     pub tag: String,
     /// The time since the first failure.
     pub seconds: u64,

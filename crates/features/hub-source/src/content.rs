@@ -59,7 +59,7 @@ impl<'a> HashingReader<'a> {
     /// Reads and hashes the next part. The result is empty at the end of the file.
     ///
     /// # Errors
-    /// When the source fails, or the file has another size.
+    /// When the source fails, or the file is shorter than its listed size.
     pub async fn next_part(&mut self) -> Result<Bytes, CallError> {
         let length = self.part_bytes.min(self.left_bytes) as usize;
         let mut part = BytesMut::with_capacity(length);
@@ -84,7 +84,7 @@ impl<'a> HashingReader<'a> {
     /// Reads the rest, and returns the hash of the whole file.
     ///
     /// # Errors
-    /// When the source fails, or the file has another size.
+    /// When the source fails, or the file's size differs from its listed size.
     pub async fn finish(mut self) -> Result<String, CallError> {
         self.part_bytes = HASHED_BYTES;
         while !self.is_at_end() {

@@ -134,9 +134,9 @@ impl UpstreamFile {
         Ok(OpenBody { body: response.body, pending: Bytes::new(), offset, is_whole })
     }
 
-    /// Refuses a response with another range or length, such as a proxy's error page. The file's
-    /// hash would show the error too late, because pull-through passes bytes to clients as they
-    /// arrive.
+    /// Refuses a response with an unexpected range or length, such as a proxy's error page. The
+    /// file's hash would show the error too late, because a node passes the bytes to clients as
+    /// they arrive.
     fn check(&self, response: &HttpResponse, offset: u64) -> Result<(), CallError> {
         let size = self.size;
         let sent = if response.status == StatusCode::PARTIAL_CONTENT {

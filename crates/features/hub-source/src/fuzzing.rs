@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::{requests, revision};
 
-/// Parses the headers and one entry of a listing, and returns whether they have a pause, a next
-/// page and a file.
+/// Parses the headers and one entry of a listing. Returns true if the headers have a retry delay
+/// and a link to the next page, and the entry is a valid file.
 pub fn parse_listing(headers: &HeaderMap, entry: &Value) -> bool {
     let pause = requests::asked_pause(headers);
     let next = revision::next_query(headers);

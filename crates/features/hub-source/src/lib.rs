@@ -1,5 +1,7 @@
-//! Where the files of the model hub come from, for `adminctl hub` and for the nodes' pull-through.
-//! Never writes to the hub's bucket, and trusts nothing that another hub sends.
+//! Downloads and hashes files for the model hub, on behalf of `adminctl hub` and of nodes that
+//! fetch missing files from another hub.
+//!
+//! This crate never writes to the model hub's bucket, and trusts nothing that another hub sends.
 //!
 //! | module | holds |
 //! |---|---|

@@ -35,15 +35,15 @@ pub struct UpstreamHub {
     pub token: Option<String>,
     /// The option or variable that sets `base`, for error messages.
     pub url_setting: &'static str,
-    /// The same for `token`.
+    /// The option or variable that sets `token`, for error messages.
     pub token_setting: &'static str,
     /// A request fails if no byte arrives for this long.
     pub idle_max: Duration,
     /// The most retries of a request. The pauses between them start at one second and double,
     /// unless the hub asks for a different pause.
     pub retries_max: u32,
-    /// Whether to accept pauses of more than `SHORT_PAUSE_SECONDS` between retries, as for a rate
-    /// limit, and to retry a file's first request if it cannot connect.
+    /// If true, a pause between retries may exceed `SHORT_PAUSE_SECONDS`, for example to wait for a
+    /// rate limit. A file's first request is then also retried if it cannot connect.
     pub is_patient: bool,
     /// Reports each retry.
     pub note: fn(&str),
@@ -87,7 +87,7 @@ impl UpstreamHub {
         url
     }
 
-    /// A successful response and its URL, after redirects and retries. The first request to a hub
+    /// A successful response and its URL, after redirects and retries. With `is_first`, the request
     /// is not retried if it cannot connect, so that a wrong URL is reported at once.
     #[dyn_async]
     pub(crate) async fn get(

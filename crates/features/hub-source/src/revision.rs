@@ -13,8 +13,8 @@ use crate::requests::{UpstreamError, UpstreamHub};
 
 const JSON_BYTES_MAX: usize = 64 << 20;
 
-/// Ends a listing that never sends its last page. The limit on files does not end one whose pages
-/// are empty or repeat their files.
+/// Ends a listing that never sends its last page. The limit on files is not enough, because pages
+/// can be empty or repeat their files.
 const PAGES_MAX: usize = 10_000;
 
 /// The largest file. It limits each part of the upload, which is held in memory, to about 100 MiB.
@@ -24,14 +24,15 @@ const FILE_BYTES_MAX: u64 = 1 << 40;
 pub struct UpstreamRevision {
     /// Its commit.
     pub source: UpstreamCommit,
-    /// The hub's own name for the repository, which differs after a rename or in letter case.
+    /// The hub's own name for the repository, which can differ from the requested name in letter
+    /// case or because of a rename.
     pub id: Repository,
     /// Whether the repository is gated or private.
     pub is_restricted: bool,
     /// The number of files in the hub's description of the revision, which is separate from the
     /// listing of files; 0 if the description names none.
     pub file_count: usize,
-    /// What loaders read about a model.
+    /// The fields of the model's description that clients need.
     pub metadata: ModelMetadata,
 }
 

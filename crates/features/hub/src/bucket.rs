@@ -1,5 +1,5 @@
-//! The hub's own S3 requests to this node's gateway. No client is shown what they return unless
-//! its own permissions allow that.
+//! The hub's own S3 requests to this node's gateway. A client sees the results only if the client's
+//! own permissions allow that.
 //!
 //! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
 //! files from another hub, the *upstream*.
@@ -44,7 +44,8 @@ impl ServedBucket {
     /// Retries transient failures. A status other than 2xx is an error.
     ///
     /// A policy can require that a new object's request names its encryption, even if the bucket
-    /// has a default. A denied write is therefore repeated with each mode, the default first.
+    /// has a default. A denied write is therefore repeated with each encryption mode, starting with
+    /// the bucket's default.
     #[dyn_async]
     pub(crate) async fn send(
         &self,

@@ -151,7 +151,8 @@ async fn read_object(
     Ok(response)
 }
 
-/// A HEAD is served from the list, and a GET fetches the file. `None` if it is stored by now.
+/// A HEAD is served from the list, and a GET fetches the file. `None` if a GET finds that the file
+/// has been stored in the meantime.
 async fn read_unstored(
     access: &RepoAccess<'_>,
     snapshot: &RepoSnapshot,

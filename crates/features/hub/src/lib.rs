@@ -1,9 +1,9 @@
 //! The model hub: the reading half of Hugging Face's HTTP API, served from one bucket.
 //!
-//! The gateway, not this crate, evaluates a client's permissions. Each request becomes S3 requests
-//! of the token's access key, which pass through the gateway with the client's address. The only
-//! writer is *pull-through*, which fetches missing files from another hub and stores them under
-//! this hub's own identity.
+//! The gateway, not this crate, evaluates a client's permissions. Each hub request becomes S3
+//! requests that are signed with the access key in the client's token. They pass through the
+//! gateway with the client's address. The only writer is *pull-through*, which fetches missing
+//! files from another hub and stores them under this hub's own identity.
 //!
 //! Clients cache by commit for ever, so one commit must never show two contents. Every read of a
 //! file is therefore conditional on the ETag of an object that was verified to have that content.
@@ -14,7 +14,7 @@
 //! | `route` | parsing of paths |
 //! | `client` | tokens, and requests to the gateway |
 //! | `bucket` | the hub's own requests to the gateway |
-//! | `names` | other letter case, aliases, and whether a repository is local |
+//! | `names` | finding a repository by its name in any letter case, or by an alias |
 //! | `revisions` | from a revision's name to its files, with a cache |
 //! | `download`, `range` | HEAD and GET of a file |
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |

@@ -1,6 +1,6 @@
 //! The plan and the results of `adminctl drive accept`. When drives have lost writes, that command
-//! puts them back into service without a rebuild (INV-ACCEPT-1). Other commands that give something
-//! up list their losses in the same form.
+//! puts them back into service without a rebuild (INV-ACCEPT-1). Other commands that can lose data
+//! list their losses in the same form.
 
 use std::collections::BTreeMap;
 
@@ -90,13 +90,14 @@ pub enum LossKind {
     MaybeDeleted,
     /// A bucket has lost its name and settings, and was given a new name.
     Renamed,
-    /// Some drives still had a bucket that a client has deleted. It stays deleted.
+    /// Some drives still had a bucket that a client has deleted. The bucket stays deleted.
     Deleted,
     /// It depends on closed drives, and those drives probably lack its newest state.
     MaybeLost,
-    /// Its encryption key is given up.
+    /// It cannot be decrypted, because the command gives up its encryption key.
     Unreadable,
-    /// A change of it, or an event about it, never reaches the other server.
+    /// A change of it, or an event about it, never reaches the replication destination or
+    /// notification target.
     NotSent,
 }
 
@@ -138,7 +139,7 @@ impl LossView {
     }
 }
 
-/// A page of what a command would give up.
+/// A page of the losses that a command would cause.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LossPage {

@@ -11,7 +11,8 @@ pub struct BackupView {
     /// If the backup has paused client writes, the seconds until they resume without a command;
     /// otherwise `None`.
     pub hold_seconds_left: Option<u64>,
-    /// Why `adminctl backup finish` will not accept the copies; empty if there is no reason so far.
+    /// Why `adminctl backup finish` will not accept the copies of the drives; empty if there is no
+    /// reason so far.
     pub refusal: String,
 }
 

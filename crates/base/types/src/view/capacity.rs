@@ -1,4 +1,5 @@
-//! Sums over drives. adminctl, MinIO's admin API and the metrics all use these, so they agree.
+//! Sums over drives. adminctl, MinIO's admin API and the metrics all use these sums, and therefore
+//! report the same numbers.
 
 use std::collections::BTreeMap;
 

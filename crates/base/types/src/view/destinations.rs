@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One destination, as the whole cluster sees it. A node's own report has only the counters.
+/// One destination, as the whole cluster sees it. A node's own report has only the ID, the counters
+/// and the errors.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DestinationView {
@@ -28,9 +29,9 @@ pub struct DestinationView {
     pub is_used: bool,
     /// Changes that it does not have yet.
     pub waiting: u64,
-    /// Whether there are more of them than were counted.
+    /// Whether more changes wait than were counted.
     pub has_more_waiting: bool,
-    /// The age of the oldest of them.
+    /// The age of the oldest waiting change.
     pub oldest_seconds: u64,
     /// Every write that was acknowledged before this time has arrived.
     pub recovery_point_micros: Option<u64>,

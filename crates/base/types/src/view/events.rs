@@ -24,8 +24,8 @@ pub struct EventTargetView {
     pub skipped: u64,
     /// Stored events that it has not accepted yet.
     pub waiting: u64,
-    /// Whether there are more of them than were counted.
+    /// Whether more events wait than were counted.
     pub has_more_waiting: bool,
-    /// The age of the oldest of them.
+    /// The age of the oldest waiting event.
     pub oldest_seconds: u64,
 }

@@ -35,7 +35,7 @@ pub struct InactiveKeyView {
     pub versions: usize,
 }
 
-/// The uses of a key in one page of a bucket.
+/// The uses of a key in one page of a bucket's listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyUsageView {

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{AcceptNodeCommand, ProcessCommand, RequestFilter, SpeedTestLimits};
 
-/// A query about the node that receives it. The reply is one JSON document, or a stream of them.
-/// Each variant describes its reply.
+/// A query about the node that receives it. The reply is usually one JSON document, or a stream of
+/// them. Each variant describes the reply, and "it" means the queried node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeQuery {

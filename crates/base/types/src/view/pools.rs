@@ -11,7 +11,8 @@ use crate::moves::MoveStatus;
 pub struct PoolsView {
     /// The pools in layout order, including retired ones.
     pub pools: Vec<PoolStatus>,
-    /// `add`, `widen`, `decommission`, `rebalance`, `cancel` or `abandon`; empty before the first.
+    /// `add`, `widen`, `decommission`, `rebalance`, `cancel` or `abandon`; empty if there has been
+    /// no command.
     pub command: String,
     /// Whether that command has not finished.
     pub in_progress: bool,

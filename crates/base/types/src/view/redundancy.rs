@@ -41,9 +41,8 @@ pub struct RedundancyView {
     pub unhealed_drives: Vec<String>,
     /// Those of them that cannot be healed until they have free space.
     pub full_drives: Vec<String>,
-    /// Whether so many versions wait for healing that only some were examined. The versions are
-    /// then assumed to lack shards on the same drives as the examined ones, and to have no extra
-    /// parity.
+    /// Whether so many versions wait for healing that only some were examined. The others are then
+    /// assumed to lack shards on the same drives as the examined ones, and to have no extra parity.
     pub is_estimate: bool,
     /// Why the stored result cannot be read now. The other fields are then the last known ones.
     pub error: String,
@@ -65,14 +64,14 @@ pub struct ComparisonView {
     pub shards_sampled: u64,
     /// Those of them that were corrupt.
     pub shards_corrupt: u64,
-    /// The drives' scrubs have verified every byte at this time or later; 0 if they have not
-    /// verified every byte yet.
+    /// The time since which the drives' scrubs have verified every byte; 0 if some bytes have never
+    /// been verified.
     pub scrubbed_since: u64,
     /// The fewest spare shards of any entry after healing, at most the set's parity. *Spare* shards
     /// are those beyond the number that a read needs. The value is negative if an entry cannot be
     /// read. Shards on drives that the comparison left out do not count.
     pub spare_shards: i32,
-    /// The same before healing.
+    /// Like `spare_shards`, but before healing.
     pub spare_shards_found: i32,
     /// Entries whose missing shards were restored.
     pub healed: u64,

@@ -24,7 +24,7 @@ pub enum ClusterRole {
     Demoted,
     /// It is a former primary that saves its unsent changes before it becomes the standby.
     Rejoining,
-    /// It is no longer paired, but its buckets may still have a role.
+    /// It is no longer paired, but its buckets' settings may still record its former role.
     Leaving,
 }
 

@@ -16,7 +16,7 @@ pub struct SizesView {
     pub processors: u64,
     /// Files and connections that it may have open.
     pub open_files_max: u64,
-    /// The divisor for the sizes of its drives; 1 except in tests.
+    /// The factor by which its drives' size settings are scaled down; 1 except in tests.
     pub scale: u64,
     /// The limit on concurrent S3 requests. Further requests wait in a queue.
     pub requests: u64,

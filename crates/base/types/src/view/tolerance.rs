@@ -45,7 +45,8 @@ fn describe_failures(drives: u8, nodes: u8) -> String {
 }
 
 impl SetView {
-    /// The set's quorums. A malformed view gives those of the nearest valid size.
+    /// The set's quorums. An invalid number of drives is replaced by the nearest valid number, and
+    /// an invalid parity by the default.
     #[must_use]
     pub fn quorum(&self) -> Quorum {
         let drives = self.drives.clamp(1, DRIVES_MAX.into()) as u8;

@@ -10,7 +10,7 @@ pub struct NodeWorkerView {
     pub name: String,
     /// False while this node leaves the work to another one.
     pub is_active: bool,
-    /// Whether the next node should do the work too, because it keeps failing here.
+    /// Whether the next node should do the work too, because the worker keeps failing on this node.
     pub needs_failover: bool,
     /// For how long its rounds have been failing, if the last one failed.
     pub failing_seconds: Option<u64>,

@@ -1,5 +1,5 @@
-//! The calls to owners and to the keeper. If a node's release does not know a call, the next node
-//! gets it.
+//! The calls to owners and to the keeper. If a node runs a release that does not support a call,
+//! the call is sent to the next node.
 //!
 //! The *owner* of a repository or file is the node that fetches it for the whole cluster. The
 //! *keeper* is the node that grants space and records when commits are used. A *fetch* downloads
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum OwnerCall {
-    /// Upstream's own name for a repository.
+    /// Asks for the name that the upstream hub uses for a repository.
     Name { repository: Repository, revision: String },
     /// Stores or updates a revision. The reply is the repository that now has it, or a different
     /// repository that the caller must request instead. It is `None` if the revision may not be
@@ -37,7 +37,7 @@ pub(super) enum OwnerCall {
     Release(String),
     /// Records when commits were last used. The map has the form of `UseRecord::used_at`.
     Used(BTreeMap<String, u64>),
-    /// The uses of a repository's commits.
+    /// Asks when a repository's commits were last used.
     Uses(Repository),
     /// Asks for the fetches, pulls and stale tags of the called node alone.
     Status,
