@@ -18,7 +18,7 @@ use crate::{
 /// The time limit for a page, which may have to wait for hung drives.
 const PAGE_TIME: Duration = Duration::from_secs(120);
 
-/// The options of every command that gives something up.
+/// The options of the commands that list what they would give up.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct LossOptions {
     /// List what would be given up, and change nothing.

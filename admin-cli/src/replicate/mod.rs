@@ -63,7 +63,7 @@ pub(crate) enum ReplicateCommand {
         /// The destination's ID, ARN or URL. Defaults to all of the bucket's destinations.
         destination: Option<String>,
     },
-    /// Stop versions that keep failing from holding back later deletes.
+    /// Let later deletes pass the versions that keep failing.
     ///
     /// The recovery point also stops waiting for those that are unreadable. If an unblocked version
     /// came from a rename, the destination loses the object's old name too.

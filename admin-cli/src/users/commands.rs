@@ -134,7 +134,8 @@ pub(crate) enum PolicyCommand {
         name: String,
     },
     /// Create a policy, or replace it everywhere it is attached. An unchanged document keeps its
-    /// rules. Without --minio, any other follows AWS's, even if it replaces a policy from MinIO.
+    /// rules. A changed one follows AWS's rules unless you give --minio, even if it replaces a
+    /// policy from MinIO.
     Set {
         /// Policy name.
         name: String,
