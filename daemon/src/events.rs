@@ -53,8 +53,8 @@ impl EventMonitor {
         self.services.notifier.targets.all().iter().map(|target| target.view()).collect()
     }
 
-    /// The backlog of each target, including empty ones. Returns nothing unless this node is the
-    /// one that counts the cluster's backlog.
+    /// The backlog of each target, even if no events wait for it. Returns nothing unless this node
+    /// is the one that counts the cluster's backlog.
     pub(crate) fn backlogs(&self) -> Vec<EventTargetView> {
         let Some(counted) = self.backlog.lock().clone() else { return Vec::new() };
         let mut idle = self.targets();

@@ -16,7 +16,7 @@ use crate::config::{Config, kms::NamedKey};
 /// outage of the KMS goes unnoticed. `key_settings` clamps the resulting interval.
 const REFRESHES: u32 = 12;
 
-/// The pause between attempts to move the key ring off an old cluster secret.
+/// The pause between attempts to rewrap a key ring that depends on the old cluster secret.
 const REWRAP_RETRY: Duration = Duration::from_secs(2);
 
 /// The root keys that the settings name, the preferred one first.
@@ -56,9 +56,9 @@ pub(crate) fn key_settings(config: &Config) -> Result<KeySettings, FatalError> {
     Ok(KeySettings { roots, default_key: kms.default_key.clone(), refresh, lifetime })
 }
 
-/// Moves the key ring off the old cluster secret as soon as that is safe. Operators who rotate the
-/// secret may not know that it also wraps the ring, and would lose data by discarding the old
-/// secret.
+/// Rewraps the key ring as soon as that is safe, if the ring depends on the old cluster secret.
+/// Operators who rotate the secret may not know that it also wraps the ring, and would lose data by
+/// discarding the old secret.
 pub(crate) fn start_key_ring_rewrap(
     config: &Config,
     ring: Arc<KeyRing>,

@@ -50,7 +50,8 @@ pub(super) struct AuditDelivery {
     batches: Vec<Vec<Bytes>>,
     /// Whether the receiver has accepted a part of the last batch from the queue.
     has_accepted: bool,
-    /// The number of rejected records that the log does not report yet, and the last reason.
+    /// The number of rejected records that no notice has reported yet, and the reason for the last
+    /// rejection.
     rejected: Option<(u64, String)>,
     /// The pause before the next attempt, while the receiver is failing.
     retry_after: Option<Duration>,

@@ -1,5 +1,5 @@
-//! Writes the audit log to a file, one line for each request. Programs such as logrotate may rename
-//! the file at any time. The next line then goes into a new file with the original name.
+//! Writes the audit log to a file, one line for each JSON document. Programs such as logrotate may
+//! rename the file at any time. The next line then goes into a new file with the original name.
 
 use std::{
     fs::{self, File, Metadata, OpenOptions},

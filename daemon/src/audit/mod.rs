@@ -57,7 +57,8 @@ use self::{
     webhook::Webhook,
 };
 
-/// A round collects at most this many requests, so that it ends under any load.
+/// A round collects at most this many requests, so that the round ends even if requests keep
+/// arriving.
 const ROUND_REQUESTS_MAX: usize = 1024;
 
 /// At shutdown, the receivers have this long to accept the remaining documents.

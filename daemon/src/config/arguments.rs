@@ -41,7 +41,8 @@ impl Cli {
     }
 }
 
-/// The definition of the command line, in which the long help of each role also lists all settings.
+/// The definition of the command line, in which the long help of the program, of `server` and of
+/// `gateway` also lists all settings.
 fn command_with_help() -> Command {
     let settings = holdfast_settings::help();
     let with_settings = |command: Command| {
@@ -55,7 +56,7 @@ fn command_with_help() -> Command {
         .mut_subcommand("gateway", with_settings)
 }
 
-/// The index of the subcommand, if only known flags precede it.
+/// The index of `server` or `gateway`, if only the flags listed here precede it.
 fn command_at(arguments: &[OsString]) -> Option<usize> {
     let mut at = 1;
     loop {

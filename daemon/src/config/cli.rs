@@ -16,8 +16,8 @@ pub struct Cli {
     /// Options of the default `server` role.
     #[command(flatten)]
     pub server: ServerArgs,
-    /// Flags that only MinIO has with their values, then the volumes, address and certificates
-    /// directory. MinIO's unit has the same words in `MINIO_OPTS` and `MINIO_VOLUMES`.
+    /// The arguments that `MINIO_OPTS` and `MINIO_VOLUMES` may repeat. MinIO-only flags and their
+    /// values come first, followed by the volumes, the address and the certificates directory.
     #[arg(skip)]
     pub minio_flags: Vec<String>,
 }

@@ -38,7 +38,7 @@ pub struct ConsoleSettings {
     pub address: ConsoleAddress,
     /// Its URL behind a proxy, with a slash at the end.
     pub url: Option<String>,
-    /// Whether browsers that open the S3 port's root are sent to it.
+    /// Whether browsers that open the S3 port's root are redirected to the console.
     pub redirects: bool,
     /// The S3 URL for share links, without a slash at the end.
     pub public_url: Option<String>,
@@ -63,8 +63,8 @@ impl ConsoleSettings {
             Some(text) if !text.is_empty() => {
                 parse_address(text, s3).unwrap_or(ConsoleAddress::Invalid)
             }
-            // Only a node with all defaults tries port 9001. Otherwise, that port may belong to
-            // another node on this machine that has not started yet.
+            // Only a node with the default volumes and S3 port tries port 9001. Otherwise, that
+            // port may belong to another node on this machine that has not started yet.
             _ if has_default_volumes && s3.port == DEFAULT_S3_PORT => {
                 ConsoleAddress::Preferred(Listen { port: DEFAULT_PORT, ..s3 })
             }

@@ -29,7 +29,7 @@ const SECRET_CHARS: usize = 43;
 /// new.
 ///
 /// # Errors
-/// [`FatalError`] when the file cannot be read or written.
+/// [`FatalError`] when the file cannot be read or written, or its credentials are invalid.
 pub(crate) fn root_keys(directory: &Path) -> Result<(RootKeys, bool), FatalError> {
     let mut are_new = false;
     let draw = || {
@@ -141,8 +141,8 @@ pub(crate) fn warn_of_readable_secrets(certs: Option<&Path>, data: &Path, named:
 
 /// Returns the files with secrets that every user can read. It checks the private keys in `certs`,
 /// the generated files in `data`, the `named` files, and those `settings` files that contain
-/// secrets. The last two kinds are skipped below `/run`, where container engines put secrets that
-/// are world-readable only inside the container.
+/// secrets. Files from `named` and `settings` are skipped if they are below `/run`. Container
+/// engines put secrets there that are world-readable only inside the container.
 fn open_files(
     certs: Option<&Path>,
     data: &Path,

@@ -35,7 +35,8 @@ pub struct KmsSettings {
 /// A root key in MinIO's notation, `name:base64`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedKey {
-    /// The name, which is also the default key's name unless a setting gives another.
+    /// The key's name. The name in `HOLDFAST_KMS_KEY` is also the default for
+    /// `HOLDFAST_KMS_DEFAULT_KEY`.
     pub name: String,
     /// The 32 bytes in Base64.
     pub secret: NodeSecret,

@@ -236,8 +236,8 @@ impl Translated {
         Ok(())
     }
 
-    /// Translates the path of MinIO's root key. MinIO's image sets it to `kms_master_key`, which
-    /// need not exist.
+    /// Translates the path of MinIO's root key. MinIO's container image sets the path to
+    /// `kms_master_key` even if there is no such file.
     fn take_kms_key_file(&mut self, is_missing: impl Fn(&str) -> bool) {
         let theirs = "MINIO_KMS_SECRET_KEY_FILE";
         let Some(name) = self.get(theirs) else { return };
@@ -251,7 +251,7 @@ impl Translated {
     }
 
     /// Uses MinIO's default certificates directory if MinIO's settings are in use. MinIO creates
-    /// that directory even when there are no certificates.
+    /// that directory even without TLS, so only its CAs are used if it has no certificate or key.
     fn take_home_certs(
         &mut self,
         is_open: &impl Fn(&str) -> bool,
@@ -290,7 +290,8 @@ impl Translated {
         *dirs = format!("{}:{dirs}", certs.join("CAs").display());
     }
 
-    /// Whether a MinIO setting outside `INCIDENTAL` was translated.
+    /// Whether MinIO's settings are in use, which means that a setting not listed in `INCIDENTAL`
+    /// was translated.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.sources.iter().any(|(ours, _)| !INCIDENTAL.contains(&ours.as_str()))
@@ -480,7 +481,8 @@ mod tests {
     }
 
     /// The flags in `MINIO_OPTS` are used even if they are not on the command line. MinIO's default
-    /// certificates directory is used only if MinIO's settings are in use and ours names none.
+    /// certificates directory is used only if MinIO's settings are in use and no setting names
+    /// another directory.
     #[test]
     fn flags_and_certificates() {
         let options =

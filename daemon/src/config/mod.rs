@@ -115,7 +115,7 @@ pub struct Config {
     pub domains: Vec<String>,
     /// The region of buckets that were created without one; `None` for the default.
     pub region: Option<String>,
-    /// The drives of a stopped MinIO that are imported once, separated by spaces.
+    /// The drive directories of a stopped MinIO, separated by spaces. Their data is imported once.
     pub import_from: Option<String>,
     /// The unchecked settings for the parity of new pools, each as `NAME=VALUE`.
     pub parity_settings: Vec<String>,
@@ -163,7 +163,7 @@ pub struct Config {
     pub audit: AuditSettings,
     /// The notification targets that variables define.
     pub event_targets: EnvironmentTargets,
-    /// The addresses that notification targets may have.
+    /// Limits the addresses of servers such as notification targets and replication destinations.
     pub outbound: OutboundGuard,
     /// The proxies for requests to servers outside the cluster.
     pub outbound_proxies: ProxySettings,
@@ -174,7 +174,8 @@ pub struct Config {
     /// Whether MinIO's settings are in use. Among other things, a single node then creates a bucket
     /// for each empty directory on a drive ([`holdfast_node::drives::bucket_directories`]).
     pub is_for_minio: bool,
-    /// The program's commit, or empty. `main` sets it, so that simulated runs do not depend on it.
+    /// The program's commit, or empty. Only `main` sets this field, so that simulated runs do not
+    /// depend on the commit.
     pub commit: &'static str,
 }
 
@@ -254,7 +255,7 @@ impl Config {
         Ok(config)
     }
 
-    /// The connector for servers outside the cluster. It has no address guard, because the
+    /// The connector for servers outside the cluster. It may connect to any address, because the
     /// addresses in a node's own settings are trusted.
     #[must_use]
     pub fn connector(&self) -> Connector {
@@ -292,8 +293,8 @@ impl Config {
         DirectoryRules { allows_system, is_single, takes_buckets: is_single && self.is_for_minio }
     }
 
-    /// The directories that a process which starts as root in a container hands over to the user
-    /// that it will run as; `None` on a gateway.
+    /// The directories whose owner is changed before a node in a container drops root's privileges;
+    /// `None` on a gateway.
     #[must_use]
     pub fn handover_volumes(&self) -> Option<HandoverVolumes<'_>> {
         let Role::Server { pools, defaults, allow_root_disk } = &self.role else { return None };

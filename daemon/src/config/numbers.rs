@@ -1,4 +1,4 @@
-//! Parses the numeric settings. Each error names the setting and its valid values.
+//! Parses the numeric settings. Each error names the setting and suggests valid values.
 
 use std::time::Duration;
 

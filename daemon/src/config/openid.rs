@@ -1,5 +1,5 @@
-//! The OpenID Connect providers. As in MinIO, the variables of each further provider end in its
-//! name, such as `_PODS`.
+//! The OpenID Connect providers. As in MinIO, one provider can use the plain variable names. Every
+//! other provider appends its name as a suffix, such as `_PODS`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

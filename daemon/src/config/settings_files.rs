@@ -1,8 +1,9 @@
 //! Adds the file and line of an invalid setting to a startup error.
 //!
 //! systemd passes a service the variables of its `EnvironmentFile`, but not their origin. A node
-//! that fails to start therefore reads the usual files, and names a line if its value is in effect
-//! or if systemd ignored it because of `export`. The values themselves are never printed.
+//! that fails to start therefore reads the settings files itself. The error names a line whose
+//! value is in effect, or a line that systemd ignored because of `export`. The values themselves
+//! are never printed.
 
 use std::{
     collections::HashMap,
@@ -65,7 +66,7 @@ impl SettingsFiles {
 
     /// Adds to the message of `failure` the file and line of each setting that the failure
     /// concerns. `variables` are the values in effect, and `variable_of` returns the variable that
-    /// decides a setting, if any does.
+    /// a setting's value comes from, if any.
     #[must_use]
     pub fn locate(
         &self,

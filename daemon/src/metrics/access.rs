@@ -20,7 +20,8 @@ const CAN_BE_PUBLIC: &str = "Or set HOLDFAST_METRICS=public on every node.";
 
 /// Decides who may read metrics.
 pub struct MetricsAccess {
-    /// `None` if metrics are public. Otherwise it is root's access key, whose value is not used.
+    /// `None` if metrics are public. Otherwise it is root's access key, but only its presence
+    /// matters.
     reader: Option<String>,
     /// Whether public metrics include those with bucket names.
     names_buckets: bool,

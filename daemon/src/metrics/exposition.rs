@@ -18,7 +18,7 @@ const SAMPLES_MAX: usize = 2_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MetricKind {
-    /// A value that only grows, and is reset when the process restarts.
+    /// A value that only grows until it is reset, for example by a restart of the process.
     Counter,
     /// A value that can rise and fall.
     Gauge,

@@ -8,10 +8,11 @@
 //! | `/minio/v2/metrics/node`, `/minio/v2/metrics/resource` | this node and its drives |
 //! | `/minio/v2/metrics/bucket` | the requests of all nodes and the usage, by bucket |
 //!
-//! A scrape reads memory and `/proc`, and queries each drive of the cluster for its status. It may
-//! also read the bucket list, a move's status and the key ring. Each wait is limited, usually to
-//! [`TIMEOUT`]. MinIO's pages also query the usage of the buckets
-//! ([`holdfast_services::usage`]). Abandoned uploads are counted in the background.
+//! A scrape reads counters in memory. Depending on the page, it also reads `/proc`, the status of
+//! the cluster's drives, the other nodes' metrics, the bucket list, the status of a move between
+//! pools, and the key ring. Each wait is limited, usually to [`TIMEOUT`]. MinIO's cluster and
+//! bucket pages also query the usage of the buckets ([`holdfast_services::usage`]). Abandoned
+//! uploads are counted in the background.
 
 mod access;
 mod cluster;

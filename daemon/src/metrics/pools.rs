@@ -1,4 +1,5 @@
-//! The pools' states, and the move between them. Every node reports the same values.
+//! Metrics of the pools' states, and of the move of objects between pools. Every node reports the
+//! same values.
 
 use holdfast_node::pools::view::{is_in_progress, phase_of};
 use holdfast_placement::MapId;
@@ -9,7 +10,7 @@ use super::{
     exposition::{MetricFamily, labels},
 };
 
-/// The move's metrics are left out while its status cannot be read.
+/// The metrics that need the move's status have no samples while that status cannot be read.
 pub(super) async fn families(sources: &MetricSources) -> Vec<MetricFamily> {
     let layout = sources.engine.membership.current_layout();
     let status = match layout.goal() {

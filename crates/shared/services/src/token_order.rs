@@ -62,7 +62,8 @@ impl TokenOrder {
     }
 
     /// Records the token that `user` was built from, and returns its rank. `first` is the user's
-    /// record, which stands for their first token.
+    /// record in the directory. If no token is recorded for the user yet, the token that `first`
+    /// was built from is added first.
     pub(crate) async fn add(
         &self,
         name: &str,

@@ -146,7 +146,7 @@ impl Users {
     /// The directory, confirmed within the last three seconds.
     ///
     /// # Errors
-    /// When the cached copy is older, and the store does not respond.
+    /// When the cached copy is older than that, and the stored directory cannot be read.
     pub async fn directory(&self) -> Result<Arc<Directory>, StoreError> {
         let now = self.clock.boottime_micros();
         self.confirmed_since(now.saturating_sub(FRESH_MICROS)).await
@@ -156,7 +156,7 @@ impl Users {
     /// wait briefly and share one read.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the store does not respond, or the directory cannot be read.
     #[dyn_async]
     pub async fn newest(&self) -> Result<Arc<Directory>, StoreError> {
         let began = self.clock.boottime_micros();
@@ -259,8 +259,8 @@ impl Users {
         }
     }
 
-    /// As [`Self::change`], but also at a standby, where the primary's next change undoes it. This
-    /// is for the records of LDAP and OpenID users, who must be able to sign in there.
+    /// As [`Self::change`], but a standby accepts the change too, and keeps it until the primary's
+    /// users next arrive. For example, LDAP and OpenID users need this to sign in at a standby.
     ///
     /// # Errors
     /// When the change is refused, or the store fails.
@@ -295,7 +295,8 @@ impl Users {
     /// is not valid. `token` is the session token of temporary credentials.
     ///
     /// # Errors
-    /// When the token has expired, the key is that of a former site, or the store does not respond.
+    /// When the token has expired, the key is that of a former site, or the directory or the site's
+    /// state cannot be read.
     pub async fn signer(
         &self,
         access_key: &str,

@@ -88,7 +88,8 @@ pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
 
 impl Translated {
     /// Translates the flags that have a meaning here, and warns of the others. Messages append
-    /// `place` to each flag. `arrived` has the words of the real command line, including volumes.
+    /// `place` to each flag. `arrived` has arguments of the real command line. A volume that is
+    /// among them causes no warning.
     ///
     /// Returns the flag and path of the legacy configuration directory. The caller applies it last,
     /// because all other settings for certificates take precedence.

@@ -1,7 +1,8 @@
 //! Decides whether to use `/etc/default/minio`, which Holdfast's unit reads before its own file.
 //!
-//! The file is used completely or not at all. If Holdfast's own settings name the drives, the file
-//! belongs to a MinIO that may still be running, with the port and certificates that it lists.
+//! Either all of the file's `MINIO_*` variables are used, or none. If Holdfast's own settings name
+//! the drives, the file belongs to a MinIO that may still be running, with the port and
+//! certificates that it lists.
 
 use std::collections::HashMap;
 
@@ -11,9 +12,9 @@ use crate::config::env_file;
 /// The settings file of MinIO's unit.
 pub const PATH: &str = "/etc/default/minio";
 
-/// Removes the variables that came from MinIO's file, if `HOLDFAST_VOLUMES` or the command line
-/// names the drives. `ours` is the text of Holdfast's settings file, whose MinIO variables are
-/// kept. Returns a warning if anything was removed.
+/// Removes the `MINIO_*` variables, which are assumed to come from MinIO's file, if
+/// `HOLDFAST_VOLUMES` or the command line names the drives. `ours` is the text of Holdfast's
+/// settings file, whose MinIO variables are kept. Returns a warning if anything was removed.
 pub fn pass_over(
     variables: &mut HashMap<String, String>,
     ours: &str,

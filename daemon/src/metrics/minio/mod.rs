@@ -1,5 +1,7 @@
 //! The metrics that MinIO's dashboards and alert rules read, as far as they apply to Holdfast. Each
 //! has the meaning that MinIO's users expect, so that their thresholds remain valid.
+//!
+//! A *page* is the response for one of MinIO's metrics paths: cluster, node or bucket.
 
 mod buckets;
 mod cluster;
@@ -84,7 +86,7 @@ pub(crate) fn of_buckets(sources: &MetricSources) -> Vec<MetricFamily> {
     named(sources, buckets::families(&sources.activity.buckets())).collect()
 }
 
-/// The bucket page: every node's requests by bucket, and the usage of each bucket.
+/// The bucket page: every node's requests by bucket, and the usage of the largest buckets.
 pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let others = of_peers(sources, &NodeQuery::BucketMetrics);
     let (others, usage) = tokio::join!(others, admin.usage.current_with_age());

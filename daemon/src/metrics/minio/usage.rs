@@ -46,7 +46,7 @@ pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<MetricFamily> {
     ]
 }
 
-/// The usage of each bucket.
+/// The usage of each of the [`BUCKETS_MAX`] largest buckets.
 pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
     let mut buckets: Vec<_> = usage.buckets.iter().collect();
     buckets.sort_by_key(|(_, bucket)| Reverse(bucket.usage.bytes));

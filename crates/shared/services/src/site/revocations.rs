@@ -97,7 +97,8 @@ pub enum RevocationOutcome {
 struct StoredRevocations {
     /// Oldest first.
     entries: Vec<SiteRevocation>,
-    /// Nothing is logged for the site that this cluster left in this term.
+    /// The term in which this cluster left its pair, if [`RevocationLog::dismiss`] dropped that
+    /// pair's entries. No more revocations are logged for that pair.
     dismissed_term: u64,
 }
 
@@ -151,7 +152,8 @@ impl RevocationLog {
         Ok(Some(entry))
     }
 
-    /// Logs all revocations of sessions in `directory`, before the other site's users replace it.
+    /// Logs all revocations of sessions in `directory`. Call it before the other site's users
+    /// replace that directory.
     ///
     /// # Errors
     /// When the store does not respond.
@@ -217,8 +219,8 @@ impl RevocationLog {
     }
 
     async fn insert(&self, new: &[SiteRevocation]) -> Result<(), StoreError> {
-        // The primary refuses an action whose credentials it has revoked, so a new entry must not
-        // replace an entry for the same action that was made with other credentials.
+        // Keep one entry for each credential that requested an action. The primary may have revoked
+        // one of those credentials, and then refuses that entry.
         let replaces = |entry: &SiteRevocation, old: &SiteRevocation| {
             entry.what == old.what && (old.action.is_none() || entry.credential == old.credential)
         };
@@ -237,9 +239,9 @@ impl SiteRevocation {
         self.action.is_none() && !self.ends_sessions
     }
 
-    /// Applies a read-only site's entries to `directory`. Both sites evaluate them against
-    /// `primary`, which is the primary's users without any of these entries, and so get the same
-    /// outcome for each.
+    /// Applies a read-only site's entries to `directory`. `primary` has the primary's users before
+    /// the entries are applied. Both sites evaluate the entries against `primary`, so they get the
+    /// same outcomes.
     pub fn apply_all(
         entries: &[Self],
         primary: &Directory,

@@ -11,9 +11,9 @@
 //!  `----------------------- the other hands over, or promote with term + 1 ---------'
 //! ```
 //!
-//! A cluster raises the term by one to give the primary role away or to take it, and by two to keep
-//! it after a loss of data. The two clusters therefore own alternate terms, and no term has two
-//! primaries (INV-SITE-1).
+//! The term rises by one when the primary role passes to the other cluster. It rises by two when a
+//! primary keeps its role after a loss of data. The two clusters therefore own alternate terms, and
+//! no term has two primaries (INV-SITE-1).
 //!
 //! A promotion also makes a demoted site the primary again, which demotes the other one. If both
 //! sites were promoted without each other's knowledge, the later promotion takes the higher term.
@@ -77,9 +77,9 @@ pub struct SiteState {
     pub is_unconfirmed: bool,
     /// The other site of the pair that this cluster has left, until it is paired again.
     pub former: FormerSite,
-    /// By cluster ID, this cluster's last role and term in each pair that it left as the primary,
-    /// as a link message in hexadecimal. A former primary that returns learns from the message that
-    /// it was replaced.
+    /// The final messages for former peers, in hexadecimal and keyed by the peer's cluster ID. Each
+    /// message announces this cluster as the primary, with its term. A former primary that returns
+    /// learns from the message that it was replaced.
     pub last_messages: BTreeMap<String, String>,
 }
 
