@@ -101,7 +101,8 @@ mod tests {
     use super::*;
 
     /// Goal: only a trusted proxy can say that a client used TLS, or that it did not. Method:
-    /// the header through one proxy, two and none, with entries that the client put in front.
+    /// requests that came through zero, one or two proxies, some with entries that the client
+    /// added.
     #[test]
     fn forwarded_proto_counts_only_from_trusted_proxies() {
         let proxies = TrustedProxies::read("10.0.0.0/8").expect("a network");
@@ -132,7 +133,7 @@ mod tests {
     }
 
     /// Goal: only a trusted proxy can set the client's address. Method: headers that came through
-    /// one proxy, two and none, and entries that clients forged or broken proxies wrote.
+    /// zero, one or two proxies, and entries that clients forged or broken proxies wrote.
     #[test]
     fn trusted_proxies_say_who_it_is() {
         let proxies = TrustedProxies::read("10.0.0.0/8, 2001:db8::7").expect("networks");

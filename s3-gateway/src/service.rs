@@ -401,7 +401,8 @@ impl GatewayService {
     /// every request pays for the size of the largest branch.
     ///
     /// # Errors
-    /// When the request is refused before it is admitted, or a form or preflight request fails.
+    /// When the request is refused before it is admitted, a form or preflight request fails, or the
+    /// body of an STS request cannot be read.
     async fn admitted(
         &self,
         mut parts: Parts,
@@ -473,8 +474,9 @@ impl GatewayService {
         Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, anonymous_permit))
     }
 
-    /// Finds the resource that a request really uses (see [`KeyResolver`]), and records it in
-    /// `request`. Returns that resource if it differs from `named`, the one that the client sent.
+    /// Finds the resource that a request uses, and records it in `request`. Some buckets drop the
+    /// leading slash of a key (see [`KeyResolver`]). Returns the resource if it differs from
+    /// `named`, the one that the client sent.
     async fn resolve_object(
         &self,
         named: &Resource,

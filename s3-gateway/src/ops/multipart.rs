@@ -57,8 +57,9 @@ pub(crate) async fn create(
         attributes.headers.extend(to_upload_headers(&conditions));
     }
     let replica = replica::of_new_upload(gateway)?;
-    // MinIO sends the object's checksum instead of its algorithm, and labels every checksum
-    // COMPOSITE. The real type is therefore derived from the value and the algorithm.
+    // When MinIO replicates an object, it sends the object's checksum instead of an algorithm, and
+    // labels every checksum COMPOSITE. The real type is therefore derived from the value and the
+    // algorithm.
     let of_minio = replica.as_ref().map(|_| integrity_headers::named(&request.headers));
     let (algorithm, composite) = match of_minio.transpose()?.flatten() {
         Some(sum) => (Some(sum.algorithm), sum.value.contains('-') || !sum.algorithm.allows(false)),
@@ -213,8 +214,8 @@ pub(crate) async fn complete(
     Ok(Encrypting(&gateway).respond(output, info.meta.envelope()))
 }
 
-/// The gateway for completing an upload. The ACL, tags, redirect and lock from the upload's
-/// creation are authorized again, because the object gets them only now.
+/// Returns a gateway that also authorizes the ACL, tags, redirect and lock that the upload was
+/// created with. They are authorized again because the object gets them only at the completion.
 fn with_upload_attributes(gateway: &Gateway, attributes: &api::ObjectAttributes) -> Gateway {
     let tags = encode_tags(&attributes.tags);
     let said = [
@@ -339,8 +340,8 @@ fn page_limit(max_uploads: Option<i32>) -> S3Result<usize> {
     Ok(limit.map_err(|_| invalid("InvalidArgument", message))?.min(PAGE_KEYS_MAX))
 }
 
-/// The owner of an upload's future object, and the user who initiated the upload. Earlier releases
-/// did not record the initiator, so their uploads show the owner instead.
+/// The owner of an upload's future object, and the user who initiated the upload. If no initiator
+/// is recorded, as in uploads from earlier releases, the owner is shown as the initiator.
 pub(crate) fn owner_and_initiator(
     gateway: &Gateway,
     upload: &UploadInfo,

@@ -17,8 +17,8 @@ use crate::{
 pub(crate) const ACL: &str = "x-amz-acl";
 pub(crate) const TAGGING: &str = "x-amz-tagging";
 
-/// Reads the headers and metadata that a PUT, a multipart upload or a replacing copy gives its
-/// object.
+/// Reads the headers and metadata of a new object from a PUT, a new multipart upload, or a copy
+/// that replaces the source's metadata.
 pub(crate) fn from_request(
     original: &OriginalHeaders<'_>,
     metadata: Option<Metadata>,
@@ -65,7 +65,7 @@ fn own_encodings(value: &str) -> String {
     own.join(", ")
 }
 
-/// The stored header of that name.
+/// The value of the object's stored header `name`.
 pub(crate) fn header(meta: &ObjectMeta, name: &str) -> Option<String> {
     meta.headers.get(name).cloned()
 }

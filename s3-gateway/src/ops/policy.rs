@@ -39,7 +39,7 @@ pub(crate) async fn put(
 fn parse(request: &S3Request<PutBucketPolicyInput>, previous: Option<&Policy>) -> S3Result<Policy> {
     let text = &request.input.policy;
     let kind = PolicyKind::Bucket(&request.input.bucket);
-    // Only the import of an archive puts a dialect into the request's extensions.
+    // The extensions have a dialect if the policy comes from an archive or a provisioning file.
     let imported = request.extensions.get::<Dialect>();
     let rules = request.headers.get(RULES_HEADER).map(HeaderValue::as_bytes);
     let parsed = match (imported, rules, previous) {

@@ -42,7 +42,7 @@ macro_rules! asked {
     };
 }
 
-/// Fills the fields that GET and HEAD have in common.
+/// Fills most of the output fields that GET and HEAD have in common.
 macro_rules! described {
     ($output:ident, $read:ident, $wanted:ident, $checksum:expr) => {{
         let meta = &$read.info.meta;

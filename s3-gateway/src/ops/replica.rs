@@ -33,7 +33,8 @@ fn sender(gateway: &Gateway) -> S3Result<ReplicaSender> {
     replica::sender(&facts.uri, &facts.headers, facts.now_micros())
 }
 
-/// The version that the request stores, with its tags, ACL and lock.
+/// The version that the request describes. Its tags, ACL and lock are included unless the request
+/// comes from an import.
 pub(super) async fn described(gateway: &Gateway, bucket: &str) -> S3Result<Box<Replica>> {
     let facts = &gateway.authority.facts;
     let headers = &facts.headers;

@@ -30,9 +30,9 @@ pub const RECORD_HEADER: &str = "x-holdfast-record";
 /// replication state.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
-    /// Its rank among the versions of its key, as a hybrid time.
+    /// The version's rank among the versions of its key, as a hybrid time.
     pub order: u64,
-    /// Whether it is a delete marker.
+    /// Whether the version is a delete marker.
     pub is_delete_marker: bool,
     /// The ID that the bucket has at both the primary and the standby site.
     pub site_bucket: Option<String>,

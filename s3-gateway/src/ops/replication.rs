@@ -62,7 +62,7 @@ pub(crate) async fn delete(
         replace_rules(gateway, bucket, &ReplicationConfig::default()).await?;
     }
     let mut response = S3Response::new(DeleteBucketReplicationOutput::default());
-    // S3 returns 204, which minio-go treats as an error.
+    // MinIO's clients get 200, because minio-go treats S3's 204 as an error.
     let agent = request.headers.get("user-agent");
     if agent.is_some_and(|agent| agent.as_bytes().starts_with(b"MinIO")) {
         response.extensions.insert(StatusCode::OK);

@@ -1,5 +1,5 @@
 //! Reading and changing bucket settings. A read returns the latest value, and a change is in effect
-//! on every node when it returns (INV-BUCKET-5).
+//! on every node before its request returns (INV-BUCKET-5).
 
 use std::{collections::BTreeMap, sync::Arc};
 

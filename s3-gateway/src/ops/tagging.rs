@@ -178,8 +178,8 @@ mod tests {
         tags.map_err(|error| error.message().unwrap_or_default().to_owned())
     }
 
-    /// Goal: exactly the tags that S3 accepts are accepted. Method: values at each limit, and just
-    /// beyond it.
+    /// Goal: an object's tags are accepted only within S3's limits. Method: values at each limit,
+    /// and just beyond it.
     #[test]
     fn limits_of_tags() {
         let many =

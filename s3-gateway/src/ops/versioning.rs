@@ -49,8 +49,9 @@ impl Gateway {
         Ok(settings.versioning() != Versioning::Unversioned)
     }
 
-    /// The value of a header with a version ID. An unversioned bucket shows none. The store has
-    /// just handled the request, so this node's copy of the settings is up to date.
+    /// The version ID for a response header; `None` for the `null` version in an unversioned
+    /// bucket. The store has just handled the request, so this node's copy of the settings is up to
+    /// date.
     pub(crate) async fn shown_version(&self, bucket: &str, version: VersionId) -> Option<String> {
         if version == VersionId::NULL {
             self.store.known_settings(bucket).await.ok()?.versioning().status()?;

@@ -2,7 +2,8 @@
 //! includes the replication actions, and a replica write can forge history.
 //!
 //! A *replica write* stores a version under the ID and time that it has in another store. A
-//! *switch* is a planned exchange of the roles of a primary and its standby.
+//! *switch* is a planned exchange of the roles of a primary and its standby. The *other site* is
+//! this cluster's peer in such a pair.
 //!
 //! | Bucket | Clients' writes | Replica writes |
 //! |---|---|---|

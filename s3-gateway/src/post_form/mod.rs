@@ -50,9 +50,9 @@ use crate::{
 /// (excluding the content of the file) cannot exceed 20 KB."
 const FIELDS_BYTES_MAX: usize = 20 << 10;
 
-/// The memory that a form needs until its file is read. The fields are held three times: as
-/// received, parsed, and with `${filename}` replaced. The piece of the body in which the file
-/// begins adds at most one HTTP/2 frame.
+/// The memory that is reserved for a form while it waits for admission. The fields are held three
+/// times: as received, parsed, and with `${filename}` replaced. `CHUNK_BYTES` is an estimate for
+/// the start of the file, which arrives together with the fields.
 pub(crate) const HELD_BYTES: usize = 3 * FIELDS_BYTES_MAX + CHUNK_BYTES;
 
 /// The maximum length of a boundary (RFC 2046, 5.1.1).
@@ -101,11 +101,12 @@ pub(crate) struct PostedObject {
 }
 
 impl PostForm {
-    /// Reads the fields of a form, up to the start of its file. The caller must reserve
-    /// [`HELD_BYTES`] first, because anonymous clients can send forms.
+    /// Reads the fields of a form, up to the start of its file. The caller must limit how many
+    /// forms are read at once, because anonymous clients can send forms.
     ///
     /// # Errors
-    /// When the form is malformed, its fields are too large, or they do not arrive in time.
+    /// When the form is malformed, a required field is missing or invalid, or the fields are too
+    /// large or do not arrive in time.
     pub async fn read(headers: &HeaderMap, body: s3s::Body) -> S3Result<Self> {
         let mut body = FormBody::new(body, &boundary(headers)?);
         let reading = tokio::time::timeout(IDLE_MAX, Fields::read(&mut body)).await;
@@ -132,8 +133,8 @@ impl PostForm {
     /// exist. An unsigned form has no policy to check.
     ///
     /// # Errors
-    /// When the signature is wrong, the policy does not allow the upload, or a field is invalid or
-    /// not supported.
+    /// When the access key is unknown, the signature is wrong, the policy does not allow the
+    /// upload, or a field is missing, invalid or not supported.
     pub fn verify(self, secret: Option<&str>, bucket: &str, now: i64) -> S3Result<PostedObject> {
         let Self { fields, signature, body } = self;
         let mut sizes = policy::SIZES;

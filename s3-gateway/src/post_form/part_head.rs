@@ -1,4 +1,5 @@
-//! Parses the head of a form's part, which has its field name and file name (RFC 7578, 4.2).
+//! Parses the *head* of a form's part: the header lines with its field name and file name (RFC
+//! 7578, 4.2).
 
 use holdfast_sigv4::text;
 use s3s::S3Result;

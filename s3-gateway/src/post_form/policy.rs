@@ -18,7 +18,8 @@ use crate::{
 /// The allowed file sizes, which a policy can only narrow. S3: "up to 5 GB".
 pub(super) const SIZES: RangeInclusive<u64> = 0..=PART_BYTES_MAX;
 
-/// Fields that need no condition: the policy itself, and those that authenticate it.
+/// Fields that need no condition: the policy itself, its signature, and the access key of Signature
+/// Version 2.
 const FREE: [&str; 4] = ["awsaccesskeyid", "policy", "signature", "x-amz-signature"];
 
 /// Prefixes of fields that need no condition: ignored fields, and checksums, which can only cause

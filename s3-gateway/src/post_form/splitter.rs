@@ -1,5 +1,5 @@
-//! Splits a body that arrives in pieces at a delimiter, which may span several pieces. Only bytes
-//! that may belong to a delimiter are copied.
+//! Splits a body at a delimiter. The body arrives in pieces, and a delimiter may span several of
+//! them. The search copies only bytes that may belong to a delimiter.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use memchr::memmem::Finder;

@@ -2,8 +2,8 @@
 //! place that decides it, and it always uses the decoded path.
 //!
 //! The bucket is either in the path (`store.example/data/k`) or in the host
-//! (`data.store.example/k`). Only the host tells them apart, so the gateway must know its own
-//! names:
+//! (`data.store.example/k`). Only the host tells the two styles apart, so the gateway must know its
+//! own names:
 //!
 //! | host | location of the bucket |
 //! |---|---|
@@ -13,7 +13,8 @@
 //! | a node's name below a domain | path; refused if a bucket has the node's name |
 //! | any other | path; refused if the host begins with the name of an existing bucket |
 //!
-//! The *endpoints* are the host of the public URL, and `s3` and `minio` below each domain.
+//! A host is *below* a name if it ends with a dot and that name. The *endpoints* are the host of
+//! the public URL, and `s3` and `minio` below each domain.
 //!
 //! In the third row, the bucket is the part of the host before the endpoint, and the *longer name*
 //! is the part before the domain. The last row stops `PUT /logs/app.log` at `data.store.example`
@@ -40,7 +41,7 @@ const LOCALHOST: &str = "localhost";
 pub(crate) struct HostNames {
     /// The domains for virtual-hosted-style requests.
     domains: Vec<String>,
-    /// The names of the nodes, which never mean a bucket.
+    /// The names of the nodes. A bucket is never read from such a host.
     hosts: Vec<String>,
     /// The names under which clients reach the whole store.
     endpoints: Vec<String>,
@@ -228,8 +229,8 @@ mod tests {
         }
     }
 
-    /// Goal: an address is ambiguous exactly if its host may begin with a bucket name. Method:
-    /// service names, a node's name below a domain, and admin paths.
+    /// Goal: a path-style address is ambiguous if its host may begin with a bucket name, unless the
+    /// path is an admin path. Method: service names, a node's name below a domain, and admin paths.
     #[test]
     fn hosts_that_may_begin_with_a_bucket() {
         let fronts = |host| match read(host, "/logs/a") {

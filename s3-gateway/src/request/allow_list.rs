@@ -12,8 +12,9 @@
 //! | write | a significant parameter or header of another operation | 400 InvalidArgument |
 //! | write | any other [significant](crate::headers::significance) one | 501 NotImplemented |
 //!
-//! GET and HEAD change nothing, and [`crate::request::validation`] refuses those of their headers
-//! that would change the response.
+//! GetObject and HeadObject are exempt from the second row: they ignore words that are not
+//! subresources of S3. Unknown headers of GET and HEAD are ignored, because reads change nothing.
+//! [`crate::request::validation`] refuses the headers of some unsupported features for all methods.
 
 use holdfast_sigv4::version_2::SUB_RESOURCES;
 use holdfast_types::replica;
@@ -46,8 +47,8 @@ const PLAIN: [&str; 11] = [
 /// new release of boto3 can read a subresource that neither list has.
 const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
 
-/// The writes that take a `versionId`, besides *replica writes*, which store a version under the ID
-/// and time that it has in another store.
+/// The ordinary writes that take a `versionId`. *Replica writes* can take one too: they store a
+/// version under the ID and time that it has in another store.
 const OF_VERSIONS: [&str; 6] = [
     "DeleteObject",
     "DeleteObjectTagging",
@@ -75,7 +76,7 @@ const EVERYWHERE: &[&str] = &[
     "x-amz-content-sha256",
     "x-amz-expected-bucket-owner",
     "x-amz-source-expected-bucket-owner",
-    // [`crate::request::validation`] accepts only the default value.
+    // [`crate::request::validation`] refuses the unsupported values of these headers.
     "x-amz-object-annotation-directive",
     "x-amz-object-lock-event-hold",
     // These state a preference, or permit something that the operation may not need.
@@ -105,7 +106,7 @@ const ACL: &[&str] = &[
     "x-amz-grant-write-acp",
 ];
 
-/// The headers with the attributes of a new object, other than its ACL.
+/// The headers for a new object's lock and encryption, and `x-amz-version-id`, which is ignored.
 const OBJECT: &[&str] = &[
     "x-amz-object-lock-legal-hold",
     "x-amz-object-lock-mode",
@@ -132,10 +133,10 @@ const SOURCE: &[&str] = &[
     "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
 
-/// Groups of headers, each with the operations that evaluate it.
+/// Groups of headers, each with the operations that accept it.
 type HeaderTable = [(&'static [&'static str], &'static [&'static str])];
 
-/// The headers of all writes. Operations refuse the conditions that they do not support.
+/// The headers that both ordinary writes and replica writes accept.
 const OF_WRITES: &HeaderTable = &[
     (OBJECT, UPLOADS),
     (ACL, UPLOADS),
@@ -144,7 +145,8 @@ const OF_WRITES: &HeaderTable = &[
     (&["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"], &["CreateBucket"]),
 ];
 
-/// The headers that writes other than replica writes accept in addition to [`OF_WRITES`].
+/// The headers that ordinary writes accept in addition to [`OF_WRITES`]. An operation's handler may
+/// still refuse a conditional header that it does not support.
 const OF_CLIENTS: &HeaderTable = &[
     (
         &["if-match", "if-none-match"],
@@ -181,8 +183,8 @@ const OF_REPLICAS: &HeaderTable = &[
             replica::ACL_TIME,
             replica::RETENTION_TIME,
             replica::LEGAL_HOLD_TIME,
-            // This differs from the body's size only with SSE-C, and the other headers that MinIO
-            // sends with an SSE-C replica are refused.
+            // This header can be ignored, because it differs from the body's size only with SSE-C.
+            // MinIO's SSE-C replicas are refused because of their other headers.
             "x-minio-replication-actual-object-size",
         ],
         REPLICA_WRITES,

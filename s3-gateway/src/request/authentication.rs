@@ -1,7 +1,8 @@
 //! Verifies request signatures, and determines the sender and how the body is signed.
 //!
 //! INV-GATE-4: no part of a request is acted on before its signature is verified, with a known key,
-//! over the method, host, path, query and headers as they were received.
+//! over the method, host, path, query and signed headers as they were received. A request without a
+//! signature is anonymous.
 //!
 //! Codes, statuses and messages are AWS's, because SDKs and tools compare them. Older clients
 //! use [`version_2`].
@@ -108,7 +109,8 @@ struct SignedRequest<'r> {
 /// Verifies the signature of a request. A request without one is accepted as anonymous.
 ///
 /// # Errors
-/// When the signature is malformed, expired or wrong, or its access key is unknown.
+/// When the host, payload hash, signature or credentials are invalid or expired, or the users
+/// cannot be read.
 pub(crate) async fn verify(
     parts: &Parts,
     host: &str,

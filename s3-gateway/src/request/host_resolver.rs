@@ -1,5 +1,5 @@
-//! Refuses ambiguous hosts, which begin with the name of an existing bucket although their domain
-//! is not configured (see [`crate::request::address`]).
+//! Refuses ambiguous hosts, such as one that begins with the name of an existing bucket although
+//! its domain is not configured (see [`crate::request::address`]).
 //!
 //! MinIO reads the bucket of such a request from its path, so its applications may use an endpoint
 //! that begins with a bucket's name. The host is therefore accepted if that bucket was imported, or

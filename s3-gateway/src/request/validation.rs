@@ -100,7 +100,8 @@ pub(crate) fn may_create_bucket(parts: &Parts) -> bool {
         && pairs(parts.uri.query().unwrap_or_default()).iter().all(names_nothing)
 }
 
-/// Refuses `x-amz-*` and `x-minio-*` headers that the signature does not cover (INV-GATE-2).
+/// Refuses `x-amz-*` and `x-minio-*` headers that the signature does not cover, except for those in
+/// [`MAY_BE_UNSIGNED`] (INV-GATE-2).
 fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<()> {
     let mut names = headers.keys().map(HeaderName::as_str);
     let unsigned = names.find(|name| {
@@ -213,8 +214,8 @@ fn move_query_to_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Resu
     Ok(())
 }
 
-/// Whether an `x-amz-*` parameter represents a header. The parameters of the signature and those
-/// that describe the SDK do not.
+/// Whether an `x-amz-*` parameter represents a header. The parameters that describe the signature
+/// or the SDK do not.
 fn is_meant(name: &str) -> bool {
     let of_signature = [
         "x-amz-algorithm",

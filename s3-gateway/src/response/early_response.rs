@@ -24,7 +24,8 @@ use s3s::StdError;
 
 use crate::response::GatewayBody;
 
-/// The longest time without output, well below the 30 s after which some clients and proxies
+/// The wait before an early response in an unversioned bucket, and the interval between the spaces
+/// of any early response. It is well below the 30 s after which some clients and proxies
 /// disconnect.
 const QUIET: Duration = Duration::from_secs(10);
 
@@ -124,9 +125,9 @@ mod tests {
         assert_eq!(is_done.try_recv(), Ok(()));
     }
 
-    /// Goal: a slow response is never silent for longer than [`QUIET`], and its body is one XML
-    /// document. Clients would otherwise time out on copies of some gigabytes, and retry them
-    /// forever. Method: operations that finish after 9 s and after 35 s.
+    /// Goal: in an unversioned bucket, a slow response is never silent for longer than [`QUIET`],
+    /// and its body is one XML document. Clients would otherwise time out on copies of some
+    /// gigabytes, and retry them forever. Method: operations that finish after 9 s and after 35 s.
     #[tokio::test(start_paused = true)]
     async fn late_answers_begin_in_time() {
         assert!(respond(9, false).await.is_none(), "in time, with its own status");

@@ -28,9 +28,9 @@ use crate::{
 /// The beginning of every XML document.
 const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
-/// The maximum total size of the values in an error. Without a limit, an anonymous client could tie
-/// up memory by sending long values and reading the response slowly. The limit is large enough for
-/// all values of a request whose key is valid.
+/// The maximum total size of the values in an S3 XML error. Without a limit, an anonymous client
+/// could tie up memory by sending long values and reading the response slowly. The limit is large
+/// enough for all values of a request whose key is valid.
 const ERROR_BYTES_MAX: usize = 14 << 10;
 
 /// The body of a response. It holds the request's admission permit until its last byte is sent.
@@ -196,8 +196,8 @@ fn escape_controls(answer: &mut Response<s3s::Body>) {
     *answer.body_mut() = escaped.into();
 }
 
-/// Removes the body of a HEAD response, even if the response is an error. Also sets status 206 if a
-/// range was requested, because s3s returns 200 in that case.
+/// Removes the body of a HEAD response, even if the response is an error. Also sets status 206 if
+/// the response has a `Content-Range`, because s3s returns 200 in that case.
 fn finish_head(mut answer: Response<s3s::Body>) -> Response<s3s::Body> {
     if answer.status().is_success() {
         if answer.headers().contains_key(header::CONTENT_RANGE) {

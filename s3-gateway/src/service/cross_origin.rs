@@ -78,8 +78,8 @@ pub(super) async fn preflight(
     Ok((answer, AdmissionPermit::new(turn, Some(anonymous_permit))))
 }
 
-/// Adds the CORS headers of the bucket's rules to a response, including errors. A cacheable
-/// response gets `Vary` even if the request has no `Origin`.
+/// Adds CORS headers to a response, even to an error, from the bucket's rules or else the default
+/// rules. If there are rules, a cacheable response gets `Vary` even if the request has no `Origin`.
 pub(super) async fn add_cors_headers<B>(
     gateway: &GatewayService,
     script: CorsRequestHead,

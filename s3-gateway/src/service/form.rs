@@ -76,7 +76,8 @@ impl GatewayService {
         put.extensions.insert(facts);
         let access_key = signed.map(|signed| signed.access_key).unwrap_or_default();
         inner.authorizer.introduce(&request_info.activity, &caller, &access_key).await;
-        // All headers count as signed: the policy covered the fields, and `OWN` grants nothing.
+        // All headers count as signed: a signed form's fields were checked against its policy, and
+        // `OWN` grants nothing.
         let covered = put.headers.keys().map(|name| name.as_str().to_owned()).collect();
         let (payload, signature) = (Payload::Plain, Signature(String::new()));
         let identity =
@@ -119,8 +120,7 @@ fn signature_facts(signed: Option<&SignedForm>) -> SignatureFacts {
     }
 }
 
-/// Adds the request's [`OWN`] headers to those from the form's signed fields, which take
-/// precedence.
+/// Adds the request's [`OWN`] headers to those from the form's fields. The fields take precedence.
 fn with_own(mut headers: HeaderMap, own: &HeaderMap) -> HeaderMap {
     for (name, value) in OWN.into_iter().filter_map(|name| Some((name, own.get(name)?))) {
         headers.entry(name).or_insert_with(|| value.clone());

@@ -1,4 +1,5 @@
-//! Reads XML request bodies, and charges the memory for buffered request data to its user.
+//! Reads XML request bodies, and charges the memory for buffered request data to the request's
+//! user.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! MinIO's ListenNotification and ListenBucketNotification, which `mc watch` sends: an endless
-//! response with one line for each event at any node.
+//! response with one line for each matching event at any node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -137,8 +137,8 @@ struct EventListener {
 }
 
 impl EventListener {
-    /// The next chunk of the response; `None` when the permission is revoked, the reader has fallen
-    /// behind, or the node stops.
+    /// The next chunk of the response; `None` when the permission check fails, the client has
+    /// fallen behind, or the node stops.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             let document = tokio::select! {

@@ -36,8 +36,9 @@ const QUEUE_WAIT: Duration = Duration::from_secs(20);
 pub(crate) struct LdapSignIn {
     pub(crate) server: Arc<dyn LdapDirectory>,
     throttle: SignInThrottle,
-    /// Attempts for the same name run one at a time. The throttle counts attempts in flight as
-    /// failures, and would otherwise refuse the workers of a job that all start at once.
+    /// Locks that make the sign-ins for one user name run one at a time. The throttle counts
+    /// attempts in flight as failures, and would otherwise refuse the workers of a job that all
+    /// start at once.
     queues: [Mutex<()>; QUEUES],
     hasher: RandomState,
 }
@@ -75,8 +76,8 @@ impl LdapSignIn {
     }
 }
 
-/// Logs `cause` instead of returning it, because it names servers and accounts that an anonymous
-/// client must not learn.
+/// Logs `cause` instead of returning it, because `cause` names servers and accounts that an
+/// anonymous client must not learn.
 fn unavailable(cause: &str) -> S3Error {
     tracing::warn!("an LDAP sign-in failed: {cause}");
     let message = "cannot query the LDAP server; retry, or see the node's log for the cause";

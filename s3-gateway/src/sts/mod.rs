@@ -97,7 +97,7 @@ const SECONDS_DEFAULT: u64 = 3_600;
 /// which the verification of the signature needs.
 ///
 /// # Errors
-/// When the form is too long or does not arrive in time.
+/// When the form is too long, is truncated or does not arrive in time.
 pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
     let whole = tokio::time::timeout(IDLE_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await;
     let whole = whole.ok().and_then(Result::ok);
@@ -129,7 +129,7 @@ impl TokenService {
     /// format for errors.
     ///
     /// # Errors
-    /// When the body cannot be read.
+    /// When the body cannot be read, is too long or is not UTF-8.
     pub(crate) async fn call(
         &self,
         caller: &Caller,
@@ -270,9 +270,9 @@ impl TokenService {
         Ok(Caller::Session(Arc::new(session)))
     }
 
-    /// If the request has [`SESSION_SECONDS_MAX`], finds the longest lifetime in whole minutes for
-    /// which no policy denies `action`. If every lifetime is denied, uses the minimum one. Sets the
-    /// expiry of `request` to the result.
+    /// If the request has [`SESSION_SECONDS_MAX`], shortens the session to the longest lifetime, in
+    /// whole minutes, for which no policy denies `action`. The lifetime is found by binary search.
+    /// If the search finds none, the session gets the minimum lifetime.
     async fn fit_lifetime<'f>(
         &self,
         request: &mut SessionRequest,

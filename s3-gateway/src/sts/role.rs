@@ -36,7 +36,8 @@ impl AssumedRole {
     }
 }
 
-/// Replaces the characters that AWS does not allow in such a name.
+/// Truncates a name to [`NAME_CHARS_MAX`] characters, and replaces the characters that AWS does not
+/// allow in role and session names.
 fn name(text: &str) -> String {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_+=,.@-".contains(c);
     text.chars().take(NAME_CHARS_MAX).map(|c| if is_allowed(c) { c } else { '-' }).collect()

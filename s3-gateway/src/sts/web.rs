@@ -107,9 +107,8 @@ impl TokenService {
         check_not_revoked(&directory, name, said)?;
         // A workload (a pod or CI job) has many subjects and tokens, all with the same policies.
         let is_workload = said.claims.contains_key(WebClaims::WORKLOAD_CLAIM);
-        // A user's record is kept for the longest session lifetime. If it were dropped sooner, a
-        // session that an earlier release issued would fall back to the policies that it was issued
-        // with.
+        // A user's record is kept for the longest session lifetime. Without the record, a session
+        // from an earlier release of Holdfast would fall back to its original policies.
         let keep_seconds = if is_workload { seconds } else { *limits::SESSION_SECONDS.end() };
         let keep_micros = self.clock.wall_micros() + keep_seconds * 1_000_000;
         let recorded = self.users.record_token(name, user, is_workload, keep_micros).await;
@@ -118,7 +117,8 @@ impl TokenService {
         check_admitted(&directory, name)
     }
 
-    /// Refuses a token if none of its policies exists, because its credentials would be useless.
+    /// Refuses a token that names policies if none of them exists, because the credentials would be
+    /// useless.
     async fn check_policies(&self, named: &[String]) -> S3Result<()> {
         if named.is_empty() {
             return Ok(());

@@ -16,7 +16,7 @@ impl NewBucketTags {
     /// Reads a `CreateBucketConfiguration`; `None` when it has no tags.
     ///
     /// # Errors
-    /// `MalformedXML`.
+    /// `MalformedXML`, or `NotImplemented` for an unknown element that must not be ignored.
     pub(crate) fn read(xml: &[u8]) -> S3Result<Option<Self>> {
         if memchr::memmem::find(xml, b"Tag").is_none() {
             return Ok(None);

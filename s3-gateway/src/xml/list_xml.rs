@@ -23,7 +23,7 @@ const ROW_BYTES: usize = 256;
 pub(crate) struct ListXml(String);
 
 impl ListXml {
-    /// Writes `objects`, with their owner if there is one.
+    /// Writes `objects`. If `owner` is given, it is shown as the owner of each object.
     pub(crate) fn of_objects(
         objects: &[ListedObject],
         keys: KeyText,
@@ -48,7 +48,7 @@ impl ListXml {
         Self(rows)
     }
 
-    /// Writes versions and delete markers in their order, which clients rely on.
+    /// Writes versions and delete markers in the order of `versions`. Clients rely on that order.
     pub(crate) fn of_versions(
         versions: &[ListedVersion],
         keys: KeyText,

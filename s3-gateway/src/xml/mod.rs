@@ -1,4 +1,4 @@
-//! XML in requests and responses, where s3s verifies too little or is too slow.
+//! XML in requests and responses, where s3s lacks elements, verifies too little or is too slow.
 //!
 //! | Module | Responsibility |
 //! |---|---|

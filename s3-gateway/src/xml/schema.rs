@@ -1,5 +1,5 @@
-//! Refuses the XML elements that an operation must not ignore, and removes the harmless unknown
-//! ones (INV-GATE-3).
+//! Checks the unknown elements of an XML request. Refuses those that an operation must not ignore,
+//! and removes the harmless ones (INV-GATE-3).
 //!
 //! s3s cannot tell these two kinds apart. It skips every unknown child of a root or a list, and
 //! fails on every other unknown element.
@@ -51,9 +51,9 @@ const LENIENT: &[&str] = &[
     "VersioningConfiguration MfaDelete Status",
 ];
 
-/// Lenient documents that remove a setting when they are empty. If no known element of such a
-/// document has a value, an unknown element is refused. Ignoring it would leave the document empty,
-/// and so remove the setting.
+/// Lenient documents that remove a setting when they are empty. If all known elements below the
+/// root are [`CONTAINER_ELEMENTS`], an unknown element is refused. Ignoring that element would
+/// leave the document empty, and so remove the setting.
 const CLEARING: &str = "NotificationConfiguration Tagging";
 
 /// Elements that select objects. Every child narrows the selection, so no unknown child is
@@ -143,12 +143,12 @@ impl AllowedContent {
     }
 }
 
-/// Returns `xml` without its harmless unknown elements; `None` if it has none. Malformed XML and
-/// unknown roots pass, because s3s refuses them itself.
+/// Returns `xml` without its harmless unknown elements; `None` if it has none. Unknown roots and
+/// most syntax errors are left to the parser that reads the document next.
 ///
 /// # Errors
 /// When the operation would ignore an element that is not harmless, or would ignore or misread
-/// text.
+/// text. Also when the document has CDATA, or an unknown element is not closed.
 pub(crate) fn check(xml: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     // The reader's positions do not count a byte order mark.
     let xml = xml.strip_prefix("\u{feff}".as_bytes()).unwrap_or(xml);

@@ -27,10 +27,10 @@ pub(crate) fn asks_to_bypass(headers: &HeaderMap) -> bool {
     value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
-/// Returns whether a request for one object overrides governance mode, and a gateway that
+/// Decides whether a request for one object overrides governance mode. The returned gateway
 /// authorizes the override again if the bucket's settings change. If the caller lacks the
-/// permission, the header is ignored instead of refused, because clients also send it for objects
-/// that are not locked.
+/// permission, `x-amz-bypass-governance-retention` is ignored instead of refused, because clients
+/// also send that header for objects that are not locked.
 pub(crate) async fn bypass(gateway: &Gateway, headers: &HeaderMap) -> S3Result<(Gateway, bool)> {
     let Some(object) = gateway.authority.asked.first().filter(|_| asks_to_bypass(headers)) else {
         return Ok((gateway.clone(), false));

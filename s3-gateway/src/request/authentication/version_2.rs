@@ -125,7 +125,8 @@ impl<'r> UnverifiedSignature<'r> {
 /// Verifies the signature of a request.
 ///
 /// # Errors
-/// When the signature is malformed, expired or wrong, or its access key is unknown.
+/// When the payload hash, signature or credentials are invalid or expired, the request needs
+/// Version 4, or the users cannot be read.
 pub(super) async fn verify(
     parts: &Parts,
     host: &str,
