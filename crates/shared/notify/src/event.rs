@@ -130,8 +130,9 @@ impl ObjectEvent {
         line.into()
     }
 
-    /// The `Content-Length` of the response to the event's request. As in MinIO, a plain upload has
-    /// none. The length of an XML response is not known yet when the event is created.
+    /// The `Content-Length` that the event reports for the response to its request. It is `None`
+    /// for a plain upload, as in MinIO. It is also `None` for an XML response, whose length is not
+    /// known yet when the event is created.
     fn response_length(&self) -> Option<u64> {
         let has_no_body = ["s3:ObjectRemoved:", "s3:ObjectTagging:"]
             .iter()

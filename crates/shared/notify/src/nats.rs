@@ -144,7 +144,7 @@ impl NatsConnection {
         Ok(Self { stream: BufStream::new(stream), info: self.info })
     }
 
-    /// An `-ERR` does not say which message was refused, so it fails all of them.
+    /// Publishes events. An `-ERR` fails all of them, because it does not name the refused message.
     async fn publish(
         &mut self,
         subject: &str,

@@ -4,8 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The names that rules and listeners may select. MinIO's clients ask for events about
-/// replication, tiers and its scanner by default, so those are accepted and never occur.
+/// The families of event names that rules and listeners may select. Events about replication, tiers
+/// and MinIO's scanner never occur. Their names are accepted because MinIO's clients ask for them
+/// by default.
 const FAMILIES: [(&str, &str); 11] = [
     (
         "s3:ObjectCreated",

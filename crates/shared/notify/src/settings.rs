@@ -216,7 +216,8 @@ impl TargetSettings {
             || self.is_on("tls_handshake_first")
     }
 
-    /// Whether the server's certificate is not verified. Earlier releases refuse this setting.
+    /// Whether the server's certificate is accepted without verification. Earlier releases refuse
+    /// this setting.
     #[must_use]
     pub fn skips_verification(&self) -> bool {
         self.is_on(SKIP_VERIFY.0)
@@ -312,7 +313,8 @@ impl TargetSettings {
     /// These settings after a change through the admin API. An empty value removes a setting.
     ///
     /// # Errors
-    /// When the result is invalid, names a file, or would send a stored secret to a new place.
+    /// When the result is invalid, or a change names a file. Also when the address or `tls`
+    /// changes, or `tls_skip_verify` is turned on, unless `changes` sets each stored secret again.
     pub fn changed(
         &self,
         kind: TargetKind,

@@ -1,4 +1,5 @@
-//! Rewrites the other spellings of settings that MinIO accepts into the one that is stored.
+//! Normalizes the values of settings. MinIO accepts several spellings of some values, and Holdfast
+//! stores only one.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ pub(crate) fn normalize(mut settings: BTreeMap<String, String>) -> BTreeMap<Stri
     settings
 }
 
-/// An escaped URL without its user and password, and the `Authorization` header for those.
+/// Returns the escaped URL without its credentials, and the credentials as an `Authorization`
+/// header value.
 fn split_url(url: &str) -> (String, Option<String>) {
     let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));

@@ -20,8 +20,8 @@ pub fn parse_subsystem(text: &str) -> Result<TargetName, String> {
     TargetName::parse(&format!("{id}:{kind}"))
 }
 
-/// Reads `notify_KIND:ID key=value ...`. mc passes values with spaces on without quotes, so a
-/// word that does not start with `key=` continues the value before it.
+/// Reads `notify_KIND:ID key=value ...`. `mc` does not quote values that contain spaces, so a word
+/// that does not start with `key=` continues the value before it.
 ///
 /// # Errors
 /// What is wrong with it. The message contains no value.
@@ -38,7 +38,8 @@ pub fn parse_config_line(line: &str) -> Result<(TargetName, TargetSettings), Str
         // Checking at every word would take quadratic time for a long run of spaces.
         let is_quoted =
             word.contains('=') && pairs.last().is_some_and(|(_, it)| has_open_quote(it));
-        // Only free text may contain `word=`. Elsewhere that is a mistyped key, and is reported.
+        // Only free text may contain an unknown `word=`. Elsewhere it is taken as a mistyped key,
+        // which validation reports later.
         let is_free_text = pairs.last().is_some_and(|(key, value)| {
             // Reading backwards stops at the last space, so each word is read once.
             let is_scheme =

@@ -32,8 +32,8 @@ const UNSTORED_MAX: usize = 1024;
 /// How many unstored events are sent at a time, which leaves most connections to stored events.
 const UNSTORED_SENDS_MAX: usize = 6;
 
-/// An error is reported only for this long after the last attempt, because another node may have
-/// delivered the events since then.
+/// A delivery error is reported only for this long after the last attempt, because another node may
+/// have delivered the events since then.
 const ERROR_MICROS: u64 = 30_000_000;
 
 /// What all targets of a node share.
@@ -64,7 +64,7 @@ pub struct EventTarget {
     pub settings: TargetSettings,
     /// Its format.
     pub format: EventFormat,
-    /// Whether variables define it, so that the admin API cannot change it.
+    /// Whether environment variables define it, so that the admin API cannot change it.
     pub is_from_environment: bool,
     /// Its client, or why it cannot have one.
     client: Result<TargetClient, String>,
@@ -168,8 +168,9 @@ impl EventTarget {
         });
     }
 
-    /// The result of each event; `None` for those that were not tried. If there is no client or no
-    /// JetStream connection, the result is a single error.
+    /// The result of each event; `None` for those that were not tried, or whose failure is reported
+    /// for another event. If there is no client or no JetStream connection, the result is a single
+    /// error.
     async fn send(&self, events: &[ObjectEvent]) -> Vec<Option<DeliveryResult>> {
         let outgoing = |event: &ObjectEvent| OutgoingEvent {
             path: event.path(),

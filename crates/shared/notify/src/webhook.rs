@@ -23,8 +23,8 @@ use crate::delivery::{
 /// Requests that one node has in flight to one target.
 const CONNECTIONS_MAX: usize = 16;
 
-/// A batch starts no request after this time. The feed then records what was delivered, so that a
-/// restart repeats little, and a change of the target takes effect.
+/// A batch takes up no further event after this time. The feed then records what was delivered, so
+/// that few events are sent again after a restart. The next batch uses any new target settings.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// A request waits up to this many times `RESPONSE_TIMEOUT`, as long as the server responds to

@@ -22,7 +22,7 @@ use crate::{
     proxy::ForwardProxy,
 };
 
-/// The time to reach a server or its proxy, and again for the TLS handshake.
+/// The time limit for reaching a server or its proxy. The TLS handshake gets the same time again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The next address is tried alongside one that has not responded for this long (RFC 8305).
@@ -90,13 +90,14 @@ impl Connector {
 
     /// The permitted addresses of a host.
     ///
-    /// # Errors When the lookup fails, or the guard refuses every address.
+    /// # Errors
+    /// When the lookup fails, or the guard refuses every address.
     pub async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
         self.permitted(self.look_up(host, port).await?, false)
     }
 
-    /// Connects to the server of an HTTP or HTTPS URL. For plain HTTP through a proxy, the
-    /// connection may end at the proxy, which [`crate::HttpClient`] allows for.
+    /// Connects to the server of an HTTP or HTTPS URL. For plain HTTP through a proxy, the result
+    /// may be a connection to the proxy instead of a tunnel. [`crate::HttpClient`] handles both.
     ///
     /// # Errors
     /// Why there is no connection.
@@ -236,7 +237,8 @@ async fn open_tunnel(
 
 /// Gives an attempt a time limit.
 ///
-/// # Errors The attempt's own error, or a timeout message.
+/// # Errors
+/// The attempt's own error, or a timeout message.
 pub async fn within<T>(
     limit: Duration,
     attempt: impl Future<Output = Result<T, String>>,

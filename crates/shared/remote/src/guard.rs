@@ -1,11 +1,11 @@
 //! Decides which addresses are forbidden for targets, the outside servers that a node connects to.
-//! Private and loopback addresses are allowed, because that is where most targets run.
+//! Private and loopback networks are allowed by default, because most targets run there.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use holdfast_iam::IpNetwork;
 
-/// Link-local networks, the cloud metadata services that have other addresses, and multicast.
+/// Link-local networks, cloud metadata services outside them, and multicast and reserved addresses.
 const FORBIDDEN: &str = "169.254.0.0/16 fe80::/10 100.100.100.200 168.63.129.16 192.0.0.192 \
                          fd00:ec2::/32 fd20:ce::254 224.0.0.0/3 ff00::/8";
 

@@ -93,7 +93,7 @@ fn basic_authorization(credentials: &str) -> HeaderValue {
     value
 }
 
-/// Whether a proxy would take the host for its own machine.
+/// Whether the host means "this machine". A proxy would connect to itself for such a host.
 fn is_local(host: &str) -> bool {
     match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(address) => address.is_loopback() || address.is_unspecified(),

@@ -31,7 +31,7 @@ impl TrustedCas {
 pub struct TlsSettings {
     /// A PEM file with the only CAs to trust.
     pub ca_file: Option<PathBuf>,
-    /// Where an error tells the user to put a missing CA.
+    /// The place for a missing CA, as error messages name it.
     pub ca_hint: Option<&'static str>,
     /// The files of a client certificate and of its key.
     pub client_certificate: Option<(PathBuf, PathBuf)>,

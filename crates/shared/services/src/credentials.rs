@@ -1,4 +1,4 @@
-//! The secrets that a node is started with, and the interface for looking up those of users.
+//! The secrets that a node is started with, and the interface for looking up users' secret keys.
 
 use holdfast_macros::dyn_async;
 

@@ -37,7 +37,7 @@ pub trait LdapDirectory: Send + Sync + 'static {
 
 impl Users {
     /// Like [`Self::record_sign_in`], for an OpenID token. An older token does not replace the
-    /// record of a newer one, and the directory is not rewritten for a token that changes nothing.
+    /// record of a newer one. A token that changes nothing usually leaves the record as it is.
     ///
     /// The tokens of a workload (a pod or CI job) are not ordered, because all have the same
     /// policies.
@@ -93,7 +93,7 @@ impl Users {
     }
 
     /// Makes sure that a user's record is at least as new as this sign-in, and is kept until
-    /// `keep_micros`. Returns a directory in which that is so.
+    /// `keep_micros`. Returns the user directory as it is afterwards.
     #[dyn_async]
     pub async fn record_sign_in(
         &self,
@@ -194,7 +194,7 @@ impl Users {
     /// has for the former one. `has_signed_in` means that the account is known not to be locked.
     ///
     /// # Errors
-    /// When the store or the server does not respond.
+    /// When the LDAP server cannot be queried, or the user directory cannot be read or changed.
     #[dyn_async]
     pub async fn follow_move(
         &self,
@@ -251,7 +251,8 @@ impl Users {
             }
             Ok(((), false))
         });
-        // A full directory must not prevent a revocation.
+        // The caller may be about to revoke the user's access. A full directory must not block
+        // that.
         put.await.or_else(|error| match error {
             UsersError::Store(error) => Err(error),
             UsersError::Refused(_) => Ok(()),

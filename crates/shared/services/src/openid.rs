@@ -25,8 +25,8 @@ pub struct WebClaims {
 }
 
 impl WebClaims {
-    /// Marks the session of a pod or CI job: its provider has no sign-in page, and all of its
-    /// tokens get the same policies.
+    /// Marks the session of a pod or CI job. Its provider is either Kubernetes, or a provider that
+    /// has no sign-in page and whose users get their policies from the settings.
     pub const WORKLOAD_CLAIM: &str = "holdfast:workload";
 }
 
@@ -34,7 +34,7 @@ impl WebClaims {
 /// which tells clients whether to retry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WebIdentityError {
-    /// The token will never be accepted.
+    /// The token is not valid, so the client should not retry with it.
     #[error("{0}")]
     Invalid(String),
     /// The token is genuine, but gives its user no policies.

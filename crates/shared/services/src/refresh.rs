@@ -53,7 +53,7 @@ impl Worker for RefreshWorker {
     }
 }
 
-/// Names the policies that allow less than in MinIO, and so less than in release 0.3.0.
+/// Logs the policies that allow less here than they do in MinIO and did in Holdfast 0.3.0.
 fn log_narrowed_policies(directory: &Directory) {
     let named = directory.policies().map(|(name, it)| ("policy", name, &it.policy));
     let keys = directory.keys().into_iter();

@@ -37,8 +37,8 @@ impl<T> SettingsCache<T> {
 mod tests {
     use super::*;
 
-    /// Settings are parsed once for each change ID, and every time if they have none. The cache
-    /// evicts entries beyond `BUCKETS_MAX`.
+    /// Settings are parsed once for each change ID, and every time if they have none. The cache is
+    /// cleared when it would exceed `BUCKETS_MAX` entries.
     #[test]
     fn each_change_is_read_once() {
         let (cache, mut reads) = (SettingsCache::default(), 0);

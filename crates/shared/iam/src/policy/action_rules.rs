@@ -8,7 +8,7 @@ use crate::{
     dialect::writes_object,
 };
 
-/// How MinIO authorizes a request for which AWS checks another action.
+/// How MinIO authorizes a request that AWS authorizes differently.
 pub(crate) struct MinioRule {
     /// The action that MinIO checks.
     pub deciding: &'static Action,
@@ -29,7 +29,8 @@ const SPECIFIC: [(&str, &str); 5] = [
     ("RemoveUserFromGroup", "admin:RemoveUserFromGroup"),
 ];
 
-/// Actions for disabling, each with the action that MinIO checks for it. A Deny of either applies.
+/// The actions that disable a group or user, each paired with the action that MinIO checks instead.
+/// A Deny of either action blocks the request.
 pub(super) const DISABLING: [(&str, &str); 2] =
     [("admin:DisableGroup", "admin:EnableGroup"), ("admin:DisableUser", "admin:EnableUser")];
 
@@ -45,7 +46,7 @@ pub(crate) fn specific_action(ask: &PermissionQuery<'_>) -> Option<&'static Acti
     actions::find(name)
 }
 
-/// The rule for a request, unless MinIO checks the same action as AWS.
+/// MinIO's rule for a request; `None` if MinIO authorizes the request as AWS does.
 pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> {
     let is_upload = matches!(operation, "PutObject" | "CompleteMultipartUpload");
     let (deciding, own_name_allows) = match action.name.as_str() {

@@ -1,5 +1,5 @@
-//! Further validation of the statements that a client wants to store. A statement that can never
-//! apply is rejected, because it is a mistake that would otherwise go unnoticed.
+//! Further validation of the statements that a client wants to store. It rejects common mistakes
+//! that would silently keep a statement from applying.
 
 use super::{
     PolicyKind,

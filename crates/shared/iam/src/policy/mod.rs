@@ -1,9 +1,11 @@
 //! Parses and validates policy documents, and finds the statements that apply to a request.
 //!
-//! A document from a client is read *strictly*: anything that is not understood is an error. A
-//! stored or imported document is read *leniently*, because it is already in force. A document's
-//! *dialect* says whether AWS's or MinIO's rules evaluate it, and is stored as a *marker* of white
-//! space at its end.
+//! A document from a client is read *strictly*: a part that is not understood is an error, except
+//! in the conditions of a statement about KMS or other AWS services. A stored or imported document
+//! is read *leniently*, because it is already in force.
+//!
+//! A document's *dialect* says whether AWS's or MinIO's rules evaluate it. The dialect is stored as
+//! a *marker* of white space at the end of the document.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -71,8 +73,7 @@ fn document_in(text: &str) -> &str {
 }
 
 impl Policy {
-    /// Strictly reads a document in AWS's dialect that a client wants to store. Rejects anything
-    /// that might not have the effect that its author intended.
+    /// Strictly reads a document in AWS's dialect that a client wants to store.
     ///
     /// # Errors
     /// Describes the error and its location, and suggests a similar known name if there is one.
@@ -114,7 +115,7 @@ impl Policy {
     /// [`Self::unsupported`] reports what was not understood.
     ///
     /// # Errors
-    /// If it is not a policy at all.
+    /// If the text is too large, or lacks the basic structure of a policy.
     pub fn imported(dialect: Dialect, text: &str) -> Result<Self, PolicyError> {
         Self::read_new(dialect, text, None)
     }
@@ -124,7 +125,7 @@ impl Policy {
     /// in a Deny.
     ///
     /// # Errors
-    /// If it is not a policy at all.
+    /// If the text is too large, or lacks the basic structure of a policy.
     pub fn stored(text: &str) -> Result<Self, PolicyError> {
         let (text, revision) = PolicyRevision::split(text);
         Self::read(text, revision, None)
@@ -187,8 +188,8 @@ impl Policy {
     }
 
     /// The first Deny that applies to the request if `denies` is set, otherwise the first Allow.
-    /// The result is meaningless if the query's step meter is exhausted, which the caller must
-    /// check.
+    /// The caller must check `query.meter`, which limits the work of an evaluation. If the meter is
+    /// exhausted, the result is meaningless.
     pub(crate) fn find(&self, query: &ResolvedQuery<'_>, denies: bool) -> Option<&Statement> {
         if query.meter.exceeds(1 + 2 * self.statements.len()) {
             return None;

@@ -1,5 +1,5 @@
-//! The names that a policy's Allow statements mention. They tell a user interface where to look,
-//! and grant nothing: each must still be authorized.
+//! The buckets, prefixes and keys that a policy's Allow statements mention. A user interface uses
+//! these names as hints. They grant nothing: each request must still be authorized.
 
 use super::{Policy, Statement};
 use crate::{

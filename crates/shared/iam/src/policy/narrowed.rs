@@ -1,5 +1,6 @@
-//! Finds what a policy allows in MinIO only through one of its security holes, so that an operator
-//! can allow it explicitly. The result is advice: it ignores conditions and other policies.
+//! Finds what a policy allows in MinIO only through a security hole in MinIO, so that an operator
+//! can allow it explicitly. The result is advice: the search does not evaluate conditions or other
+//! policies.
 
 use super::{Policy, ResolvedQuery, Statement, action_rules::DISABLING};
 use crate::{
@@ -35,7 +36,7 @@ impl Policy {
 #[derive(Clone, Copy)]
 struct NarrowingSearch<'a> {
     policy: &'a Policy,
-    /// Limits the work for a very large policy, which then gets no advice.
+    /// Limits the work for a very large policy, whose advice may then be incomplete.
     meter: &'a StepMeter,
 }
 

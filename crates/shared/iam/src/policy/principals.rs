@@ -6,7 +6,8 @@
 //! users, while an Allow for it grants users nothing: as at AWS, their own policies decide.
 //!
 //! Each user is also an account of their own, which GetCallerIdentity reports. So
-//! `arn:aws:iam::NAME:root` is the user NAME.
+//! `arn:aws:iam::NAME:root` is the user NAME, except in older stored policies (see
+//! [`PolicyRevision::Original`]).
 
 use super::stored::PolicyRevision;
 use crate::{

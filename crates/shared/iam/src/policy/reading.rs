@@ -19,8 +19,8 @@ pub(super) struct UnsupportedParts {
 }
 
 impl UnsupportedParts {
-    /// Returns the parsed part. An error is returned in strict mode, and otherwise recorded and
-    /// replaced by `None`.
+    /// Returns the parsed part. If `part` is an error, strict reading returns that error, and
+    /// lenient reading records it and returns `None`.
     pub fn clear<T>(&mut self, part: Result<T, PolicyError>) -> Result<Option<T>, PolicyError> {
         match part {
             Ok(part) => Ok(Some(part)),

@@ -86,8 +86,8 @@ impl Statement {
         if let (Some(kind), Some(action)) = (kind, &action) {
             check(kind, action, resource.as_ref(), variables, dialect)?;
         }
-        // Statements for AWS services, or only about other services or KMS, may use condition keys
-        // that Holdfast does not know.
+        // A statement may use condition keys that Holdfast does not know if all its principals are
+        // AWS services, or if all its actions belong to KMS or other services.
         let is_foreign = principals.as_ref().is_some_and(Principals::names_only_services);
         let is_unserved = action.as_ref().is_some_and(Element::is_unserved);
         let conditions = if is_unserved {

@@ -137,7 +137,7 @@ impl Targets {
                 Dialect::Aws => query.resource,
                 Dialect::Minio => query.minio_resource(scope, is_bucket_policy),
             };
-            // `BUCKET/*` names objects. To allow a change of the bucket, a statement must name it.
+            // `BUCKET/*` names objects. An Allow must name the bucket itself to permit changing it.
             let needs_bucket =
                 context.dialect == Dialect::Minio && !self.denies && query.action.changes_bucket();
             self.resources.as_ref().is_none_or(|all| {
@@ -249,8 +249,9 @@ impl Resources {
     }
 }
 
-/// The ARN of KMS keys as requests spell it. AWS writes `arn:aws:kms:REGION:ACCOUNT:key/NAME`, and
-/// a cluster has only one region and one set of keys.
+/// Rewrites a KMS ARN into the form that requests use; `None` for any other ARN. The region and
+/// account in `arn:aws:kms:REGION:ACCOUNT:key/NAME` are dropped, because a cluster has only one set
+/// of keys.
 fn key_arn(text: &str) -> Option<String> {
     let name = text.splitn(6, ':').nth(5).filter(|_| is_kms_arn(text))?;
     Some(format!("{}{}", actions::KEY_ARN_PREFIX, name.strip_prefix("key/").unwrap_or(name)))

@@ -59,7 +59,7 @@ impl KafkaClient {
             matches!(result, None | Some(Err(DeliveryError::Unavailable(_))))
         };
         let mut results = vec![None; events.len()];
-        // The second round recovers from a change of leader, or an idle connection that was closed.
+        // The second round recovers if a leader has changed or an idle connection was closed.
         for _ in 0..2 {
             let open: Vec<usize> = (0..events.len()).filter(|at| is_open(&results[*at])).collect();
             let Some(&first) = open.first() else { break };
@@ -136,7 +136,8 @@ impl KafkaSession {
         partition_of(event.path.as_bytes(), self.leaders.len())
     }
 
-    /// Sends the events with these indices. Those that were not tried have no result.
+    /// Sends the events with these indices. If a whole request fails, its first event gets the
+    /// error, and the remaining events for that broker have no result.
     async fn send(
         &self,
         route: &TargetRoute,

@@ -118,7 +118,7 @@ fn is_past_day(value: &str, now: i64) -> bool {
     value.parse::<i64>().is_ok_and(|day| day > 0 && day <= now / 86_400)
 }
 
-/// A generalized time in UTC, such as `20300131235959Z`, sorts like its text.
+/// Whether a time such as `20300131235959Z` has passed. Such UTC times can be compared as text.
 fn is_past_time(value: &str, now: i64) -> bool {
     let now = OffsetDateTime::from_unix_timestamp(now).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (year, month, day) = now.to_calendar_date();

@@ -176,7 +176,8 @@ impl LdapConnection {
         }
     }
 
-    /// Referrals among the entries are dropped: following them would send the password elsewhere.
+    /// Runs one search. Referrals are dropped, because following them would send the password to
+    /// another server.
     async fn query(
         &mut self,
         base: &str,

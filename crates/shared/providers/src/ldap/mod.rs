@@ -1,7 +1,8 @@
 //! The client for LDAP and Active Directory.
 //!
-//! Each sign-in and each admin request opens its own connection, because they are rare and a bind
-//! changes the identity of a connection.
+//! Each sign-in and each lookup opens its own connection, because they are rare and a bind changes
+//! the identity of a connection. Searches run as the *lookup account*, the cluster's own account at
+//! the LDAP server.
 //!
 //! | module | holds |
 //! |---|---|

@@ -50,8 +50,8 @@ impl<'a> LdapQueries<'a> {
         self.with_groups(&entry, name).await.map(Some)
     }
 
-    /// The user at `dn`, if they may sign in under `last_name` or a current name. This reads their
-    /// own entry, so it does not depend on the other base DNs.
+    /// The user at `dn`, if they may sign in under `last_name`, their last known login name, or
+    /// under a current one. This reads their entry directly, without searching the user base DNs.
     pub(super) async fn user_by_dn(
         &mut self,
         dn: &DistinguishedName,

@@ -42,7 +42,7 @@ pub fn keep_refreshing(client: LdapClient, services: &Services, clock: Arc<dyn C
     });
 }
 
-/// Users who are locked out, each with the Unix time at which that may have ended.
+/// Users who are locked out, each with the Unix time at which to check the lockout again.
 type Lockouts = Vec<(DistinguishedName, i64)>;
 
 /// The worker that refreshes all LDAP users at an interval. In between, it refreshes each user

@@ -58,7 +58,7 @@ struct KeySet {
     keys: Vec<serde_json::Value>,
 }
 
-/// Parses a key set. Unsupported keys are skipped, as RFC 7517 requires.
+/// Parses a key set. Unsupported keys are skipped, as RFC 7517 recommends.
 ///
 /// # Errors
 /// When the JSON is malformed or has no supported key.

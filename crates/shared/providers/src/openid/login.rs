@@ -1,5 +1,5 @@
-//! The provider's side of signing in to the console: the authorization code flow (OpenID Connect
-//! Core 1.0, section 3.1).
+//! The requests to the provider for signing in to the console: the authorization code flow (OpenID
+//! Connect Core 1.0, section 3.1).
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;

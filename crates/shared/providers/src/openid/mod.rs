@@ -38,8 +38,8 @@ use self::{
 pub use self::{selection::OpenIdProviders, settings::OpenIdSettings};
 
 /// The time limit for fetching a provider's discovery document and keys, which clients wait for. It
-/// is shorter than the pause between two fetches, so a caller that has waited for one does not
-/// start another.
+/// is shorter than the minimum interval between fetches, so a caller that has waited for a fetch
+/// does not start a second fetch.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Marks a user whose policies came from the settings, and not from their token.

@@ -144,9 +144,8 @@ impl Provider {
         self.memory.lock().published.clone()
     }
 
-    /// Whether `issuer` is the provider's. `None` while its document has never been fetched, and
-    /// then this retries the fetch in the background if the last attempt began at least
-    /// [`PAUSE_MICROS`] ago.
+    /// Whether `issuer` is the provider's; `None` if no fetch has succeeded yet. In that case, a
+    /// background fetch starts if the last attempt began at least [`PAUSE_MICROS`] ago.
     pub(super) fn has_issuer(self: &Arc<Self>, issuer: &str) -> Option<bool> {
         let memory = self.memory.lock();
         if let Some(published) = &memory.published {

@@ -128,8 +128,8 @@ impl ConfiguredProviders for NodeProviders {
 
     fn subject_policies(&self, claims: &BTreeMap<String, String>) -> Option<&SubjectPolicies> {
         let openid = self.openid.of_claims(claims)?;
-        // While a provider is down, `of_claims` may return it for another provider's user. Its
-        // settings may then deny access, but grant policies only if the issuer matches.
+        // While a provider is down, `of_claims` may return it for another provider's user. So the
+        // provider's settings grant policies only if the user's issuer matches.
         let subject = claims.get("jwt:sub").map_or("", String::as_str);
         if policies_of_subject(&openid.assigned, subject).next().is_some()
             && !claims.get("jwt:iss").is_some_and(|issuer| openid.is_known_as(issuer))

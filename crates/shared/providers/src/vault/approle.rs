@@ -61,8 +61,8 @@ struct LoginState {
     /// The history as it was stored at `history_version`, with this node's changes since then.
     history: LoginHistory,
     history_version: OperationId,
-    /// Since when updates of the history have failed. After [`STORE_WAIT`], only a successful write
-    /// clears it, so later logins do not wait again.
+    /// When updates of the stored history began to fail. Once [`STORE_WAIT`] has passed, only a
+    /// successful write clears this field, so later logins do not wait again.
     store_failing_since: Option<Instant>,
 }
 
@@ -119,7 +119,7 @@ impl AppRole {
         login.await.map_err(|_| failed("the node is stopping"))?
     }
 
-    /// Detects an outage without logging in, because a login without a response uses up an attempt.
+    /// Detects an outage without a login, because a login with no response may count as failed.
     async fn check_available(&self) -> Result<(), RootKeyError> {
         let response = self.send("sys/seal-status", None).await?;
         if response.status.is_server_error() {

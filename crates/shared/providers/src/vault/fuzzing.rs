@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::vault_client::{VaultResponse, redirect_target, retry_after};
 
-/// Parses a response, and returns whether it has a valid redirect and pause.
+/// Parses a response, and returns whether its `Location` and `Retry-After` headers are both valid.
 ///
 /// # Panics
 /// If the error text has several lines, or the redirect leaves HTTPS.

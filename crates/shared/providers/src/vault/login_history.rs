@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 const FAILURES_MAX: usize = 4;
 
 /// The limit for each of two kinds of failed logins: those with secret IDs that worked before, and
-/// all others. Wrong secret IDs thus leave an attempt for healthy nodes, and expired ones leave an
-/// attempt for their replacement.
+/// all others. Neither kind can use up all attempts. So a wrong secret ID cannot block healthy
+/// nodes, and an expired secret ID cannot block its replacement.
 const FAILURES_OF_KIND_MAX: usize = FAILURES_MAX - 1;
 
 /// Vault's default `lockout_counter_reset`, and a minute for slow requests and clock skew.

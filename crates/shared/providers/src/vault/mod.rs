@@ -1,5 +1,7 @@
-//! The Transit engine of Vault or OpenBao as a root key. Each ring key is wrapped by the Transit
-//! key of the same name, which the operator creates. Vault never sees an object or its key.
+//! The Transit engine of Vault or OpenBao as a root key.
+//!
+//! Each key in the key ring is wrapped by the Transit key of the same name, which the operator
+//! creates. Vault never sees an object or its key.
 //!
 //! | module | holds |
 //! |---|---|

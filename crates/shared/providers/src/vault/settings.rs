@@ -16,7 +16,7 @@ pub struct VaultSettings {
     pub mount: String,
     /// The namespace, if the server has namespaces.
     pub namespace: Option<String>,
-    /// The CA certificates for an `https` URL; `None` for the system's.
+    /// The CA certificates for an `https` URL; `None` for the CAs that the node trusts by default.
     pub ca: Option<PathBuf>,
     /// The credentials.
     pub login: VaultLogin,

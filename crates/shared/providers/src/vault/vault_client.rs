@@ -43,7 +43,8 @@ pub(super) struct VaultClient {
     http: HttpClient,
     /// The client for redirects to other hosts, whose addresses the outbound guard checks.
     guarded_http: HttpClient,
-    /// Until when each path must not be requested, and the error that said so. Quotas are by path.
+    /// For each paused path, the end of the pause and the error that caused it. Vault's rate limits
+    /// apply to paths.
     paused: Mutex<HashMap<String, (Instant, String)>>,
 }
 

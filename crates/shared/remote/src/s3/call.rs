@@ -94,7 +94,7 @@ pub enum CallBody {
     Whole(Bytes),
     /// The body of another server's response, and its length.
     Relayed(Incoming, u64),
-    /// Any other stream from the source, and its length.
+    /// Any other stream, and its length.
     Streamed(StreamedBody, u64),
 }
 

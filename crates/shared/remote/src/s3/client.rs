@@ -25,7 +25,7 @@ use crate::{
     client::{whole_body, with_cause},
 };
 
-/// A request fails if no byte moves for this long. Large bodies may take any time.
+/// A request fails if it shows no progress for this long. A streamed body may take any time.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// The longest response that is read into memory. A page of a listing has a few megabytes.
@@ -68,7 +68,7 @@ impl PooledClient {
         retrying(|| self.fetch_once(call, body.clone())).await
     }
 
-    /// As [`Self::fetch`], without retries.
+    /// As [`Self::fetch`], but does not retry transient failures.
     pub async fn fetch_once(&self, call: &S3Call, body: Bytes) -> Result<Bytes, CallError> {
         let response = self.send(call, CallBody::Whole(body)).await?;
         let bytes = self.read_whole(response.into_body()).await?;
@@ -77,7 +77,8 @@ impl PooledClient {
         if is_error { Err(self.refused(StatusCode::OK, &bytes)) } else { Ok(bytes) }
     }
 
-    /// Sends a request without retries, and returns the response if it is a success.
+    /// Sends a request, and returns the response if it is a success. The request is repeated only
+    /// if the bucket turns out to be in another region.
     pub async fn send(
         &self,
         call: &S3Call,
@@ -109,7 +110,8 @@ impl PooledClient {
         .await
     }
 
-    /// Sends a request without retries, and returns the response whatever its status is.
+    /// Sends a request, and returns the response whatever its status is. The request is repeated
+    /// only if the bucket turns out to be in another region.
     pub async fn exchange(
         &self,
         call: &S3Call,
@@ -217,7 +219,7 @@ impl PooledClient {
     }
 }
 
-/// A signed request, whose body sets `has_moved` whenever a part of it is sent.
+/// A signed request. A streamed body sets `has_moved` whenever a part of it is sent.
 fn build_request(
     endpoint: &S3Endpoint,
     call: &S3Call,

@@ -73,7 +73,7 @@ pub struct ListingCursor<L: PagedLister> {
     prefix: String,
     page: VecDeque<L::Row>,
     next: Option<PageMarker>,
-    /// Whether the last page claimed to be the end, so that `next` only confirms that.
+    /// Whether the last page claimed to be the end, so that `next` is only used to confirm the end.
     is_confirming_end: bool,
     highest_key: String,
     /// The keys at which the listing claimed to end. The listing may lack the oldest versions of
@@ -159,7 +159,8 @@ pub struct LoopDetector {
 }
 
 impl LoopDetector {
-    /// Fails if the rows of a page or its marker have been seen before.
+    /// Fails if a page's rows or marker have been seen before, if the marker is empty, or after too
+    /// many empty pages in a row.
     pub fn check(
         &mut self,
         rows: Option<impl Hash>,

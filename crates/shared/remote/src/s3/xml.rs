@@ -92,8 +92,8 @@ impl XmlElement {
         format!("<{0}>{content}</{0}>", self.name)
     }
 
-    /// The element as text for comparisons. Children are sorted, and elements that are empty,
-    /// `false` or MinIO's own bookkeeping are left out.
+    /// The element as text for comparisons. Children are sorted. Empty elements and MinIO's
+    /// `ExpiryUpdatedAt` are left out, and so are flags that are `false`.
     pub fn canonical(&self) -> String {
         let mut children: Vec<String> = self.children.iter().map(Self::canonical).collect();
         children.sort_unstable();

@@ -4,7 +4,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, view::LevelView};
 
-/// The cluster level. The node implements it, because a raise involves every node.
+/// The cluster level. `holdfast-node` implements this trait, because a raise involves every node.
 #[dyn_async]
 pub trait LevelControl: Send + Sync + 'static {
     /// The stored level, and the obstacles to raising it.

@@ -23,7 +23,7 @@ pub enum PoolCommand {
     Decommission(String),
     /// Sets the weights of these pools. If the list is empty, all pools are weighted by size.
     Rebalance(Vec<(usize, u64)>),
-    /// Undoes the addition or decommission of this pool, or else the last command.
+    /// Undoes the addition or decommission of this pool. With `None`, undoes the last command.
     Cancel(Option<String>),
     /// Declares a pool lost, or only this set of it.
     Abandon(String, Option<SetIndex>),
@@ -34,7 +34,8 @@ pub enum PoolCommand {
 pub struct CommandOptions {
     /// Only plans the command.
     pub dry_run: bool,
-    /// Accepts a weaker pool, and pools that end up more than 90% full.
+    /// Accepts a new pool that survives fewer failures than the cluster does now, and pools that
+    /// end up more than 90% full.
     pub force: bool,
 }
 
@@ -64,10 +65,11 @@ pub enum MoveControl {
     ResumeReplication,
 }
 
-/// The pools of a cluster. The node implements it, because it formats drives on other nodes.
+/// The pools of a cluster. `holdfast-node` implements this trait, because adding a pool formats
+/// drives on other nodes.
 #[dyn_async]
 pub trait PoolControl: Send + Sync + 'static {
-    /// The pools and the move. This responds however degraded the cluster is.
+    /// The state of the pools and of any move between them. It works even in a degraded cluster.
     async fn view(&self) -> PoolsView;
 
     /// A page of the versions that moves have given up. The first page has an empty `marker`.

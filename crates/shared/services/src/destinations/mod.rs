@@ -116,10 +116,12 @@ impl RemoteDestination {
                 .any(|(start, micros)| path.starts_with(start) && change.order.micros() < *micros)
     }
 
-    /// Whether the recovery point passes this write, because it cannot be sent and an operator has
-    /// accepted that. A path that is a prefix covers only the writes that were waiting when it was
-    /// unblocked. A path that is the whole key covers all versions written before then, even if a
-    /// repair of the destination queues them again.
+    /// Whether the recovery point may advance past this write, because the write cannot be sent and
+    /// an operator has accepted that.
+    ///
+    /// A prefix in [`Self::waived`] covers only the writes that were waiting when the operator
+    /// unblocked it. A whole key covers all versions written before that command, even if a repair
+    /// of the destination queues them again.
     #[must_use]
     pub fn is_left_out(&self, change: &VersionChange) -> bool {
         let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));

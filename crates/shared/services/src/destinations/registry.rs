@@ -86,10 +86,10 @@ impl DestinationRegistry {
     }
 
     /// Returns a destination, and reads the document if this node does not know the ID yet. `None`
-    /// means that the destination was removed.
+    /// means that the document has no such destination.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// As for [`Self::refresh`].
     #[dyn_async]
     pub async fn find(&self, id: &str) -> Result<Option<Arc<RemoteDestination>>, StoreError> {
         if self.get(id).is_none() {
@@ -102,7 +102,7 @@ impl DestinationRegistry {
     /// under the current one.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the store fails, or the document is corrupt.
     #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
         self.document.refresh(&self.users, &|keys, stored| self.apply(keys, stored)).await
@@ -131,7 +131,8 @@ impl DestinationRegistry {
     /// Adds a destination, or replaces the one with its ID. The caller has checked that it works.
     ///
     /// # Errors
-    /// When the cluster level is too low, a limit is reached, or the store does not respond.
+    /// When the cluster level is too low, a limit is reached, another destination connects the same
+    /// buckets and prefix, or the store fails.
     #[dyn_async]
     pub async fn insert(&self, destination: &RemoteDestination) -> Result<(), StoreError> {
         self.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
@@ -166,7 +167,7 @@ impl DestinationRegistry {
     /// Removes a destination, and returns whether it existed.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the store fails, or the document is corrupt.
     #[dyn_async]
     pub async fn remove(&self, id: &str) -> Result<bool, StoreError> {
         let edit = |stored: &mut SealedDestinations| {

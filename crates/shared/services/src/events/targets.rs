@@ -94,7 +94,7 @@ impl TargetRegistry {
     /// old cluster secret encrypted are stored again under the current one.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the store fails, or the document is corrupt.
     #[dyn_async]
     pub async fn refresh(&self) -> Result<(), StoreError> {
         self.document.refresh(&self.users, &|keys, stored| self.apply(keys, stored)).await
@@ -124,7 +124,9 @@ impl TargetRegistry {
     /// Creates a target or changes some of its settings; without `changes`, removes it.
     ///
     /// # Errors
-    /// When the settings are invalid, or variables define the target.
+    /// When the settings are invalid, a limit is reached, environment variables define the target,
+    /// or the target to remove does not exist. Also when the cluster level is too low, the site is
+    /// read-only or changes its role, or the store fails.
     #[dyn_async]
     pub async fn change(
         &self,

@@ -84,11 +84,12 @@ impl RevocationCredential {
         Some(Box::new(credential))
     }
 
-    /// Whether `directory` would have allowed the request at the time `micros`. `target` is the
-    /// owner of the keys or sessions that it concerned. If the policies have changed, they must
-    /// allow it without conditions, because the request's address and headers are not known. A
-    /// request about the owner's own keys or sessions needs no Allow, unless a policy limits the
-    /// access key.
+    /// Whether `directory` would have allowed the revocation request at the time `micros`. `target`
+    /// is the owner of the revoked keys or sessions.
+    ///
+    /// If the caller's policies differ from those at the read-only site, they must allow the
+    /// request without conditions, because its address and headers are not known. Callers need no
+    /// Allow to revoke their own keys or sessions, unless a policy limits their access key.
     pub(super) fn allows(
         &self,
         directory: &Directory,

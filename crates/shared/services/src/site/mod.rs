@@ -42,8 +42,8 @@ pub use self::{
     state::{FormerSite, SiteLink, SiteState, link_access_key},
 };
 
-/// The start of the name of each bucket in which a site saves the versions that only it has, before
-/// it rejoins as the standby.
+/// The name prefix of rescue buckets. Before a site rejoins as the standby, it saves the versions
+/// that the other site lacks in such buckets.
 pub const RESCUE_BUCKET_PREFIX: &str = "rescue-term-";
 
 const DOCUMENT: &str = "site";
@@ -155,7 +155,7 @@ impl SiteDocument {
     /// The current state.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the store fails, or the document is corrupt.
     #[dyn_async]
     pub async fn read(&self) -> Result<Arc<SiteState>, StoreError> {
         Ok(Box::pin(self.document.read(self)).await?.content)
@@ -164,7 +164,7 @@ impl SiteDocument {
     /// The state, from a cached copy that is at most a second old.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// As for [`Self::read`].
     pub async fn recent(&self) -> Result<Arc<SiteState>, StoreError> {
         let since = self.clock.boottime_micros().saturating_sub(RECENT_MICROS);
         Ok(self.document.read_since(self, since).await?.content)
@@ -202,7 +202,7 @@ impl SiteDocument {
     /// Changes the state, and returns the result. `edit` may be called several times.
     ///
     /// # Errors
-    /// The error of `edit`, or when the store does not respond.
+    /// When `edit` fails, the cluster level is too low, or the document cannot be read or stored.
     #[dyn_async]
     pub async fn change(
         &self,
@@ -245,8 +245,8 @@ impl SiteDocument {
         if begun.role != ClusterRole::Primary {
             return Ok(());
         }
-        // A switch hands the role over only if the revision has not changed since its last round of
-        // sending changes began, so raising the revision forces another round.
+        // A switch sends the remaining changes in rounds. It hands the role over only if `revision`
+        // stayed the same during a round, so raising `revision` forces another round.
         let repeat_round = |state: &mut SiteState| {
             state.revision += u64::from(state.role == ClusterRole::Draining);
             Ok(())
@@ -264,7 +264,8 @@ impl SiteDocument {
     /// sites know it.
     ///
     /// # Errors
-    /// When the cluster is read-only, or as [`ObjectStore::create_bucket_with`].
+    /// When the cluster is read-only, its role changes or cannot be confirmed, or as
+    /// [`ObjectStore::create_bucket_with`].
     #[dyn_async]
     pub async fn create_bucket(
         &self,
@@ -314,7 +315,7 @@ impl SiteDocument {
         store.delete_bucket(name).await
     }
 
-    /// Whether a client deleted any bucket in this period.
+    /// Whether a bucket deletion is recorded for this period.
     ///
     /// # Errors
     /// When the store does not respond.
@@ -323,7 +324,7 @@ impl SiteDocument {
         Ok(self.deletions.read().await?.iter().any(|(_, time)| micros.contains(time)))
     }
 
-    /// When a client deleted the bucket with this [`SITE_BUCKET`], if one did.
+    /// When a client deleted the bucket with this [`SITE_BUCKET`] ID, if that is still recorded.
     ///
     /// # Errors
     /// When the store does not respond.
