@@ -1,8 +1,8 @@
 //! `api/zip`: objects and directories as one zip file, streamed as they are read.
 //!
 //! The response has begun before most objects are known. An object that cannot be opened is
-//! therefore named in a file at the end of the archive. If one fails halfway, the connection is
-//! cut, and the browser reports a failed download.
+//! therefore named in a file at the end of the archive. If reading an object fails halfway, the
+//! connection is cut, and the browser reports a failed download.
 
 use std::{io, sync::Arc, time::UNIX_EPOCH};
 
@@ -28,7 +28,7 @@ use crate::{
 const DIRECTORY_BYTES_MAX: usize = 160 << 20;
 
 /// Only one download at a time may have a central directory larger than this. Other downloads that
-/// exceed this size pause until that one ends.
+/// exceed this size pause until that download ends.
 const SMALL_DIRECTORY_BYTES: usize = 32 << 20;
 static LARGE_DIRECTORIES: Semaphore = Semaphore::const_new(1);
 

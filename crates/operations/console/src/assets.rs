@@ -87,7 +87,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/users.js",
 ];
 
-/// The contents of [`FILES`] with gzip. All are compressed when a browser first requests one.
+/// The contents of [`FILES`] compressed with gzip. All files are compressed together, on first use.
 static GZIPPED: LazyLock<Vec<Vec<u8>>> =
     LazyLock::new(|| FILES.iter().map(|(_, content)| gzip(content)).collect());
 

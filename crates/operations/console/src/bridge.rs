@@ -50,7 +50,8 @@ const NODE_ROUTES: [(&str, Option<&str>); 5] = [
     ("/_admin/v1/sizes", Some("admin:ServerInfo")),
 ];
 
-/// Passes a request on. Both bodies are streamed.
+/// Passes a request to this node's gateway, and streams both bodies. A request for another node is
+/// sent there without its body, and the response is buffered.
 pub(crate) async fn forward(
     client: &UserClient,
     mut browser: Parts,

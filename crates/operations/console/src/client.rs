@@ -83,7 +83,8 @@ impl UserClient {
         self.keys.access_key == self.config.gateway.users().root()
     }
 
-    /// The HTTP request for the gateway at `host`, with all headers signed.
+    /// The HTTP request for the gateway at `host`. Unless the access key is empty, the request is
+    /// signed, including the headers of `request`.
     pub(crate) fn sign<B>(
         &self,
         request: StoreRequest,

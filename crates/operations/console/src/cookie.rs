@@ -86,7 +86,7 @@ impl EncryptedCookie {
         self.set(response, "", false);
     }
 
-    /// Sets the pieces of `value`, and deletes those that a longer value may have left.
+    /// Sets the pieces of `value`, and deletes any further pieces of an earlier, longer value.
     fn set(&self, response: &mut HeaderMap, mut value: &str, is_secure: bool) {
         let secure = if is_secure { "; Secure" } else { "" };
         for index in 0..PIECES_MAX {

@@ -1,9 +1,9 @@
 //! The web console: static pages, and the small HTTP API that they call.
 //!
-//! Owns sessions and the safe delivery of object bytes to a browser. Never authorizes anything:
-//! each action becomes an ordinary S3 or admin request, is signed here with the user's key, and
-//! goes through the gateway with the browser's address. Policies, limits and the audit log
-//! therefore apply as they do to any client.
+//! This crate owns sessions and the safe delivery of object bytes to a browser. It leaves
+//! authorization to the gateway: each action becomes an ordinary S3 or admin request, is signed
+//! here with the user's key, and goes through the gateway with the browser's address. Policies,
+//! limits and the audit log therefore apply as they do to any client.
 //!
 //! The pages are ES modules in `web/`, embedded as they are. The header of `web/router.js` says
 //! how to add one; a page that uses existing S3 or admin requests needs no Rust beyond a line in

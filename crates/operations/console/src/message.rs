@@ -11,13 +11,13 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// The largest body that the console reads itself: the names of 1,000 long keys, URL-encoded.
+/// The largest body that the console reads itself. It has space for 1,000 long keys, URL-encoded.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// The largest such body before sign-in.
+/// The largest body of a sign-in request.
 pub(crate) const ANONYMOUS_BODY_BYTES_MAX: usize = 16 << 10;
 
-/// A client has this long to send such a body.
+/// A client has this long to send a body that the console reads itself.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The content security policy of pages. They load resources only from the console, and no script

@@ -60,8 +60,8 @@ pub(crate) struct ShareForm {
     endpoint: String,
 }
 
-/// Responds with a presigned URL. If it is signed with temporary credentials, it expires with them,
-/// at `session_end` at the latest.
+/// Responds with a presigned URL. A URL that is signed with temporary credentials expires no later
+/// than `session_end`.
 pub(crate) async fn share(
     client: &UserClient,
     form: &ShareForm,
@@ -75,7 +75,7 @@ pub(crate) async fn share(
     let (scheme, host) =
         origin.ok_or_else(|| ConsoleError::invalid("the S3 endpoint is not a URL"))?;
     let path = object_path(&form.bucket, &form.key)?;
-    // This GET records the sharing in the audit log, and fails if the link would not work.
+    // This GET records the sharing in the audit log, and fails if the user cannot read the object.
     drop(client.send(StoreRequest::new(Method::GET, &path, &[]), Bytes::new()).await?);
     let now = client.config.now_seconds();
     let seconds = match client.keys.token {

@@ -14,7 +14,7 @@ use crate::{
     message::{ConsoleError, ConsoleResponse, ConsoleResult, json_response},
 };
 
-/// The most permission checks in one request. A page has fewer controls.
+/// The most permission checks in one request. No page needs that many.
 const CHECKS_MAX: usize = 32;
 
 /// A page waits this long for the results.
@@ -62,7 +62,7 @@ pub(crate) struct PolicyDraft {
     rules: Dialect,
 }
 
-/// Responds with the error that saving the policy would give, or `null`.
+/// Responds with the error from parsing the policy, or `null`.
 pub(crate) fn validate(draft: &PolicyDraft) -> ConsoleResponse {
     let kind = draft.bucket.as_deref().map_or(PolicyKind::Identity, PolicyKind::Bucket);
     let error =

@@ -24,8 +24,9 @@ const IDLE_SECONDS_MAX: u64 = 12 * 3_600;
 /// The cookie is rewritten at most this often to extend the session.
 const RENEW_SECONDS: u64 = 600;
 
-/// The longest cookie that keeps its tokens. Together with the other headers of a response, a
-/// cookie of this size stays within the 4 KiB that nginx accepts by default.
+/// If a cookie would be longer than this, its tokens are stored in the cluster instead. Together
+/// with the other headers of a response, a cookie of this size stays within the 4 KiB that nginx
+/// accepts by default.
 const COOKIE_BYTES_MAX: usize = 2_400;
 
 /// The longest session token that stays in the cookie if it cannot be stored in the cluster. With a
@@ -52,7 +53,7 @@ pub(crate) struct BrowserSession {
     /// An external user's name in policies and on access keys.
     pub(crate) account: Option<String>,
     pub(crate) openid: Option<ProviderSession>,
-    /// Whether the cookie lacks the [`LongTokens`].
+    /// Whether the [`LongTokens`] are stored in the cluster instead of the cookie.
     #[serde(default)]
     has_stored_tokens: bool,
     /// Proves that a request comes from the console's own pages.
@@ -77,7 +78,8 @@ impl BrowserSession {
 
     /// The name under which this session's sign-out is recorded. This is the access key, except for
     /// temporary credentials. Those are new at each sign-in, so the user's name is used instead.
-    /// Users may choose their name, so it gets a NUL prefix and cannot equal someone's access key.
+    /// That name gets a NUL prefix, so that a user cannot choose a name that equals someone's
+    /// access key.
     fn owner(&self) -> String {
         match self.keys.token {
             Some(_) => format!("\0{}", self.user),

@@ -1,8 +1,8 @@
 //! The sessions that were signed out, in a document that all nodes read.
 //!
 //! A node reuses its copy of the document for the duration [`FRESH`], and a sign-out waits that
-//! long before it responds, so from then on every node that can read the document rejects a copied
-//! cookie.
+//! long before it responds. From then on, every node that can read the document rejects the
+//! session's cookie, even if someone has copied it.
 //!
 //! Operators need the console most when the cluster has lost its quorum, and the document cannot be
 //! read. A node then uses its last copy if its previous attempt to read the document was within
@@ -28,12 +28,13 @@ use crate::{
     message::{ConsoleError, ConsoleResult},
 };
 
-/// No session lasts longer than this, however active it is. Sign-outs are kept as long.
+/// No session lasts longer than this, however active it is. A sign-out is kept until its session is
+/// at least this old.
 pub(crate) const SESSION_MICROS_MAX: u64 = 7 * 86_400 * 1_000_000;
 
 const DOCUMENT: &str = "console-sign-outs";
 
-/// How long a node uses its copy.
+/// How long a node uses its copy of the document before it reads the document again.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// A node that has not tried to read the document for this long may have missed sign-outs.
@@ -58,7 +59,7 @@ struct EndedSessions(BTreeMap<String, EndedOfUser>);
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct EndedOfUser {
-    /// All sessions up to this one have ended.
+    /// All sessions that began at or before this time have ended.
     through: u64,
     later: BTreeSet<u64>,
 }
@@ -98,7 +99,7 @@ struct LocalSignOuts {
     ended: EndedSessions,
     /// When this node last tried to read the document, on the boot-time clock.
     tried_micros: Option<u64>,
-    /// Sessions that began before this wall time may have sign-outs that the copy lacks.
+    /// Sessions that began before this wall time may have sign-outs that this node has not read.
     complete_from_micros: u64,
 }
 

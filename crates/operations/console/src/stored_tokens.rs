@@ -24,8 +24,8 @@ static DOCUMENTS: LazyLock<Vec<String>> =
 /// session then ends.
 const PER_USER_MAX: usize = 16;
 
-/// The size limit of one document. An entry with 100 groups has about 5 KB, so all documents have
-/// room for 13,000 such sessions.
+/// The size limit of one document. An entry with 100 groups has about 5 KB, so the 64 documents
+/// together can store 13,000 such sessions.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 /// Identifies a session.

@@ -11,13 +11,14 @@ use zip::{
     write::{SimpleFileOptions, StreamWriter},
 };
 
-/// Each file takes this much memory until the archive ends, plus `NAME_COPIES` times its name.
+/// Each file takes this much memory until the archive ends, plus `NAME_COPIES` times the length of
+/// its name.
 const ENTRY_BYTES: usize = 320;
 const NAME_COPIES: usize = 4;
 
 /// Encodes a zip file. Each method that writes returns the next bytes of the archive. Only
-/// [`Self::finish`] returns the central directory. A dropped `ZipWriter` writes one too, but that
-/// output is discarded.
+/// [`Self::finish`] returns the central directory. A dropped `ZipWriter` also writes a central
+/// directory, but that output is discarded.
 pub(crate) struct ZipEncoder {
     writer: ZipWriter<StreamWriter<PendingOutput>>,
     /// The bytes of the current file that have not been appended yet.

@@ -1,5 +1,5 @@
-//! Reports the moves between pools, scrubs and jobs that are paused or blocked, and the grants
-//! that provisioning has left behind.
+//! Reads the reports on the cluster's background work, and finds their problems. Examples are a
+//! blocked move between pools, a paused scrub or job, and grants that provisioning has left behind.
 
 use std::collections::BTreeSet;
 
@@ -27,9 +27,9 @@ pub struct BackgroundReports {
     /// The access that an earlier provisioning file granted, and that the current one no longer
     /// lists.
     pub omitted_grants: Result<Vec<String>, String>,
-    /// The cluster's part in a pair of sites.
+    /// The cluster's state as a primary or standby site.
     pub site: Result<SiteStatusView, String>,
-    /// What waits for replication destinations.
+    /// The reasons why replication destinations do not catch up.
     pub replication: Result<Vec<DestinationWaitView>, String>,
     /// The model hub's fetches and tags.
     pub hub: Result<HubStatus, String>,
@@ -60,7 +60,7 @@ pub struct ReportError {
 
 impl BackgroundReports {
     /// Gets each report from `get`, which takes a path of the admin API. No report is requested
-    /// during an outage, because it blocks all background work anyway.
+    /// during an outage, because an outage blocks background work anyway.
     pub async fn read<B: AsRef<[u8]>, F: Future<Output = Result<B, ReportError>>>(
         cluster: &ClusterView,
         get: impl Fn(&'static str) -> F,
@@ -82,8 +82,8 @@ impl BackgroundReports {
     }
 }
 
-/// A report counts as empty if the caller may not read it, or the node has none. Work that is held
-/// up is still noticed then, because the status of the nodes' workers shows it too.
+/// A report counts as empty if the caller may not read it, or the node does not implement it. The
+/// status of the nodes' workers still shows blocked work in that case.
 fn parse<T: DeserializeOwned + Default>(
     response: Result<impl AsRef<[u8]>, ReportError>,
 ) -> Result<T, String> {

@@ -84,11 +84,11 @@ pub struct WarmProgress {
     pub state: WarmState,
     /// The objects that can be cached.
     pub objects: u64,
-    /// Further objects, which are so small that they are always read from the nodes.
+    /// The number of other objects, which are so small that they are always read from the nodes.
     pub small_objects: u64,
     /// The stored size of the objects that can be cached.
     pub total_bytes: u64,
-    /// How much of that is on the disk.
+    /// The part of `total_bytes` that is on the disk.
     pub cached_bytes: u64,
     /// The error of the last attempt; empty if that attempt did not fail.
     pub error: String,

@@ -1,8 +1,8 @@
 //! The fix for a problem: a [`Remedy`] for programs, and the advice for people that is built from
 //! it.
 //!
-//! The simulator's operator follows the remedies, so they are the advice that is tested. A command
-//! is never taken from the text of an error, and an object's key is always a single argument.
+//! The simulator tests the remedies by following them as an operator would. An object's key is
+//! always a single argument of a command.
 
 use serde::Serialize;
 
@@ -78,8 +78,8 @@ impl Fix {
         self
     }
 
-    /// Appends arguments that users have chosen, such as keys, after `--` if one of them would
-    /// otherwise be taken for an option.
+    /// Appends arguments that users have chosen, such as keys. If one of them looks like an option,
+    /// `--` is inserted before them.
     pub(crate) fn with_operands(mut self, operands: &[&str]) -> Self {
         let command = &mut self.remedy.command;
         if operands.iter().any(|operand| operand.starts_with('-')) {
@@ -98,8 +98,8 @@ impl Fix {
         Self { explanation: explanation.into(), ..self }
     }
 
-    /// The advice for the problem `what`, and its remedy. The advice names the command, unless a
-    /// node has already written it into the problem or the explanation.
+    /// The advice for the problem `what`, and its remedy. The advice names the command, unless
+    /// `what` or the explanation already contains it.
     pub(crate) fn into_advice(self, what: &str) -> (String, Remedy) {
         let Self { remedy, explanation } = self;
         let command = Vec::from_iter(remedy.command.iter().map(|word| shell_word(word))).join(" ");
@@ -120,8 +120,8 @@ fn command_line(arguments: &str) -> Vec<String> {
     ["adminctl"].into_iter().chain(arguments.split_whitespace()).map(str::to_owned).collect()
 }
 
-/// Quotes a word for Bash. Control characters are escaped for the terminal, and backticks because
-/// they enclose the command in the advice.
+/// Quotes a word for Bash. Control characters are escaped for the terminal. Backticks are escaped
+/// because they enclose the command in the advice.
 fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
     let needs_escape = |c: char| c.is_control() || "'`\\".contains(c);

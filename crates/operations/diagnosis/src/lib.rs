@@ -45,7 +45,7 @@ const RETRIED: &str = "it is retried, and needs the drives of its set online and
 #[derive(Serialize, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 enum Severity {
-    /// Writes have stopped, or objects cannot be restored.
+    /// Writes have stopped, objects cannot be restored, or a write was lost.
     Critical,
     /// Something has failed, but the cluster works.
     Warning,
@@ -53,7 +53,7 @@ enum Severity {
     Risk,
 }
 
-/// The part of the cluster that a problem concerns. The console links to its page.
+/// The part of the cluster that a problem concerns. The console links to the page for that part.
 #[derive(Serialize, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 enum Area {

@@ -7,7 +7,8 @@ use holdfast_types::{
 
 use crate::{Area, Fix, Problem, critical, fix_for_drive, is_unreachable, problem};
 
-/// A sentence names this many nodes or sets, and counts the others.
+/// The most items in a list of nodes or sets. In a list that had to be shortened, the last item is
+/// the number of omitted names.
 const NAMES_MAX: usize = 4;
 
 /// Whether a message reports that a request found no quorum. It matches the text, because warnings
@@ -84,9 +85,9 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     Some(critical(Area::Drives, what, fix.explained(explanation)))
 }
 
-/// The fix for a stopped set whose nodes are all reachable. The command of last resort is taken
-/// from the advice that the node wrote for the set. That is safe because its arguments are only
-/// numbers and IDs.
+/// The fix for a set that cannot accept writes although its nodes are reachable. The command of
+/// last resort is taken from the advice that the node wrote for the set. That is safe because the
+/// command's arguments are only numbers and IDs.
 fn fix_for_set(set: &SetView) -> Fix {
     let SetView { pool, set: index, cure, .. } = set;
     if let Some((_, arguments)) = cure.split_once("adminctl set recover ") {
@@ -100,7 +101,7 @@ fn fix_for_set(set: &SetView) -> Fix {
     }
 }
 
-/// A problem for each unreachable node.
+/// A problem for each unreachable node that has drives.
 pub(crate) fn nodes(cluster: &ClusterView) -> impl Iterator<Item = Problem> {
     down_nodes(cluster).map(|node| {
         let fix = "check the log on that node (`journalctl -u holdfast`); restart the node, or \

@@ -1,5 +1,5 @@
-//! Reports the replication destinations that fail, lag or have no recovery point, and the expired
-//! versions that lifecycle rules keep for them.
+//! Reports the replication destinations that fail, lag or have no recovery point. Also reports
+//! expired versions that are kept because a destination may lack them.
 
 use holdfast_types::view::DestinationView;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use crate::{Area, Fix, Problem, Severity, problem};
 /// upload.
 const LAG_SECONDS_MAX: u64 = 300;
 
-/// What waits for a replication destination, and why.
+/// Why a replication destination does not catch up, and which versions are affected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DestinationWaitView {
@@ -24,8 +24,8 @@ pub struct DestinationWaitView {
     pub cause: Option<DestinationWaitCause>,
     /// The oldest failing write as `BUCKET/KEY`, if that is the cause.
     pub path: String,
-    /// A version that the destination lacks although its recovery point has passed it, as
-    /// `BUCKET/KEY`; empty if there is none.
+    /// A version that the destination lacks although the version is older than the recovery point,
+    /// as `BUCKET/KEY`; empty if there is none.
     pub left_out: String,
     /// Whether the cluster level is too low for `replicate unblock --expire`.
     pub needs_level: bool,
@@ -43,8 +43,8 @@ pub enum DestinationWaitCause {
     FailingWrite,
     /// Deletes no longer wait for a failing write, but the recovery point still does.
     UnblockedWrite,
-    /// An operator has unblocked writes that cannot be sent, so the recovery point has advanced
-    /// without them.
+    /// An operator has run `adminctl replicate unblock` for writes that cannot be sent, so the
+    /// recovery point has advanced without them.
     LeftOut,
     /// One side has deleted or lost versions that the other still has.
     Undecided,
@@ -64,9 +64,9 @@ pub struct HeldVersionView {
     pub bucket: String,
     /// Its key.
     pub key: String,
-    /// Whether only a disabled rule selects it.
+    /// Whether only a disabled replication rule selects it.
     pub has_disabled_rule: bool,
-    /// Whether it waits in the backlog.
+    /// Whether a change of this version waits in the feed.
     pub is_queued: bool,
 }
 

@@ -21,9 +21,10 @@ pub struct SiteStatusView {
     pub former_peer: Vec<String>,
     /// The revocations of this site that the other one has not confirmed, oldest first.
     pub unconfirmed_revocations: Vec<UnconfirmedRevocationView>,
-    /// Whether those revocations wait for a primary whose release does not adopt them.
+    /// Whether those revocations wait for a primary whose release is too old to apply them.
     pub is_primary_outdated: bool,
-    /// In the response that starts a switch, what only one of the sites has.
+    /// The items that only one of the two sites has. They are listed in the response that starts a
+    /// switch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
 }

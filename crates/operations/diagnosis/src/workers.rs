@@ -9,11 +9,11 @@ use crate::{Area, Fix, Problem, Severity, problem};
 /// A failing worker is reported after this long. Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
 
-/// A wait is reported after this long. A wait should show within five minutes. This value is lower,
-/// because a worker notices that it is waiting only after a pass over its work.
+/// A blocked worker is reported after this long. The goal is a report within five minutes, and the
+/// remaining minute allows for the pass in which the worker notices that it is blocked.
 const WAITING_SECONDS_MIN: u64 = 240;
 
-/// One problem for each worker, however many nodes have it.
+/// One problem for each worker that keeps failing or has panicked, however many nodes report it.
 pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
     let mut reported = BTreeSet::new();
     let mut found = Vec::new();

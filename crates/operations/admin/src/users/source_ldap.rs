@@ -1,4 +1,5 @@
-//! How the MinIO that wrote an archive used LDAP. The archive itself does not say.
+//! Determines how the MinIO that exported an archive of users (the *source*) used LDAP. The archive
+//! does not record that.
 
 use std::collections::BTreeMap;
 

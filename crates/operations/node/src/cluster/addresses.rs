@@ -1,9 +1,9 @@
 //! Lets a node change its address. Its drives show which of the layout's nodes it is.
 //!
-//! A node with drives writes its new address into the layout itself. The other nodes read it from
-//! the layout register, or from the layout on that node's drives, which they reach at the address
-//! in their own volumes setting. A node with empty disks has no layout, so the other nodes write
-//! its address.
+//! A node with drives writes its new address into the layout itself. The other nodes read the
+//! address from the layout register. They can also get the layout from the moved node itself, if
+//! their own volumes setting has its new address. A node with empty disks has no layout, so the
+//! other nodes write its address.
 //!
 //! If the volumes name none of the layout's addresses, the drives may be copies whose originals
 //! still run at those addresses. The node never contacts those addresses, and forgets them once
@@ -42,8 +42,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// of all nodes in the volumes, and `own` has the contents of this node's directories.
 ///
 /// # Errors
-/// [`FatalError`] when the node has moved, and the cluster level is too low for that or a node with
-/// the same drives still runs at the old address.
+/// [`FatalError`] when the node has moved and the move is refused: the cluster level is too low, a
+/// node with the same drives still runs at the old address, or the resulting layout is invalid.
 #[dyn_async]
 pub async fn enter_own(
     document: &LayoutDocument,
@@ -125,9 +125,9 @@ async fn wait_for_most_nodes(named: &[String], own: &str, peers: &Peers, clock: 
 }
 
 /// The number of separations that a starting node reports to its peers, according to its `own`
-/// drives. `None` means that the node adopts its peers' number. It does so if it has no layout, or
-/// if it is about to leave the addresses of a cluster that was never separated, because the other
-/// nodes may have left those addresses one at a time.
+/// drives. `None` means that the node adopts its peers' number. A node without a layout does that.
+/// So does a node that is about to make the cluster's first separation, because its peers may have
+/// moved one at a time, which counts as no separation.
 #[must_use]
 pub fn separations_at_start(own: NodeSurvey, named: &[String]) -> Option<u32> {
     let layout = current_layout_on_drives(&[own]).ok()??.layout;

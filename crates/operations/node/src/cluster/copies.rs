@@ -100,7 +100,7 @@ impl StartingNode<'_> {
         running.map(|peer| peer.name()).find(|url| !is_named(url))
     }
 
-    /// The drives that serve, as far as some peers report them.
+    /// The drives that serve, according to up to [`PEERS_ASKED`] connected peers.
     async fn serving(&self, wait: Duration) -> BTreeSet<DriveId> {
         let running = self.peers.iter().filter(|peer| peer.is_up()).take(PEERS_ASKED);
         let peers: Vec<_> = running.cloned().map(StartupNode::Peer).collect();

@@ -68,7 +68,8 @@ pub type ReportHandler = Box<dyn Fn(&NodeQuery) -> Result<ReportParts, String> +
 
 type ReportParts = BoxStream<'static, Result<Bytes, String>>;
 
-/// Handles the calls to this node that need no open drive, and so work before there is a layout.
+/// Handles the calls that concern this node as a whole instead of one drive. Surveys and formatting
+/// work before there is a layout.
 pub struct LocalStartup {
     /// The node's URL.
     pub url: String,
@@ -555,7 +556,8 @@ async fn form(
 }
 
 /// Fails if this node's clock is wrong. That is the case if most peers report a clock skew, and
-/// they outnumber the nodes that agree with this clock, including this node.
+/// those peers outnumber the nodes that agree with this clock. This node counts among those that
+/// agree.
 ///
 /// One node with a wrong clock thus cannot keep the others from starting. In a cluster of two, the
 /// wrong clock cannot be identified, so any skew fails the check.

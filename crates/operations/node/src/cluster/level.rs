@@ -1,7 +1,7 @@
 //! Raises the cluster level, and keeps this process up to date with it.
 //!
-//! A node's *mark* is the level that it writes to its drives, and below which it refuses peers
-//! ([`super::node_level`]). A raise has three steps:
+//! A node's *mark* is the level that it writes to its drives. The node refuses peers that do not
+//! support that level ([`super::node_level`]). A raise has three steps:
 //!
 //! 1. Every node reports its build and its connected peers. Nothing has changed yet.
 //! 2. Every node marks its open drives and refuses older peers. There is no way back from here.
@@ -37,8 +37,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// may conflict.
 const STORE_TRIES: u32 = 3;
 
-/// Attempts at a raise during startup. A node that stays unreachable must not keep the others
-/// from serving.
+/// The most attempts to raise the level during startup. A node that stays unreachable must not keep
+/// the others from serving.
 const STARTUP_TRIES: u32 = 6;
 
 /// The pause between those attempts, which is longer than a link waits before it reconnects.
@@ -98,8 +98,9 @@ impl LevelNodes {
         me.into_iter().chain(self.others.now().into_iter().map(LevelNode::Peer)).collect()
     }
 
-    /// Raises the mark of a starting node to the level that its layout needs, and to the highest
-    /// mark on its drives at `paths` or on a peer.
+    /// Raises the mark of a starting node to the highest mark on its drives at `paths` or on a
+    /// peer, and to `GROWTH` if the layout needs that level. A node without peers gets the newest
+    /// level.
     #[dyn_async]
     pub async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], layout: &Layout) {
         let cluster = layout.cluster;
@@ -170,7 +171,8 @@ impl LevelNodes {
         join_all(queries).await
     }
 
-    /// One sentence for each node or gateway that does not support `level`, or may not.
+    /// One sentence for each node or gateway that does not support `level`, or whose support is
+    /// unknown.
     async fn obstacles(&self, cluster: ClusterId, level: ClusterLevel) -> Vec<String> {
         let mut obstacles = BTreeSet::new();
         let nodes = self.all();

@@ -1,5 +1,5 @@
-//! This node's *mark*: the cluster level that it writes to its drives' identity files, and below
-//! which it refuses peers.
+//! This node's *mark*: the cluster level that it writes to its drives' identity files. The node
+//! refuses peers that do not support that level.
 //!
 //! The mark rises before the stored cluster level does, so a drive never holds a format that is
 //! newer than the level in its identity file (INV-LEVEL-1).

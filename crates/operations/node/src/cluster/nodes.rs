@@ -35,7 +35,7 @@ pub type NewLink = fn(Arc<RemoteNode>) -> Arc<dyn RedirectableNode>;
 pub struct ClusterNodes {
     /// The links by URL.
     pub peers: Arc<Peers>,
-    /// The other nodes that have drives in a pool that is not retired.
+    /// The other nodes that are in use, as [`others_in`] lists them.
     pub others: PeerList,
     local: Option<(NodeIndex, Arc<dyn Node>)>,
     links: Mutex<BTreeMap<NodeIndex, Arc<dyn RedirectableNode>>>,

@@ -20,7 +20,7 @@ pub struct Links {
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.
     pub random: Arc<dyn Random>,
-    /// The scheme that nodes use now. The URLs in the layout may have an earlier one.
+    /// The scheme that nodes use now. The URLs in the layout may still have an earlier scheme.
     pub scheme: Scheme,
     /// The network.
     pub dialer: Arc<dyn Dialer>,
@@ -57,7 +57,8 @@ impl Peers {
         known.entry(authority_of(url).to_owned()).or_insert_with(|| self.probe(url)).clone()
     }
 
-    /// A new link that closes when it is dropped, for a URL that may not be a node's.
+    /// A new link that closes when it is dropped, for a URL that might not belong to a node of this
+    /// cluster.
     pub(crate) fn probe(&self, url: &str) -> Arc<RemoteNode> {
         let links = &self.links;
         let config = RemoteConfig {

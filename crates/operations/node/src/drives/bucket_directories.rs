@@ -1,8 +1,8 @@
 //! Treats an empty directory in the root of a drive as a request to create a bucket.
 //!
-//! In MinIO a bucket is a directory, so startup scripts often create some first: `mkdir -p
-//! /data/uploads && minio server /data`. Without this module, `/data` would be refused because it
-//! is not empty.
+//! In MinIO a bucket is a directory, so startup scripts often create such directories first:
+//! `mkdir -p /data/uploads && minio server /data`. Without this module, `/data` would be refused
+//! because it is not empty.
 //!
 //! ```text
 //! DRIVE/uploads --take--> DRIVE/aside/buckets/uploads --bucket exists, settle--> removed
@@ -28,8 +28,8 @@ use crate::drives::{
 /// The directory in `aside` that keeps the requests until their buckets exist.
 const REQUESTED: &str = "buckets";
 
-/// The most requests that are moved to `aside` in one start of the node. The others are left for
-/// the next start.
+/// The most requests that are moved to `aside` in one call of [`take`]. The others are left for the
+/// next start.
 const REQUESTED_MAX: usize = 1000;
 
 /// Whether a directory contains bucket requests and otherwise counts as empty, so that a drive can
@@ -92,8 +92,9 @@ fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(directory)?.map(name).collect()
 }
 
-/// Whether a directory requests a bucket: it is empty and has a valid bucket name. A mount point is
-/// never a request, even while its disk is not mounted.
+/// Whether a directory requests a bucket: it is empty, and has a valid bucket name that a drive
+/// does not use for its own files. A mount point is never a request, even while its disk is not
+/// mounted.
 fn asks(directory: &Path, name: &str) -> bool {
     let is_directory = || fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir());
     let is_empty = || fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none());

@@ -1,8 +1,8 @@
 //! Keeps a new drive from being created on a file system that hides a drive, or in memory.
 //!
 //! A directory with something mounted over it looks like a new disk. If a drive were created there,
-//! the cluster would give up the hidden one, which is intact (INV-MEMBER-5). A drive in memory also
-//! loses its data when the machine stops. So the drive counts as missing until the mount is
+//! the cluster would give up the hidden drive, which is intact (INV-MEMBER-5). A drive in memory
+//! also loses its data when the machine stops. So the drive counts as missing until the mount is
 //! removed, or until an operator runs `adminctl drive replace`.
 //!
 //! If an operator formatted a cluster in memory, its drives may be replaced in memory without a

@@ -88,11 +88,15 @@ impl DriveDirectories {
     /// Locks the directories in `volumes`. A node that has no drive yet also creates the missing
     /// ones.
     ///
-    /// # Errors [`FatalError`] when two paths are the same directory, or when another process has
-    /// locked all directories. If the other process has locked only some directories, the node
-    /// starts, because that process may be unable to exit and the remaining drives can serve. A
-    /// node without drives also fails if a directory cannot be used for a drive now, and is not
-    /// just waiting for its disk to be mounted.
+    /// # Errors
+    /// [`FatalError`] in these cases:
+    ///
+    /// - Two paths are the same directory.
+    /// - Another process has locked all directories. If it has locked only some, the node starts,
+    ///   because that process may be unable to exit and the remaining drives can serve.
+    /// - The node has no drive, a directory fails the mount checks, and waiting cannot help.
+    /// - The bucket requests in a volume without a drive cannot be recorded
+    ///   ([`crate::drives::bucket_directories`]).
     pub fn prepare(
         storage: Arc<dyn Storage>,
         mut volumes: Vec<String>,
@@ -152,7 +156,7 @@ impl DriveDirectories {
         self.cluster.get().is_some()
     }
 
-    /// Records where the drive of each directory was last. Call it only once the cluster is known.
+    /// Records the last location of each directory's drive. Call it only once the cluster is known.
     pub(crate) fn remember(&self, past: KnownLocations) {
         *self.past.lock().unwrap_or_else(PoisonError::into_inner) = Some(past);
     }
@@ -245,7 +249,7 @@ impl DriveDirectories {
         let paths = self.paths_with(more);
         let one = |path: &String| {
             let mut found = self.contents(path);
-            // A volume that is used for something else gets no drive in a subdirectory either.
+            // If a volume is unusable, its blank subdirectory for a pool is unusable too.
             if found == DirectoryContents::Blank
                 && volume_of(path) != path
                 && let unusable @ DirectoryContents::Unusable(_) = self.contents(volume_of(path))
@@ -300,9 +304,9 @@ impl DriveDirectories {
         keep_proposal(self.storage(), &self.survey(), document)
     }
 
-    /// Step 1 for a joining pool. The proposal is stored only in this node's directories of the
-    /// pool that are not yet formatted as the pool's drives. The node's own volumes must name all
-    /// of them, unless the pool widens another.
+    /// Step 1 for a joining pool. Stores the proposal in this node's directories for the pool,
+    /// except those that are already formatted as the pool's drives. The node's own volumes must
+    /// name all these directories, unless the pool is the target of a widening.
     ///
     /// # Errors
     /// As [`Self::propose`].

@@ -26,7 +26,7 @@ const MINIO: &str = ".minio.sys";
 pub enum DirectoryContents {
     /// No drive: the directory was never used, was wiped, or does not exist.
     Blank,
-    /// Only a proposed layout.
+    /// A proposed layout, and no identity file yet.
     Proposed(LayoutDocument),
     /// A drive.
     Formatted {
@@ -42,7 +42,7 @@ pub enum DirectoryContents {
     /// No drive may be created or opened here without an operator's command, for example because
     /// the disk is not mounted or this user cannot write. The text has the cause and the fix.
     Missing(String),
-    /// The directory cannot be used. The text has the cause and the fix.
+    /// The directory cannot be used. The text has the cause, and the fix if one is known.
     Unusable(String),
 }
 
@@ -112,7 +112,7 @@ fn look(storage: &dyn Storage, path: &str) -> DirectoryContents {
         }
         Ok(None) => match read_layout(&*disk, PROPOSED) {
             Ok(Some(document)) => DirectoryContents::Proposed(document),
-            // A corrupt proposal was never acknowledged, so it is ignored.
+            // A corrupt proposal is ignored, because no drive has been created here yet.
             Err(_) if storage.permission_obstacle(path).is_none() => DirectoryContents::Blank,
             Err(error) => unusable(&error),
             Ok(None) => match disk.list("") {

@@ -34,7 +34,7 @@ impl From<DirectoryLocation> for DiskLocation {
 impl DiskLocation {
     /// Whether a file system has since been mounted over the drive's directory or one of its
     /// parents. That is the case if the mount point in `now` is deeper than the earlier mount
-    /// point, which is the directory's path without the suffix `within`.
+    /// point. The earlier mount point is the directory's path without the suffix `within`.
     #[must_use]
     pub(crate) fn is_covered(&self, now: &DirectoryLocation) -> bool {
         let within = Path::new(self.within.trim_start_matches('/'));
@@ -49,8 +49,8 @@ impl DiskLocation {
 pub(crate) struct DiskLocations(BTreeMap<DriveId, (u64, DiskLocation)>);
 
 impl DiskLocations {
-    /// Records a reported location if its open count is higher than the known one. Returns whether
-    /// it did.
+    /// Records a reported location, unless its path is empty or the known location has the same or
+    /// a higher open count. Returns whether it did.
     pub fn learn(&mut self, drive: DriveId, count: u64, site: DiskLocation) -> bool {
         let is_news = self.0.get(&drive).is_none_or(|(known, _)| *known < count);
         if is_news && !site.within.is_empty() {
@@ -130,8 +130,9 @@ mod tests {
         }
     }
 
-    /// Goal: the location with the highest open count wins, and survives the file. Method: learn
-    /// locations out of order, write them, and read them back among other lines.
+    /// Goal: the location with the highest open count wins, and is read back unchanged from the
+    /// file. Method: learn locations out of order, write them, and read them back among other
+    /// lines.
     #[test]
     fn the_latest_site_is_kept() {
         let site =

@@ -3,13 +3,13 @@
 //! If all disks of a machine are missing, no drive can report that. The evidence is then
 //! `/etc/fstab`, or a *mount marker* (`note` in the code): the file `.holdfast-<name>` beside the
 //! mount point `<name>`. The node writes the marker when a drive serves there. If this user cannot
-//! write beside the mount point, the marker gets the same path below `mounts` in the node's state
-//! directory. An operator removes the marker when the mount point is not meant for a drive any
-//! more.
+//! write beside the mount point, the marker is written to `mounts/<usual path of the marker>` in
+//! the node's state directory. An operator removes the marker when the mount point is not meant for
+//! a drive any more.
 //!
 //! In a container, a volume is mounted even if its disk is missing on the host. The marker
 //! therefore records which directory of the file system was mounted. After the host starts without
-//! the disk, that is a different directory.
+//! the disk, a different directory is mounted.
 
 use std::{
     fs, io,
@@ -110,8 +110,9 @@ pub(crate) fn previous_host_directory(ground: &DirectoryLocation) -> Option<Stri
 mod tests {
     use super::*;
 
-    /// Goal: a missing disk is noticed without the disk. Method: an fstab and a marker, seen from
-    /// the mount point, from directories below it and from one beside it, with and without a mount.
+    /// Goal: a missing disk is noticed from files that are stored elsewhere. Method: an fstab and a
+    /// marker, seen from the mount point, from directories below it and from one beside it, with
+    /// and without a mount.
     #[test]
     fn a_missing_disk_is_known_by_fstab_and_by_its_note() {
         let dir = tempfile::tempdir().expect("a folder");

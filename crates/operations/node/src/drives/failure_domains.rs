@@ -82,7 +82,8 @@ fn in_memory(layout: &Layout, incarnations: &Incarnations) -> Option<String> {
     ))
 }
 
-/// Warns if several hosts each form a pool of their own, because no object then spans two hosts.
+/// Warns if several hosts each form a pool of their own, because each object in those pools is then
+/// stored on a single host.
 fn lone_hosts(layout: &Layout) -> Option<String> {
     let hosts = layout.unretired_pools().map(|pool| {
         let drives = pool.sets.iter().flat_map(|set| &set.drives);

@@ -10,7 +10,7 @@ pub(crate) const QUARANTINE: &str = "quarantine";
 
 /// The current layout.
 pub(crate) const LAYOUT: &str = "layout";
-/// A second copy, for a node whose only drive has a corrupt layout.
+/// A second copy of the layout, for a node whose only drive has a corrupt layout.
 pub(crate) const LAYOUT_COPY: &str = "manifest/layout";
 /// The proposed layout. Formatting renames it to [`LAYOUT`].
 pub(crate) const PROPOSED: &str = "layout.proposed";
@@ -42,8 +42,9 @@ const OURS: [&str; 11] = [
     "index.aside",
 ];
 
-/// Whether a directory with a file of this name still counts as empty. Test runners such as pytest
-/// keep a lock file in their temporary directories. A pool's subdirectory is surveyed separately.
+/// Whether a directory with a file of this name still counts as empty. Lock files are ignored,
+/// because test runners such as pytest keep one in their temporary directories. A pool's
+/// subdirectory is ignored, because it is surveyed separately.
 pub(crate) fn is_harmless(name: &str) -> bool {
     let is_lock = matches!(name.rsplit_once('.'), Some((_, "lock" | "lck" | "lockfile")));
     is_lock || name == "LOCK" || HARMLESS.contains(&name) || pool_of_directory(name).is_some()

@@ -1,8 +1,8 @@
 //! Gives the drives to an unprivileged user and switches to it, in a container that starts as root.
 //!
 //! Container engines create volumes and host directories that only root can write to, so the image
-//! starts as root. Unless the container lacks the capabilities, as with `cap_drop: ALL`, the node
-//! takes two steps before it starts a thread or opens a drive:
+//! starts as root. A container that may not switch users, as with `cap_drop: ALL`, stays root.
+//! Otherwise the node takes two steps before it starts a thread or opens a drive:
 //!
 //! 1. It makes the image's user the owner of each drive's directory, the contents first and the
 //!    directory itself last. A directory that the user owns already can therefore be skipped, and
@@ -210,16 +210,17 @@ mod tests {
     }
 
     /// Goal: the user gets a drive's directory once, with unchanged modes, and gets nothing else.
-    /// Method: hand over a directory that root owns, which is below a private one and has a symlink
-    /// to the outside. Give a file in it back to root, and start again. Then try a directory with
-    /// foreign files.
+    /// Method: hand over a directory that root owns, which is inside a private directory and has a
+    /// symlink to a file outside. Give a file in it back to root, and start again. Then try a
+    /// directory with foreign files.
     #[test]
     fn a_directory_is_given_once_and_whole() {
         if !geteuid().is_root() {
             eprintln!("not root: nobody can give files away");
             return;
         }
-        // In another location, private parent directories would change their owner too.
+        // Use `/tmp`, because another location may have private parent directories, whose owner the
+        // test would change.
         let dir = tempfile::tempdir_in("/tmp").expect("a folder");
         let at = |name: &str| dir.path().join(name);
         fs::set_permissions(at(""), fs::Permissions::from_mode(0o755)).expect("open");

@@ -229,7 +229,7 @@ impl Incarnations {
         let found: Vec<_> = own.iter().filter_map(find).collect();
         for (drive, count, ground) in &found {
             // Failing to write the marker is not worth a warning if several drives share the file
-            // system, because that setup was allowed, and those drives go missing together.
+            // system. That setup was allowed, and those drives go missing together.
             let is_alone = found.iter().filter(|(.., it)| it.point == ground.point).count() == 1;
             if let Err(error) = write_mount_marker(ground)
                 && is_alone
@@ -240,7 +240,8 @@ impl Incarnations {
         }
     }
 
-    /// Warns once about a mount point whose marker could not be written, unless it needs none.
+    /// Warns once about a mount point whose marker could not be written, unless the mount point
+    /// needs no marker.
     fn tell_unnoted(&self, point: &Path, error: &io::Error) {
         let is_new = self.known().unnoted.insert(point.to_owned());
         if is_new && needs_note(point) {
@@ -497,9 +498,9 @@ mod tests {
         Incarnation { count, place: (!node.is_empty()).then_some(place) }
     }
 
-    /// Goal: the highest reported count wins in any order, and survives the file and the wire.
-    /// Method: learn counts out of order. Then read the files of two directories, of which one is
-    /// older, and both have a torn last line.
+    /// Goal: the highest reported count wins in any order, and is preserved in the file and in
+    /// messages to peers. Method: learn counts out of order. Then read the files of two
+    /// directories, of which one is older, and both have a torn last line.
     #[test]
     fn the_most_that_anyone_said_counts() {
         let incarnations = Incarnations::default();

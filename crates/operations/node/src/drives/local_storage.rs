@@ -147,7 +147,8 @@ impl Storage for LocalStorage {
         paths: &[String],
         rules: DirectoryRules,
     ) -> Result<BTreeSet<String>, FatalError> {
-        // A new node needs all its mounts. An existing one serves without a missing drive.
+        // A node without drives fails below if a disk is missing and waiting cannot help. A node
+        // that has a drive starts without its missing drives.
         let has_requests =
             |path: &str| rules.takes_buckets && bucket_directories::has_only_bucket_requests(path);
         let has_files = |path: &str| {

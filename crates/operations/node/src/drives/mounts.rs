@@ -190,8 +190,8 @@ impl Mounts {
     }
 }
 
-/// The topmost directory above `real` on the same file system. It is used as the mount point if the
-/// mount table has no entry.
+/// The topmost ancestor of `real`, or `real` itself, that is on the same file system. It is used as
+/// the mount point if the mount table has no entry.
 fn mount_point(real: &Path, device: u64) -> PathBuf {
     let is_same = |above: &&Path| fs::metadata(above).is_ok_and(|found| found.dev() == device);
     real.ancestors().take_while(is_same).last().unwrap_or(real).to_owned()

@@ -140,9 +140,9 @@ pub(crate) fn merge_surveyed_layouts(
     })
 }
 
-/// Decides for a node with too few available drives to identify its cluster. `own` is the layout on
-/// those drives. That layout alone is not trusted, because the drives may be reused disks of
-/// another cluster, and the node's real disks may be mounted later.
+/// Decides the next step of a node that has too few available drives to identify its cluster. `own`
+/// is the layout on those drives. That layout alone is not trusted, because the drives may be
+/// reused disks of another cluster, and the node's real disks may be mounted later.
 fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> BootstrapStep {
     let current =
         current_layout_on_drives(nodes).ok().flatten().filter(|_| !is_cluster_undecided(nodes));
