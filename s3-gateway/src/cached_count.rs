@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 /// A response waits this long for the count.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// A count is valid for this many times as long as it took, so that counting stays a small part of
-/// a store's work.
+/// A result stays valid for the duration of its count multiplied by this factor, so that counting
+/// remains a small part of a store's work.
 const AGE_SHARE: u64 = 20;
 
 /// [`CachedCount::follow`] starts no new count until the last result is at least this old.

@@ -59,9 +59,9 @@ pub struct EncryptionConfig {
     pub keys: Option<Arc<KeyRing>>,
     /// The cluster's default.
     pub default: DefaultEncryption,
-    /// Whether the default is ignored while the cluster level is too low, instead of failing every
-    /// write. This is meant for a default that comes from a setting which the previous release
-    /// ignored. Such a setting must not make writes fail during an upgrade.
+    /// Whether `default` is ignored while the cluster level is too low for encryption. Otherwise
+    /// writes that use the default fail at such a level. This flag is set if the default comes from
+    /// a setting that the previous release ignored, so that writes keep working during an upgrade.
     pub waits_for_level: bool,
 }
 
@@ -69,8 +69,7 @@ pub struct EncryptionConfig {
 #[derive(Clone)]
 pub struct GatewayConfig {
     /// The region that is reported for buckets created without one. Signatures for any region are
-    /// accepted, because the region is part of the signed text and a self-hosted store has only
-    /// one.
+    /// accepted, because a self-hosted store has only one region.
     pub region: String,
     /// Encryption at rest.
     pub encryption: EncryptionConfig,

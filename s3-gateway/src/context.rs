@@ -87,7 +87,7 @@ impl Resource {
             && text::is_plain_path(uri.path())
     }
 
-    /// The canonical path that all later steps use: path-style and percent-encoded.
+    /// The resource's canonical path: path-style and percent-encoded.
     pub(crate) fn path(&self) -> String {
         match self {
             Self::Service => "/".to_owned(),
@@ -183,8 +183,8 @@ impl RequestInfo {
     /// (RFC 9110, 10.1.1).
     ///
     /// This includes empty bodies, for which hyper sends no `100 Continue` although S3 does.
-    /// botocore expects one for empty files too, and would mistake this response for that of the
-    /// connection's *next* upload.
+    /// botocore expects `100 Continue` for empty files too, and on a reused connection would
+    /// mistake this response for the response to its *next* upload.
     pub(crate) fn is_left_waiting(&self) -> bool {
         self.waits && (self.has_no_body || !self.is_body_asked_for.load(Ordering::Relaxed))
     }

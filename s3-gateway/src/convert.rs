@@ -50,8 +50,9 @@ pub(crate) fn checksum_type(composite: bool) -> ChecksumType {
     ChecksumType::from_static(name)
 }
 
-/// The value to put in the field that s3s has for `algorithm`. It is `None` unless `checksum` has
-/// that algorithm, or has an algorithm that borrows that field (see [`extra_checksums`]).
+/// The value to put in the field that s3s has for `algorithm`. It is `None` if `checksum` belongs
+/// in another field. The SHA-256 field also carries the algorithms that have no field of their own
+/// (see [`extra_checksums`]).
 pub(crate) fn value_of(checksum: &Checksum, algorithm: &str) -> Option<String> {
     if checksum.algorithm == algorithm {
         return Some(checksum.value.clone());
@@ -133,7 +134,7 @@ impl KeyText {
 
     /// Appends [`Self::bytes`], escaped for XML.
     pub(crate) fn write_xml(self, key: &[u8], out: &mut String) {
-        // The strict check is faster than the lossy one.
+        // `from_utf8` is tried first, because it is faster than `from_utf8_lossy`.
         let text = str::from_utf8(key).map_or_else(|_| String::from_utf8_lossy(key), Cow::from);
         if self.url {
             out.extend(utf8_percent_encode(&text, URL));

@@ -23,8 +23,8 @@ const PLACE: Algorithm = Algorithm::Sha256;
 const OTHERS: [Algorithm; 5] =
     [Algorithm::Sha512, Algorithm::Md5, Algorithm::Xxh64, Algorithm::Xxh3, Algorithm::Xxh128];
 
-/// Returns `checksum` in the form `NAME:value`, if its algorithm is one of [`OTHERS`] and
-/// `algorithm` names the SHA-256 field, which carries such values.
+/// Returns `checksum` in the form `NAME:value`, for s3s's field of `algorithm`. Returns `None`
+/// unless that field is the SHA-256 field and the checksum is one of [`OTHERS`].
 pub(crate) fn stand_in(checksum: &Checksum, algorithm: &str) -> Option<String> {
     let is_other = OTHERS.iter().any(|other| other.name() == checksum.algorithm);
     let stands = algorithm == PLACE.name() && is_other;

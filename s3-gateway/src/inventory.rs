@@ -28,7 +28,7 @@ impl<'a> UploadPages<'a> {
     /// The next page; `None` after the last.
     ///
     /// # Errors
-    /// When the store does not respond.
+    /// When the listing fails, for example because the bucket no longer exists.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<UploadInfo>>, StoreError> {
         let Some(list) = self.list.take() else { return Ok(None) };
         let page = self.store.list_uploads(list.clone()).await?;

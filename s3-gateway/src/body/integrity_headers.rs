@@ -172,8 +172,8 @@ fn checksum(headers: &HeaderMap) -> S3Result<Option<(Algorithm, ChecksumSource)>
     }
 }
 
-/// Whether the client declared a checksum algorithm and sent no Content-MD5 that could protect the
-/// body instead. It is called only for requests that carry no checksum.
+/// For a request without a checksum: whether it has `x-amz-sdk-checksum-algorithm`, but no
+/// Content-MD5 that could protect the body instead.
 fn is_lost(headers: &HeaderMap) -> bool {
     let said = text(headers, "x-amz-sdk-checksum-algorithm").is_some_and(|name| !name.is_empty());
     said && !headers.contains_key("content-md5")
@@ -189,8 +189,8 @@ fn trailer(headers: &HeaderMap) -> Option<Algorithm> {
     })
 }
 
-/// The algorithm that a client requests. Uploads use `x-amz-sdk-checksum-algorithm`, and copies and
-/// multipart uploads use `x-amz-checksum-algorithm`.
+/// The algorithm that a client requests. The header `x-amz-sdk-checksum-algorithm`, which is sent
+/// with uploaded data, takes precedence over `x-amz-checksum-algorithm`.
 pub(crate) fn asked(headers: &HeaderMap) -> S3Result<Option<Algorithm>> {
     let name = text(headers, "x-amz-sdk-checksum-algorithm")
         .or_else(|| text(headers, "x-amz-checksum-algorithm"));

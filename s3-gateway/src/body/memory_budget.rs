@@ -1,9 +1,9 @@
-//! A shared memory budget for request data that must be buffered before it can be processed: XML
-//! and other bodies that are read completely, and the received part of HTTP/2 uploads that wait for
-//! admission. Without it, a thousand requests could each use up to their own limit.
+//! A shared memory budget for request data that must be buffered before it can be processed. This
+//! data includes XML bodies, and the received part of HTTP/2 uploads that wait for admission.
+//! Without the budget, a thousand requests could each buffer as much as one request may.
 //!
-//! Bytes are charged as they arrive, to an account that is called the *holder*. However many
-//! requests a holder sends, part of the budget stays free for others.
+//! Bytes are charged as they arrive to a *holder*: one user, or all anonymous clients together.
+//! However many requests a holder sends, part of the budget stays free for others.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 /// The holder that all anonymous clients share.
 pub(crate) const ANONYMOUS_CLIENTS: &str = "";
 
-/// A holder may have at most this many times the bytes that remain free. A single holder can thus
-/// use three quarters of the budget, and two can use three sevenths each.
+/// A reservation fails if its holder would then have more than this many times the free bytes. A
+/// single holder can thus use three quarters of the budget, and two can use three sevenths each.
 const SHARE: usize = 3;
 
 /// The budget, in bytes. Clones share it.
@@ -85,8 +85,8 @@ impl HeldBytes {
         self.grow(bytes.min(most.saturating_sub(self.bytes)))
     }
 
-    /// Reads a whole body, and reserves `copies` times its length. Returns `None` if it is longer
-    /// than `bytes_max`.
+    /// Reads a whole body, and reserves `copies` times its length. Returns `None` if the body is
+    /// longer than `bytes_max`.
     ///
     /// # Errors
     /// An error of the body, or of [`Self::grow`].

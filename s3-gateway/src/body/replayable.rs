@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use super::upload_body::UploadBody;
 
-/// A position in a body that stays in memory. Every clone gets the same bytes and the same error
-/// (INV-GATE-1). Only one clone may be read at a time.
+/// A reader of a body whose bytes are kept in memory. Each clone has its own read position. Every
+/// clone gets the same bytes and the same error (INV-GATE-1). Only one clone may be read at a time.
 #[derive(Clone)]
 pub(crate) struct ReplayableBody {
     recording: Arc<Mutex<BodyRecording>>,

@@ -23,9 +23,9 @@ use crate::{
     error::rejected,
 };
 
-/// Pieces shorter than this are copied. Otherwise each piece would keep a whole buffer of its
-/// connection alive while the engine waits for the rest of the stripe, although only the piece's
-/// length counts against the memory limit.
+/// Pieces shorter than this are copied, except the one that completes the declared length. Without
+/// the copy, a piece would keep a whole buffer of its connection alive while the engine waits for
+/// more data. The memory limit would count only the piece's length.
 const COPIED_PIECE_BYTES: usize = 4 << 10;
 
 /// The engine's view of a request body. INV-GATE-1: the stream ends without an error only when

@@ -1,10 +1,10 @@
 //! Limits the number of bodies that are being read before their requests are authorized.
 //!
 //! Each such body takes a place in a *waiting room*, and a new body always gets one. If the room is
-//! full, another body is evicted and its request fails. The victim belongs to a client with the
-//! most places, and is the one among those bodies that has received no data for the longest time.
-//! Well-behaved clients send their bodies at once, so they cannot be locked out by a client that
-//! withholds its bodies.
+//! full, another body is evicted and its request fails. The candidates are the bodies of the
+//! clients with the most places. The candidate that has received no data for the longest time is
+//! evicted. Well-behaved clients send their bodies at once, so they cannot be locked out by a
+//! client that withholds its bodies.
 
 use std::{
     cmp::Reverse,

@@ -69,7 +69,8 @@ impl CorsRules {
     /// Checks new rules as S3 does.
     ///
     /// # Errors
-    /// S3's error for the first invalid rule.
+    /// S3's error for the first invalid rule. Also fails if the list is empty, or exceeds
+    /// [`RULES_MAX`] or [`BYTES_MAX`].
     pub fn new(rules: Vec<CorsRule>) -> S3Result<Self> {
         if rules.is_empty() || rules.len() > RULES_MAX {
             let detail = format!("a CORS configuration must have 1 to {RULES_MAX} rules");
@@ -96,8 +97,9 @@ impl CorsRules {
         }])
     }
 
-    /// The rules for buckets without their own: scripts of these origins may send any request and
-    /// read all response headers, as with MinIO. If `allowed_origins` is empty, there are no rules.
+    /// The default rules, for buckets without a CORS configuration. Scripts of these origins may
+    /// send any request and read all response headers, as with MinIO. If `allowed_origins` is
+    /// empty, there are no rules.
     pub(crate) fn for_origins(allowed_origins: Vec<String>) -> Self {
         if allowed_origins.is_empty() {
             return Self::default();

@@ -69,7 +69,7 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
     }
 }
 
-/// The message for a person: what happened, to what, and what to do next.
+/// The human-readable message. For some errors, it includes the next step.
 fn message_of(error: &StoreError) -> String {
     match error {
         StoreError::BodyRejected { message, .. }
@@ -99,7 +99,8 @@ fn message_of(error: &StoreError) -> String {
     }
 }
 
-/// Converts `error` to an S3 error with its headers, and logs it if its status is 503.
+/// Converts `error` to an S3 error with its headers, and logs it if it is `Internal` or its status
+/// is 503.
 pub(crate) fn s3_error(error: StoreError) -> S3Error {
     refusal_log::note(&error);
     let (code, status) = code_of(&error);

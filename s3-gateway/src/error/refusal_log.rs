@@ -43,7 +43,8 @@ struct LogWindow {
 }
 
 impl LogWindow {
-    /// If another line may be logged at `now`, returns how many were suppressed since the last one.
+    /// Returns `None` if a line at `now` must be suppressed. Otherwise returns how many lines were
+    /// suppressed since the last one that was logged.
     fn admit(&mut self, now: u64) -> Option<u64> {
         if now.saturating_sub(self.begun_micros) >= WINDOW_MICROS {
             (self.begun_micros, self.lines) = (now, 0);

@@ -6,8 +6,8 @@
 //! - values that are not ASCII, are not UTF-8, or occur twice.
 //!
 //! The signature has already been verified, so the gateway can normalize such a header or replace
-//! it with a *stand-in*, a placeholder that s3s accepts. Operations must read these headers through
-//! [`OriginalHeaders`], never from their s3s input.
+//! it with a *stand-in*, a placeholder that s3s accepts. Operations must read a header that can
+//! have a stand-in through [`OriginalHeaders`], never from their s3s input.
 
 use std::borrow::Cow;
 
@@ -63,7 +63,7 @@ pub(crate) fn take_response_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>
     Ok(())
 }
 
-/// The headers of a request as the client sent them.
+/// The headers of a request after normalization, with the originals in place of their stand-ins.
 pub(crate) struct OriginalHeaders<'r> {
     headers: &'r HeaderMap,
     originals: Option<&'r Originals>,
@@ -222,7 +222,8 @@ fn stand_in(reads: bool, name: &HeaderName, value: &HeaderValue) -> Option<Stand
             Some(StandIn::Value("*"))
         }
         "expires" if !reads && !is_date() => Some(StandIn::Value(SOME_DATE)),
-        // s3s drops the text between several encoded words, and refuses other character sets.
+        // s3s drops the text between RFC 2047 encoded words, and refuses some of their character
+        // sets.
         metadata if metadata.starts_with("x-amz-meta-") && text.trim_start().starts_with("=?") => {
             Some(StandIn::Value(""))
         }

@@ -43,7 +43,7 @@ pub(crate) fn is_trial(headers: &HeaderMap) -> bool {
     headers.contains_key(CHECK)
 }
 
-/// The kind of sender of a replica write. Trials always use MinIO's format.
+/// The kind of sender of a replica write. A trial without [`READ_TIME`] counts as MinIO's.
 pub(crate) fn sender(uri: &Uri, headers: &HeaderMap, now_micros: u64) -> S3Result<ReplicaSender> {
     if let Some(read) = nanos(headers, READ_TIME)? {
         return Ok(ReplicaSender::Holdfast { read_micros: read / 1000 });
@@ -107,7 +107,7 @@ fn order(headers: &HeaderMap) -> S3Result<HybridTime> {
         return Ok(HybridTime(exact));
     }
     let nanos = nanos(headers, ORDER)?.ok_or_else(|| missing(ORDER))?;
-    // A hybrid time has a counter below its microseconds, which is large enough to store the
+    // The low bits of a hybrid time are a counter, which is large enough for the remaining
     // nanoseconds.
     Ok(HybridTime(HybridTime::from_micros(nanos / 1000).0 + nanos % 1000))
 }
@@ -144,9 +144,9 @@ fn parsed<T>(
 pub(crate) fn etag(headers: &HeaderMap) -> S3Result<Option<String>> {
     let Some(value) = headers.get(ETAG) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
-    // When MinIO replicates an empty encrypted object, it sends the ETag without decrypting it. The
-    // ETag that MinIO's clients see is the last 32 digits of that value with SSE-KMS, and the MD5
-    // of the body with SSE-S3.
+    // When MinIO replicates an empty encrypted object, it sends the ETag without decrypting it.
+    // With SSE-KMS, MinIO's clients see the last 32 digits of that value as the ETag. With SSE-S3,
+    // they see the MD5 of the body.
     if text.len() == ENCRYPTED_ETAG_BYTES
         && headers.contains_key(STATUS)
         && text.bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -29,8 +29,9 @@ const STEMS: [&[&str]; 8] = [
 /// case, so the word boundaries of a `CamelCase` name are lost.
 const FRAGMENTS: [&str; 5] = ["encrypt", "legalhold", "objectacl", "objectlock", "retention"];
 
-/// Whether a name in `kebab-case`, `snake_case` or `CamelCase` is significant. All of MinIO's
-/// headers are, because they carry a replica's identity, metadata, or another operation.
+/// Whether a name in `kebab-case`, `snake_case` or `CamelCase` is significant. Every `x-minio-`
+/// name is significant, because such headers carry a replica's identity or metadata, or select
+/// another operation.
 pub(crate) fn is_significant(name: &str) -> bool {
     let bytes = name.as_bytes();
     let begins_word = |at: &usize| match at.checked_sub(1).map(|before| bytes[before]) {

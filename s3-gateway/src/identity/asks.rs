@@ -103,8 +103,8 @@ const MORE: [(&str, &str); 5] = [
     ("x-amz-bypass-governance-retention", "s3:BypassGovernanceRetention"),
 ];
 
-/// All actions that a request needs: first that of its operation, then those of its headers, and
-/// the read of a copy's source.
+/// The actions that a request's operation and headers need, including the read of a copy's source.
+/// The operation's action comes first. A handler may add others.
 pub(crate) fn of(
     action: &'static str,
     resource: &Resource,

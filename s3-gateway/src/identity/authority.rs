@@ -99,9 +99,9 @@ impl RequestAuthorizer {
         Ok((!known.is_root_child).then(|| known.user.to_owned()))
     }
 
-    /// Whether the caller may perform an action that concerns no bucket. A caller without this
-    /// permission gets a filtered result instead of `AccessDenied`, so the decision is recorded as
-    /// allowed either way.
+    /// Whether the caller may perform an action that concerns no bucket. The decision is always
+    /// recorded as allowed, because `ListBuckets` gives a caller without this permission a filtered
+    /// result instead of `AccessDenied`.
     pub(crate) async fn may_in_service(&self, action: &'static str) -> Result<bool, StoreError> {
         let asked = RequiredAction::new(action, "*", "");
         let (verdict, _) = self.explain(&asked, &BucketSettings::default()).await?;
@@ -210,8 +210,8 @@ impl RequestAuthorizer {
                 self.tell(&list, true, &listing.why);
                 return Err(absence);
             }
-            // The caller may not list, so the read is refused. A verdict that is a refusal already
-            // stays unchanged, so that its error is the same as for an existing object.
+            // The caller may not list, so the read is refused. If the verdict already refuses the
+            // read, it is kept, so that the error is the same as for an existing object.
             if verdict.is_allowed() {
                 verdict = AccessVerdict::new(Effect::Unmentioned, DecisionReason::Nothing);
             }
@@ -348,8 +348,8 @@ impl RequestAuthorizer {
         Ok(self.decide_for_user_cached(asked, (settings, &rules), object, directory))
     }
 
-    /// Evaluates an action of a user against `directory`. If the request's main action is allowed,
-    /// that decision is cached.
+    /// Evaluates an action of a user against `directory`. A decision that allows the request's main
+    /// action is cached, unless it may depend on the object or on an unread upload.
     fn decide_for_user_cached(
         &self,
         asked: &RequiredAction,
@@ -384,9 +384,10 @@ impl RequestAuthorizer {
         verdict.unwrap_or_else(|| self.of_user(asked, &rules, None, directory)).is_allowed()
     }
 
-    /// Makes the decisions that need no user directory: for root, the other site, anonymous
-    /// callers, rescue buckets (in which a former primary saves its unsent versions), and buckets
-    /// with unreadable settings. Returns `None` otherwise.
+    /// Makes the decisions that need no user directory, and returns `None` for the others. No
+    /// directory is needed for root, the other site, anonymous callers, buckets with unreadable
+    /// settings, and rescue buckets. In a *rescue bucket*, a former primary site saves the versions
+    /// that it had not replicated.
     fn decide_without_directory(
         &self,
         asked: &RequiredAction,

@@ -1,4 +1,5 @@
-//! The encryption of a multipart upload, as policy conditions see it in a part or a completion.
+//! Supplies a multipart upload's encryption to policy conditions, for requests that upload a part
+//! or complete the upload.
 //!
 //! Clients send the encryption headers only when they create an upload, so the values come from the
 //! upload's record. The record is read only if a condition needs one of them.

@@ -49,7 +49,8 @@ pub(crate) struct RequestFacts {
     /// The name of the operation, which is known once the request is routed.
     operation: OnceLock<&'static str>,
     lifetime: Option<Lifetime>,
-    /// The limit on policy evaluation steps, which all decisions and copies of these facts share.
+    /// The limit on policy evaluation steps. All decisions of the request share it, even those that
+    /// use a copy of these facts.
     pub(crate) budget: Arc<Budget>,
     /// The values of [`PARAMETERS`], cached because a policy can test them any number of times.
     parameters: OnceLock<[Option<String>; PARAMETERS.len()]>,
@@ -89,7 +90,8 @@ const PARAMETERS: [(&str, &str, bool); 4] = [
 /// The most request tags that policies see. An object with more than ten is refused anyway.
 const TAGS_MAX: usize = 64;
 
-/// Keys whose value is a header, besides those that are named `s3:` plus an `x-amz-*` header.
+/// Condition keys whose value is a header, each with the header's name. The `s3:x-amz-*` keys are
+/// not listed, because they contain the name of their header.
 const HEADERS: [(&str, &str); 7] = [
     ("aws:useragent", "user-agent"),
     ("aws:referer", "referer"),
@@ -152,8 +154,8 @@ impl RequestFacts {
         Self { headers, tags: OnceLock::new(), ..self.clone() }
     }
 
-    /// A copy of these facts with the operation `name`, for a request whose body says which
-    /// operation to run.
+    /// A copy of these facts with the operation `name` and this `lifetime`, for STS and admin
+    /// requests.
     pub(crate) fn for_operation(&self, name: &'static str, lifetime: Option<Lifetime>) -> Self {
         Self { operation: name.into(), lifetime, ..self.clone() }
     }
@@ -375,7 +377,7 @@ impl<'a> Sender<'a> {
 /// object's tags once they have been read.
 pub(crate) struct DecisionFacts<'a> {
     pub(crate) request: &'a Arc<RequestFacts>,
-    /// The action being evaluated; `None` if it concerns no bucket.
+    /// The action being evaluated; `None` in [`super::denial`], whose actions concern no bucket.
     pub(crate) asked: Option<&'a RequiredAction>,
     pub(crate) owner: &'a str,
     pub(crate) sender: Sender<'a>,

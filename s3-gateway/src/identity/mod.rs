@@ -6,9 +6,10 @@
 //! bucket settings -------'        `- evaluates user policies, the bucket policy and ACLs
 //! ```
 //!
-//! Every way of reaching an operation gets the same decision: the operation's only access to data
-//! is a store that calls the request's [`RequestAuthorizer`] as its authorization hook. The *user
-//! directory* (`Directory`) is a snapshot of the cluster's users, groups, keys and policies.
+//! An operation reads and writes objects through a store whose authorization hook calls the
+//! request's [`RequestAuthorizer`]. The decision is therefore the same however the operation was
+//! reached. The *user directory* (`Directory`) is a snapshot of the cluster's users, groups, keys
+//! and policies.
 //!
 //! | module | holds |
 //! |---|---|

@@ -86,8 +86,9 @@ impl AccessVerdict {
         self.is_allowed() && is_buckets
     }
 
-    /// Whether something other than a policy may still allow the action. Nothing can if a policy
-    /// denies the action, or if the policy of the access key or session has no Allow for it.
+    /// Whether the action is not allowed yet, but something other than a policy may still allow it.
+    /// This is false if a policy denies the action, or if the policy of the access key or session
+    /// has no Allow for it.
     pub(super) fn is_open(&self) -> bool {
         self.effect == Effect::Unmentioned && !matches!(self.why, DecisionReason::Policy(_))
     }

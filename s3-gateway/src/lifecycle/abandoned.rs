@@ -48,7 +48,7 @@ pub(super) fn idle_since(now: u64, idle: Duration) -> u64 {
 /// The size of an upload's parts, or `None` if it has ended or was active after `since`.
 ///
 /// # Errors
-/// When the store does not respond.
+/// When the parts cannot be listed, for example because the bucket no longer exists.
 pub(super) async fn idle_bytes(
     store: &dyn ObjectStore,
     bucket: &str,

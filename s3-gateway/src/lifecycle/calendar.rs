@@ -39,8 +39,8 @@ impl Calendar {
         let has_jumped = self.seen > 0 && now > self.seen.saturating_add(SILENT_DAYS * day);
         let closed_until = match self.closed_until {
             _ if has_jumped => now + day,
-            // End the pause, because the clock was set back after the pause began, by more than any
-            // skew between nodes.
+            // The pause ends too far ahead for clock skew between nodes to explain. The clock must
+            // have been set back, so end the pause now.
             until if until > now + 2 * day => 0,
             until => until,
         };

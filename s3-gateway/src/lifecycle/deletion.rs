@@ -99,12 +99,14 @@ impl JobWork for ExpiryWork {
     }
 }
 
-/// A bucket's lifecycle rules, unless they are paused.
+/// A bucket's lifecycle rules; `None` if it has none, is being imported, or is read-only at this
+/// site.
 pub(super) fn active_rules(settings: &BucketSettings) -> Option<&str> {
     settings.get(names::LIFECYCLE).filter(|_| !settings.is_paused())
 }
 
-/// Records that a key could not be deleted. Returns the error if it must end the job.
+/// Records that a key could not be deleted, unless the cause is a concurrent write, changed rules
+/// or a deleted bucket. Returns the error if it must end the job.
 fn record_failure(run: &mut JobRun, key: &[u8], error: StoreError) -> Result<(), StoreError> {
     match error {
         // A client is writing the key.
@@ -177,8 +179,8 @@ impl ExpiryPass<'_> {
         Ok(())
     }
 
-    /// Carries out the deletions of one key in order. Returns their number, and the error that
-    /// stopped them.
+    /// Carries out the deletions of one key in order. Skips locked versions. Returns the number of
+    /// successful deletions, and the error that stopped the rest, if any.
     async fn delete_all(
         &self,
         store: &dyn ObjectStore,
@@ -197,8 +199,8 @@ impl ExpiryPass<'_> {
         (deleted, None)
     }
 
-    /// Deletes a version if it is still due when the deleting write evaluates the rules again. So a
-    /// version that has become current since the listing is kept. Returns whether it was deleted.
+    /// Deletes a version, and returns whether it was deleted. The write evaluates the rules again,
+    /// and keeps a version that is no longer due, for example because it has become current.
     async fn delete(
         &self,
         store: &dyn ObjectStore,
@@ -313,7 +315,7 @@ fn event_origin() -> EventOrigin {
 }
 
 /// The authorization hook of a lifecycle job. It allows writes only while the bucket's active rules
-/// still equal the text in the first field, and supplies the notes for the events of those writes.
+/// still equal the text in the first field. It also supplies the event notes for those writes.
 struct RulesUnchangedHook(String, Option<Arc<Notifier>>);
 
 #[dyn_async]

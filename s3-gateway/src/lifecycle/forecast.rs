@@ -12,7 +12,7 @@ use crate::identity::rules::names;
 pub struct ExpiryForecast(Schedule);
 
 impl ExpiryForecast {
-    /// Reads S3's XML; `None` if it has elements that Holdfast does not know.
+    /// Reads S3's XML; `None` if it is malformed or has elements that Holdfast does not know.
     #[must_use]
     pub fn read(xml: &str, day: Duration) -> Option<Self> {
         Schedule::read(xml, day).ok().map(Self)

@@ -1,9 +1,10 @@
 //! Finds the rules that could be the earliest to expire an object, without visiting the others.
 //!
-//! Every GET and PUT reports `x-amz-expiration`, and a bucket may have 1,000 rules. A lookup starts
-//! with a binary search among the rules' prefixes. For each prefix that matches the key, it visits
-//! each combination of the object's tags that a rule names, and does a binary search among the size
-//! ranges there.
+//! GET and PUT need this lookup for `x-amz-expiration`, and a bucket may have 1,000 rules. A lookup
+//! starts with a binary search among the rules' prefixes. The rules of a prefix are grouped by the
+//! tags that they require. For each prefix that matches the key, the lookup visits the groups whose
+//! tags the object has. Within a group, a binary search finds the range that contains the object's
+//! size.
 
 use std::collections::BTreeMap;
 

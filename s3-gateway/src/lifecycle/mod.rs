@@ -2,8 +2,9 @@
 //!
 //! The rules are a bucket setting, stored as XML. Whether a version is *due* for deletion is a pure
 //! function of the rules, its key's versions and the time. That function is evaluated twice: by the
-//! job that looks for due versions, and within the write that deletes one. So an object is kept if
-//! it was overwritten or restored meanwhile, or if the rules have changed.
+//! job that looks for due versions, and within the write that deletes one. So the write deletes
+//! nothing if the version is no longer due, for example after an overwrite, or if the rules have
+//! changed.
 //!
 //! | Module | Responsibility |
 //! |---|---|

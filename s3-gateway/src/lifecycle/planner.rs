@@ -3,10 +3,10 @@
 //! The listing arrives page by page, and a key may have any number of versions. The planner
 //! therefore holds only the current version and the last one seen.
 //!
-//! An *anchor* is a newer version of the same key that is not being deleted. If the anchor still
-//! exists, the version to delete cannot have been current since the listing. The deleting write
-//! therefore reads the newer versions only down to the anchor, and skips those between the anchor
-//! and the version to delete.
+//! The write that deletes a noncurrent version reads the key's versions again, newest first. An
+//! *anchor* shortens that read. The anchor is a newer version of the same key that is not being
+//! deleted. If it still exists, the version to delete cannot have been current since the listing.
+//! The write therefore skips the versions between the anchor and the version to delete.
 
 use bytes::Bytes;
 use holdfast_engine_api::api::ListedVersion;
@@ -57,9 +57,9 @@ struct KeyProgress {
     kept_counted: usize,
     /// Whether the last version that was kept is a delete marker.
     is_marker_kept_last: bool,
-    /// The anchor for the next deletion. It moves down the kept versions until the number of kept
-    /// versions above it reaches the largest `NewerNoncurrentVersions` of any rule. The write reads
-    /// down to the anchor, and so sees enough versions to check that condition.
+    /// The anchor for the next deletion. It moves to each kept version in turn, until enough kept
+    /// versions are newer than it to satisfy every rule's `NewerNoncurrentVersions`. The write
+    /// reads down to the anchor, and so sees enough versions to check that condition.
     anchor: Option<VersionId>,
 }
 

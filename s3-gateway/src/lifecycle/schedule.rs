@@ -29,10 +29,10 @@ pub(super) struct VersionPosition<'a> {
     pub(super) current: VersionFacts<'a>,
     /// The number of newer versions, delete markers included; 0 for the current version.
     pub(super) newer: usize,
-    /// How many of the newer versions count for `NewerNoncurrentVersions`. A *stacked* marker,
-    /// which is a delete marker directly on top of another, does not count, because MinIO would not
-    /// have created it. If this version is itself a stacked marker, all newer versions count, so
-    /// that repeated deletes do not accumulate markers.
+    /// How many of the newer versions count for `NewerNoncurrentVersions`. A *stacked* marker is a
+    /// delete marker directly on top of another. It does not count, because MinIO would not have
+    /// created it. If this version is itself a stacked marker, all newer versions count, so that
+    /// repeated deletes do not accumulate markers.
     pub(super) counted: usize,
     /// When the next newer version was created.
     pub(super) successor_micros: u64,
@@ -51,8 +51,8 @@ impl Schedule {
     /// Reads the rules as they are stored.
     ///
     /// # Errors
-    /// When they contain an unknown element. A newer release may have written them, and an unknown
-    /// condition might protect objects that the known conditions select.
+    /// When they are malformed or contain an unknown element. A newer release may have written
+    /// them, and an unknown condition might protect objects that the known conditions select.
     pub(super) fn read(text: &str, day: Duration) -> S3Result<Self> {
         let LifecycleRules(rules) = document::read(text.as_bytes())?;
         let enabled =

@@ -1,10 +1,10 @@
 //! Starts the lifecycle jobs of this node's buckets four times a day.
 //!
-//! A *round* is one such pass over the buckets. A round also starts soon after the node starts, so
-//! that a machine that runs only a few hours a day still expires objects. Each round assigns a
-//! bucket to the next node in rotation, so an offline node delays a bucket's expiration by only one
-//! round. If an expiry is configured for abandoned uploads, the jobs that abort them run in
-//! separate rounds.
+//! Each such pass over the buckets is a *round*. (`Worker::round` runs much more often, and checks
+//! whether a round must start.) A round also starts soon after the node starts, so that a machine
+//! that runs only a few hours a day still expires objects. Each round assigns a bucket to the next
+//! node in rotation, so an offline node delays a bucket's expiration by only one round. If an
+//! expiry is configured for abandoned uploads, the jobs that abort them run in separate rounds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -79,7 +79,8 @@ pub fn start_lifecycle_worker(
     start(jobs, turns, ExpiryWork { store: jobs.store.clone(), activity, notifier, day, kind });
 }
 
-/// Aborts uploads that have received no part for `expiry`. Must be called within a tokio runtime.
+/// Starts the worker that aborts uploads that have received no part for `expiry`. Must be called
+/// within a tokio runtime.
 pub fn expire_uploads(
     jobs: &Arc<Jobs>,
     activity: Arc<Activity>,

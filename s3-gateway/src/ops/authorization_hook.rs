@@ -23,7 +23,7 @@ use crate::{
     sse,
 };
 
-/// The actions that can set an ACL.
+/// The actions that can set an ACL on an object or on an existing bucket.
 const ACTIONS_THAT_SET_ACLS: [&str; 5] = [
     "s3:PutObject",
     "s3:PutObjectAcl",

@@ -100,7 +100,7 @@ async fn check_changes_object(
     source: &api::GetObject,
     headers: &http::HeaderMap,
 ) -> S3Result<()> {
-    // A request with one of these headers changes the object, even if the value stays the same.
+    // A request with one of these headers counts as a change, even if the value stays the same.
     let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm", OF_SOURCE.key];
     if names.iter().any(|name| headers.contains_key(*name)) {
         return Ok(());

@@ -73,8 +73,8 @@ pub(crate) async fn below(gateway: &Gateway, bucket: &str, prefix: Bytes) -> S3R
     purge(gateway, bucket, prefix, |_| true).await
 }
 
-/// Like [`below`], but deletes only the keys that are `wanted`. They must sort before all other
-/// keys below the prefix, because the listing stops after the page that reaches another key.
+/// Deletes all versions of the `wanted` keys below a prefix. These keys must sort before all others
+/// below the prefix, because the listing stops after the page that reaches another key.
 async fn purge(
     gateway: &Gateway,
     bucket: &str,
@@ -155,8 +155,8 @@ async fn each(
 ) -> Result<Vec<Result<api::Deleted, StoreError>>, StoreError> {
     let settings = gateway.store.newest_settings(bucket).await?;
     let asked: Vec<Vec<RequiredAction>> = keys.iter().map(|key| asked_of(bucket, key)).collect();
-    // Authorize concurrently. Every denial is checked again after a refresh of the users, and
-    // concurrent checks share one refresh.
+    // Authorize concurrently. The denial of a user's action is checked again after a refresh of the
+    // users, and concurrent checks share one refresh.
     let judged = asked.iter().map(|asked| judge(&gateway.authority, asked, &settings));
     let judged = join_all(judged).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let allowed = keys.into_iter().zip(asked).zip(&judged).filter(|(_, judged)| judged.is_ok());

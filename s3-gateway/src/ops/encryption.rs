@@ -24,7 +24,7 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
     let input = request.input;
     let default = bucket_default(input.server_side_encryption_configuration)?;
-    // Authorization comes first, because the next errors reveal which keys exist.
+    // Authorization comes first, because the next errors reveal which KMS keys exist.
     gateway.rules(&input.bucket).await?;
     gateway.store.require_level(ClusterLevel::VERSIONS, "encryption").await.map_err(s3_error)?;
     if let Some(keys) = &gateway.names.encryption.keys {

@@ -43,8 +43,8 @@ impl RequestEvents {
     }
 
     /// Passes a finished read or write of the request's object to listeners (`mc watch`). A read
-    /// also goes to the bucket's notification targets. A write does not, because the targets get it
-    /// through the feed. `response_bytes` is the length of the range that a GET or HEAD selects.
+    /// also goes to the bucket's notification targets. A write reaches those targets through the
+    /// feed instead. `response_bytes` is the length of the range that a GET or HEAD selects.
     pub(super) async fn announce(
         &self,
         authority: &RequestAuthorizer,

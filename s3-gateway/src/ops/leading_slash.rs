@@ -51,7 +51,9 @@ impl KeyResolver<'_> {
         Ok(Some(Resource::of(bucket, &key)))
     }
 
-    /// Replaces the keys in a request's normalized copy source, and in a listing of uploads.
+    /// Drops the leading slash from the key of a copy's source, and from the prefix of a listing of
+    /// uploads. A key marker that equals the prefix is changed too. Does nothing in a bucket that
+    /// keeps leading slashes.
     pub(crate) async fn arguments(
         self,
         parts: &mut Parts,
@@ -141,8 +143,8 @@ pub(super) fn without_slash(key: &str) -> S3Result<String> {
 pub(super) struct SentKey(pub(super) String);
 
 impl SentKey {
-    /// Keeps the uploads of exactly the key `used`, under the name that the client sent. MinIO does
-    /// the same, and its clients find the uploads of an object in this way.
+    /// Reduces `page` to the uploads whose key is exactly `used`, and shows their key as the client
+    /// sent it. MinIO does the same, and its clients find the uploads of an object in this way.
     pub(super) fn restrict(&self, page: &mut UploadPage, used: &str) {
         let listed = page.uploads.len() + page.prefixes.len();
         page.prefixes.clear();

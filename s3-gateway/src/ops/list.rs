@@ -130,9 +130,9 @@ impl ListParameters {
     }
 
     /// The `Prefix` element in a response of ListObjects version 1. With `encoding-type=url`,
-    /// botocore does not decode this element. Version 1 of the Java SDK, which Hadoop uses, decodes
-    /// it and requests the next page with the result. To suit both, only the characters that
-    /// decoding would change are encoded.
+    /// botocore does not decode this element. The Java SDK 1.x, which Hadoop uses, decodes it and
+    /// requests the next page with the result. To suit both, only the characters that decoding
+    /// would change are encoded.
     fn prefix_of_version_1(&self) -> String {
         let prefix = self.prefix.clone().unwrap_or_default();
         let decodes = self.encoding.is_some();

@@ -1,9 +1,9 @@
 //! The continuation tokens of ListObjectsV2.
 //!
-//! The token of a full page is its last name in Base64. A page *ends early* if the engine stops
-//! before the page is full, after skipping many deleted keys. The next page then continues at a
-//! deleted key, which may be below a prefix that the caller may not list, so the token is
-//! encrypted.
+//! The token of a full page is its last key or common prefix in Base64. A page *ends early* if the
+//! engine stops before the page is full, after skipping many deleted keys. The next page then
+//! continues at a deleted key. Such a token is encrypted, because the key may be below a prefix
+//! that the caller may not list.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use holdfast_engine_api::api::{ListObjects, ObjectPage};

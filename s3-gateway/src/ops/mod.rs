@@ -86,7 +86,7 @@ pub(crate) struct Gateway {
 /// A copy of a bucket's settings, which operations change instead of the stored ones.
 type SettingsDraft = Arc<parking_lot::Mutex<BTreeMap<String, String>>>;
 
-/// The store's names, defaults and replication destinations.
+/// The cluster-wide configuration that handlers need, and the replication destinations.
 pub(crate) struct GatewayEnvironment {
     pub(crate) region: String,
     pub(crate) deployment_id: String,

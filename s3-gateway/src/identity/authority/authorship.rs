@@ -5,7 +5,7 @@
 //!
 //! A *guest* is a user who can write only through the bucket's policy or ACL. Guests own the
 //! objects that they write and may read them (S3 user guide, "Controlling ownership of objects"). A
-//! user who writes through their own policy also needs a policy to read.
+//! user whose own policy allows the write is not a guest, and gains no read access by writing.
 
 use holdfast_engine_api::{StoreError, meta::INITIATOR, settings::BucketSettings};
 

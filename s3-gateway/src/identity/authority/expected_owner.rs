@@ -33,8 +33,8 @@ pub(super) fn check(
     Err(authority.refusal(why))
 }
 
-/// Whether `name` identifies the bucket's owner. Root has two names: its owner ID, and its access
-/// key, which is its account in policies and STS.
+/// Whether `name` identifies the bucket's owner. Root has two names: its owner ID and its access
+/// key. Policies and STS use the access key as root's account name.
 fn is_owner(authorizer: &Authorizer, name: &[u8], settings: &BucketSettings) -> bool {
     let rules = authorizer.rules.of(settings);
     let is_account = rules.owner.is_empty() && name == authorizer.users.root().as_bytes();

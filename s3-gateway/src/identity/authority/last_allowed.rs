@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 
 use crate::identity::verdict::{AccessVerdict, DecisionReason};
 
-/// The user directory and bucket settings under which the request's main action was allowed by a
-/// decision that did not depend on the object's tags. Most requests are checked twice, before and
-/// after they read the body or the object, and the second check uses this result.
+/// Caches a decision that allowed the request's main action, with the user directory and bucket
+/// settings that it used. A decision that depends on the object is not cached. Most requests are
+/// checked twice, before and after they read the body or the object, and the second check uses this
+/// result.
 #[derive(Default)]
 pub(super) struct LastAllowed(Mutex<Option<(Arc<Directory>, OperationId, DecisionReason)>>);
 

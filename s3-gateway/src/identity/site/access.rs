@@ -1,9 +1,9 @@
 //! The permissions of the other site of a primary and standby pair.
 //!
 //! That site signs with the pair's *link key*. The site may only read and replicate, and only in
-//! standby buckets of its *term*, the number that increases when the primary changes. No policy
-//! applies to the other site, because that site also copies the policies, and a copied policy must
-//! not block replication.
+//! standby buckets that have the same *term* as the site. The term is a number that increases when
+//! the primary changes. No policy applies to the other site, because that site also copies the
+//! policies, and a copied policy must not block replication.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ use crate::identity::{
 
 const REVISION_HEADER: &str = "x-holdfast-bucket-revision";
 
-/// How many times a request checks whether the primary's bucket settings have arrived. The primary
-/// sends them every second, so the checks together span a few of those rounds.
+/// How many times a request checks whether the primary's bucket settings have arrived. The checks
+/// span three seconds, and the primary sends its settings every second.
 const REVISION_POLLS: u32 = 15;
 const REVISION_POLL_EVERY: Duration = Duration::from_millis(200);
 
@@ -48,8 +48,8 @@ pub(crate) fn authorize(asked: &RequiredAction) -> AccessVerdict {
     AccessVerdict::new(if is_allowed { Effect::Allowed } else { Effect::Denied }, why)
 }
 
-/// Fails if the cluster's role, such as standby, forbids an S3 request. Root and the other site can
-/// always read.
+/// Fails if the cluster's role, such as standby, forbids an S3 request. Reads by root and by the
+/// other site always pass this check.
 pub(crate) async fn admit(
     users: &Users,
     caller: &Caller,
@@ -68,8 +68,9 @@ pub(crate) async fn admit(
     }
 }
 
-/// Fails if a bucket's role forbids a request. Writes of objects are also checked in
-/// `ops::write_gate`.
+/// Fails if a bucket's role forbids a request of the other site, or a client's deletion of the
+/// bucket. The other site is also refused if [`REVISION_HEADER`] does not match the bucket's
+/// settings. `ops::write_gate` checks writes of objects.
 pub(crate) fn check_role(
     authority: &RequestAuthorizer,
     bucket: &str,
