@@ -42,7 +42,7 @@ pub struct ProgramOutput {
     pub is_success: bool,
     /// Its standard output.
     pub output: String,
-    /// The first line of its standard error, or its exit status if that is empty.
+    /// The first non-empty line of its standard error. Without such a line, its exit status.
     pub complaint: String,
 }
 

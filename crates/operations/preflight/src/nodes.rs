@@ -1,4 +1,4 @@
-//! The facts that each node's daemon reports, from which nodes are compared with each other.
+//! The facts that each node's daemon reports. They are used to compare the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,9 +5,9 @@
 //! empty disk -> (secure erase) -> mkfs with a label -> line in fstab -> mount -> chown -> ready
 //! ```
 //!
-//! Each drive has a number, called its *place*, which ends both its label (`HOLDFAST3`) and its
-//! mount point (`/mnt/holdfast3`). Steps that are already done are skipped, and the label records
-//! the place, so an interrupted run resumes with the same places.
+//! Each drive has a number, called its *place*, which is the suffix of both its label (`HOLDFAST3`)
+//! and its mount point (`/mnt/holdfast3`). Steps that are already done are skipped, and the label
+//! records the place, so an interrupted run resumes with the same places.
 //!
 //! A disk that is neither blank nor already formatted with such a label is used only if it is named
 //! both as a device and with `--erase`.
@@ -65,13 +65,13 @@ pub struct MountPointState {
 /// The operator's options for preparing drives.
 #[derive(Clone, Debug)]
 pub struct PrepareRequest {
-    /// The names of the disks to prepare. If this is empty, all blank disks are used.
+    /// The names of the disks to prepare. If this is empty, all physical disks are considered.
     pub devices: Vec<String>,
     /// The disks among `devices` whose data may be destroyed.
     pub erase: Vec<String>,
     /// Whether disks get an NVMe secure erase before they are formatted.
     pub secure_erase: bool,
-    /// If set, disks of another size are not used.
+    /// If set, an unmounted disk is used only if its size is within 1% of this value.
     pub bytes: Option<u64>,
     /// The prefix of the mount points, which is followed by the drive's number.
     pub mount_prefix: String,
@@ -247,7 +247,7 @@ fn dead_mount(point: &str) -> String {
 struct NewDrive<'a> {
     disk: &'a DiskFacts,
     erases: Option<String>,
-    /// The place that its label or its old line in fstab gave it.
+    /// The disk's previous place, according to its old line in fstab or else its label.
     former_number: Option<u32>,
     /// The lines of fstab that cannot be mounted once the disk is formatted.
     stale: Vec<FstabEntry>,

@@ -40,7 +40,7 @@ pub struct Check {
     pub found: String,
     /// Why it matters.
     pub why: &'static str,
-    /// Shell commands that fix the problem, one on each line; empty if there is nothing to do.
+    /// The steps that fix the problem, as shell commands and `#` comments; empty if there are none.
     pub cure: String,
 }
 

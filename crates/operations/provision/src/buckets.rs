@@ -84,7 +84,7 @@ fn read_policy(field: &FileValue) -> Parsed<SettingSpec> {
 fn read_versioning_and_lock(entry: &FileValue) -> Parsed<Vec<Located<SettingSpec>>> {
     let mut versioning = VERSIONING.read_or_flag(entry, SettingSpec::Versioning)?;
     let lock = OBJECT_LOCK.read_or_flag(entry, SettingSpec::ObjectLock)?;
-    // In MinIO's chart, object lock enables versioning even beside `versioning: false`.
+    // As in MinIO's Helm chart, object lock enables versioning even with `versioning: false`.
     if let Some(lock) = lock.as_ref().filter(|lock| lock.value != SettingSpec::ObjectLock(false))
         && versioning.as_ref().is_none_or(|it| it.value == SettingSpec::Versioning(false))
     {

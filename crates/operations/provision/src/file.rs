@@ -1,8 +1,8 @@
 //! The top level of a provisioning file, and its users, groups and access keys.
 //!
-//! In these entries, a field without a value is an error. It may be a password that starts with
-//! `#`, which YAML reads as a comment. It may also be a list whose last member was removed, and
-//! ignoring the field would let that member keep their access.
+//! In these entries, a field without a value is an error. The missing value may be a password that
+//! starts with `#`, which YAML reads as a comment. It may also be a list whose last member was
+//! removed, and ignoring the field would let that member keep their access.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -53,9 +53,9 @@ pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, L
     Ok(Manifest { digest, buckets, policies, users, groups, access_keys })
 }
 
-/// Hashes a file's text and its secrets. Clusters store this hash, and if a release computed
-/// another one, an upgrade would apply old files again. The hash therefore depends on the text, and
-/// not on how this release represents the parsed file.
+/// Hashes a file's text and its secrets. Clusters store this hash. If it changed between releases,
+/// an upgrade would apply old files again. The hash therefore depends on the text, and not on how
+/// this release represents the parsed file.
 fn digest<'a>(text: &str, secrets: impl Iterator<Item = &'a SecretText>) -> SecretText {
     let mut hash = Sha256::new_with_prefix(text);
     for secret in secrets {

@@ -2,7 +2,8 @@
 //! stale, and which of its fields have changed. See docs/internals/format/directory.md.
 //!
 //! A *digest* is the hash of a file's text and secrets. An *entry* is one bucket, policy, user,
-//! group or access key. A field is *omitted* if a file once had it and no longer has.
+//! group or access key. A field is *omitted* if it was removed from a file. The record is
+//! *incomplete* if the fields of the earlier files are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,7 @@ pub struct ProvisionHistory {
     nodes: BTreeMap<String, String>,
     /// Whether the fields of the earlier files are known; `None` if only digests are stored.
     is_complete: Option<bool>,
-    /// Whether an import has replaced users and settings since `current`.
+    /// Whether an import has replaced users and settings since `current` was applied.
     is_imported: bool,
     /// Whether edits may have been skipped, because the earlier fields were unknown.
     pub has_skipped_edits: bool,
@@ -86,8 +87,9 @@ impl ProvisionHistory {
         self.is_complete.unwrap_or(self.applied.is_empty())
     }
 
-    /// Whether the file has changes to apply. A version that was applied earlier has none, unless
-    /// this node last started with the current version, which means that its file was reverted.
+    /// Whether the file has changes to apply. After an import, it always has. Otherwise, a version
+    /// that was applied earlier counts only if the node's file was reverted to it, which means that
+    /// the node last started with the current version.
     #[must_use]
     pub fn is_change(&self, file: &StartupFile) -> bool {
         if self.is_imported {
@@ -277,8 +279,8 @@ impl EntryEdits<'_> {
         self.is_complete && (!self.is_returning || value(self.startup, field).is_some())
     }
 
-    /// Whether to apply a field to something that exists. When a file applies the entry for the
-    /// first time, the existing value is kept if `is_protected` is true.
+    /// Whether to apply a field to an entry that already exists in the cluster. When a file applies
+    /// the entry for the first time, the existing value is kept if `is_protected` is true.
     #[must_use]
     pub fn applies(&self, field: &str, is_protected: bool) -> bool {
         let manual = value(self.manual, field);
@@ -295,8 +297,9 @@ impl EntryEdits<'_> {
         value(self.startup, field) != value(self.wanted, field)
     }
 
-    /// The `stored` list with the file's additions and removals. The first application replaces
-    /// the list, except for the protected names. An incomplete record allows only removals.
+    /// The `stored` list with the file's additions and removals. If no file has set the list
+    /// before, the names that the file lacks are removed, unless `is_protected` returns true for
+    /// them. An incomplete record allows only removals.
     #[must_use]
     pub fn merge(
         &self,

@@ -1,8 +1,8 @@
 //! Provisioning files: the buckets, policies, users, groups and access keys that should exist.
 //!
-//! Owns the file format, and the [`Manifest`] that a file becomes once its secrets are read. Never
-//! does I/O and never sees a cluster: `holdfast-admin` validates a manifest against the cluster's
-//! state, and applies it.
+//! This crate defines the file format, and the [`Manifest`] that a file becomes once its secrets
+//! are read. It does no I/O and never sees a cluster: `holdfast-admin` validates a manifest against
+//! the cluster's state, and applies it.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! The content of a provisioning file, as `adminctl` sends it to a node, and the node's report.
 //!
-//! A field that is `None` keeps its value in the cluster. Unknown fields are refused, so that a
-//! node never ignores part of what a newer `adminctl` sends.
+//! If a field of a user, group or access key is `None`, it keeps its value in the cluster. Unknown
+//! fields are refused, so that a node never ignores part of what a newer `adminctl` sends.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -41,7 +41,7 @@ pub struct Manifest {
 pub struct BucketSpec {
     /// Its name.
     pub name: Located<String>,
-    /// Its settings, each after those that it depends on.
+    /// Its settings, ordered so that each comes after the settings that it depends on.
     pub settings: Vec<Located<SettingSpec>>,
 }
 
@@ -60,7 +60,7 @@ pub enum SettingSpec {
     Policy(String),
     /// One of the predefined bucket policies.
     Anonymous(AnonymousAccess),
-    /// Whether new versions are kept.
+    /// Whether versioning is enabled.
     Versioning(bool),
     /// Whether object lock is enabled. A default retention stays as it is.
     ObjectLock(bool),
@@ -80,7 +80,7 @@ pub enum AnonymousAccess {
     Download,
     /// Write and delete.
     Upload,
-    /// Both.
+    /// The permissions of both `Download` and `Upload`.
     Public,
 }
 

@@ -1,5 +1,8 @@
-//! Tracks the *omitted* fields: those that a file once had and no longer has. Their values stay in
-//! the cluster, so an operator must be told about the ones that grant access.
+//! Tracks the *omitted* fields: those that were removed from a provisioning file.
+//!
+//! A field is part of an *entry*, which is one bucket, policy, user, group or access key. Omitted
+//! fields keep their values in the cluster, so an operator must be told about the ones that grant
+//! access.
 //!
 //! A cluster can be provisioned by several files, which are distinguished by their paths. A field
 //! belongs to the file that applied it last. Two paths count as the same file if they have the same
@@ -67,8 +70,8 @@ impl OmittedFields {
         old.zip(new).is_some_and(|(old, new)| !old.is_disjoint(new))
     }
 
-    /// Stops listing the omitted fields. The hashes of secret keys stay, so that an account is
-    /// recognized if it returns to a file.
+    /// Forgets the omitted fields, except for the hashes of secret keys. Those are kept so that an
+    /// account is recognized if it returns to a file.
     pub fn dismiss(&mut self) {
         self.values.retain(|_, fields| {
             fields.retain(|name, _| name == field::SECRET);

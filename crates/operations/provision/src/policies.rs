@@ -78,7 +78,7 @@ fn read_conditions(conditions: &FileValue) -> Parsed<Value> {
 }
 
 impl AnonymousAccess {
-    /// Parses one of `mc`'s words.
+    /// Parses a permission name of `mc anonymous set`, such as `download`.
     ///
     /// # Errors
     /// When the word is unknown.
@@ -109,7 +109,7 @@ impl AnonymousAccess {
         (on_bucket, on_objects)
     }
 
-    /// The bucket policy that grants this access.
+    /// The bucket policy that grants this access; `None` for [`Self::None`].
     #[must_use]
     pub fn policy(self, bucket: &str) -> Option<String> {
         let (on_bucket, on_objects) = self.actions();

@@ -29,7 +29,7 @@ enum XmlShape {
     Flag,
     Date,
     Map(&'static [JsonField]),
-    /// A value whose element has another name than its field.
+    /// A value whose XML element is named differently from its JSON field.
     Renamed(&'static str, &'static XmlShape),
     /// A list, with one element of this name for each item.
     Repeated(&'static str, &'static XmlShape),
@@ -158,7 +158,7 @@ const TOPIC: XmlShape = Map(&[ID, ("TopicArn", Renamed("Topic", &Text)), EVENTS,
 const FUNCTION: XmlShape =
     Map(&[ID, ("LambdaFunctionArn", Renamed("CloudFunction", &Text)), EVENTS, KEYS]);
 
-/// The required fields. They are checked here, because S3 reports a missing one only as malformed
+/// The fields whose presence is checked here, because S3 reports a missing one only as malformed
 /// XML.
 const REQUIRED: [&str; 11] = [
     "Rules",

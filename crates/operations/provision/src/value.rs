@@ -1,5 +1,5 @@
-//! The values of a file, with their lines. A scalar keeps its exact text, and its field decides
-//! the type, so the password `00123456` and the user `no` are not changed by YAML's guesses.
+//! The values of a file, with their lines. A scalar keeps its exact text, and its field decides the
+//! type, so the password `00123456` and the user `no` do not become a number and a boolean.
 
 use std::{
     cell::Cell,

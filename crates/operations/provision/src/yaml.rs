@@ -6,8 +6,8 @@ use granit_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use crate::value::{FileValue, LineError, Parsed, ValueContent};
 
-/// The deepest nesting of values that is allowed, which is three times the depth of a policy's
-/// conditions. It limits the stack of all recursive readers.
+/// The deepest nesting of values that is allowed. It is far more than a policy's conditions need,
+/// and limits the stack use of the recursive readers.
 const DEPTH_MAX: usize = 32;
 
 /// The most memory for copies of anchored values. Nested aliases could otherwise expand a small

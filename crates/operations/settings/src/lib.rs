@@ -18,7 +18,7 @@ pub use table::{ROOT_PASSWORD, ROOT_USER};
 /// The prefix of Holdfast's own variables.
 pub const PREFIX: &str = "HOLDFAST_";
 
-/// The default of a setting that has none.
+/// The value of `default` for a setting without a default.
 const NONE: &str = "None";
 
 /// One environment variable.
@@ -47,7 +47,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> + Clone {
     table::DAEMON.iter().chain(table::OTHERS).flat_map(|group| group.settings)
 }
 
-/// The secrets, each of which may instead be in the file that `NAME_FILE` names.
+/// The secret settings. Each can also be read from a file, whose path is in `NAME_FILE`.
 pub fn secrets() -> impl Iterator<Item = &'static Setting> {
     all().filter(|setting| setting.is_secret)
 }

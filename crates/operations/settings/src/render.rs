@@ -108,7 +108,7 @@ fn wrap(text: &str, indent: usize) -> String {
     lines.join("\n")
 }
 
-/// One line of roff, with code in bold. `\&` keeps a leading dot from starting a request.
+/// One line of roff, with code in bold. `\&` keeps a leading dot from starting a roff command.
 fn roff(text: &str) -> String {
     let escaped = remove_links(text).replace('\\', "\\e").replace('-', "\\-");
     let fonts = std::iter::once("\\&").chain(["\\fB", "\\fR"].into_iter().cycle());

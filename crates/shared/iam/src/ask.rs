@@ -18,7 +18,7 @@ pub trait ConditionFacts {
     /// only in case are returned together.
     fn values(&self, key: &str) -> Option<Vec<String>>;
 
-    /// The API operation, such as `HeadBucket`, where several operations share an action.
+    /// The API operation, such as `HeadBucket`. It distinguishes operations that share an action.
     fn operation(&self) -> &str {
         ""
     }
@@ -29,7 +29,8 @@ pub trait ConditionFacts {
     }
 }
 
-/// One permission check. A copy needs two, and a bulk delete needs one for each key.
+/// One permission check. A request can need several, as for the source and destination of a copy,
+/// or for the keys of a bulk delete.
 #[derive(Clone, Copy)]
 pub struct PermissionQuery<'a> {
     /// The identity that makes the request.

@@ -4,9 +4,9 @@
 //! untrusted. Work is counted in steps of roughly a nanosecond each, and a decision that runs out
 //! of steps is a denial.
 //!
-//! Every decision has an allowance of its own, so one expensive bucket policy cannot starve the
-//! other decisions of a ListBuckets request. What a decision needs beyond that comes from a reserve
-//! that the whole request shares.
+//! A *decision* is one permission check. Every decision has an allowance of its own, so one
+//! expensive bucket policy cannot starve the other decisions of a ListBuckets request. What a
+//! decision needs beyond that comes from a reserve that the whole request shares.
 
 use std::{
     cell::Cell,
@@ -16,9 +16,8 @@ use std::{
 /// Steps that every decision has. Ten ordinary policies need less than a thousand.
 const DECISION_STEPS_FREE: usize = 32 << 10;
 
-/// The most steps of one decision. This is enough to check an object key of 1,024 bytes against the
-/// largest identity policy, with a resource in every line, unless most of the patterns have to
-/// search the whole key.
+/// The most steps of one decision. This is enough to check a 1,024-byte object key against a
+/// maximum-size identity policy, unless most of its patterns search the whole key.
 pub const DECISION_STEPS_MAX: usize = 2 << 20;
 
 /// Steps that the decisions of one request share, on top of their own allowances.
@@ -57,8 +56,8 @@ impl Budget {
 
 /// Counts the steps of one decision.
 ///
-/// Once it is exhausted, every search reports a match, because that ends the loops around it at
-/// once. The caller must check [`Self::is_exhausted`] before it uses a result.
+/// Once the meter is exhausted, patterns report a match, so that the loops over them end at once.
+/// The caller must check [`Self::is_exhausted`] before it uses a result.
 pub(crate) struct StepMeter {
     used: Cell<usize>,
     limit: usize,

@@ -105,7 +105,7 @@ pub fn decide_within(
     decision
 }
 
-/// The error is the reason for a denial.
+/// Returns `Err` with the reason if a Deny matches or the budget is exceeded.
 fn evaluate(
     ask: &PermissionQuery<'_>,
     policies: &Policies<'_>,
@@ -138,9 +138,9 @@ fn evaluate(
         }
     }
     // In a MinIO policy, an Allow of `s3:GetObject` extends to versions, but in an AWS policy a
-    // Deny of that action does not. A user with both could therefore get around the Deny by naming
-    // a version. So if an AWS policy denies the general action, the request needs an Allow of its
-    // own action, such as `s3:GetObjectVersion`.
+    // Deny of that action does not. A user with both policies could therefore get around the Deny
+    // by naming a version. So if an AWS policy denies the general action, the request needs an
+    // Allow of the specific action, such as `s3:GetObjectVersion`.
     if identity.iter().any(|named| named.policy.dialect() == Dialect::Minio)
         && let Some(general) = query.with_minio_action()
     {

@@ -12,10 +12,10 @@ use crate::ask::{PermissionQuery, Principal};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dialect {
-    /// For policies set through S3, STS and adminctl.
+    /// The default for policies set through S3, STS and adminctl.
     #[default]
     Aws,
-    /// For policies that came through MinIO's admin API or from its archives.
+    /// For policies written for MinIO, such as those from its admin API, archives or Helm chart.
     Minio,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn minio_values(ask: &PermissionQuery<'_>, key: &str) -> Option<Vec<S
         | "s3:signatureversion" => ask.values(key).or_else(empty),
         "s3:signatureage" => ask.values(key).filter(|_| is_presigned()),
         "s3:x-amz-content-sha256" => ask.values(key).filter(|_| !is_presigned()),
-        // MinIO compares the header as it was sent, and clients differ in the leading slash.
+        // MinIO compares the header as it was sent, and only some clients send a leading slash.
         "s3:x-amz-copy-source" => {
             let source = ask.values(key)?.pop()?;
             Some(vec![format!("/{source}"), source])

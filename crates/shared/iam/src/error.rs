@@ -29,7 +29,7 @@ pub enum PolicyFlaw {
     /// The `Principal` or `NotPrincipal` element is invalid.
     #[error("Invalid principal in policy")]
     Principal,
-    /// An action that does not exist.
+    /// An action is unknown for this kind of policy, or too many actions have expensive wildcards.
     #[error("Policy has invalid action")]
     Action,
     /// A resource is malformed, or is in another bucket.

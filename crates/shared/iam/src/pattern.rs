@@ -212,8 +212,8 @@ impl Pattern {
         }
     }
 
-    /// Adds the contents of a `${...}`. `*`, `?` and `$` are escapes for those characters. Anything
-    /// else is a condition key with an optional default: `aws:username, 'nobody'`.
+    /// Adds the contents of a `${...}`. `${*}`, `${?}` and `${$}` stand for the literal characters.
+    /// Anything else is a condition key with an optional default: `aws:username, 'nobody'`.
     fn push_variable(&mut self, name: &str) {
         if let "*" | "?" | "$" = name {
             return push_text(self.run(), name);
@@ -341,8 +341,8 @@ mod tests {
         assert!((3_000..27_000).contains(&fitting), "{fitting} fit: the texts test nothing");
     }
 
-    /// Matching takes at most the pattern's length times the text's in steps, even for patterns
-    /// that make a backtracking matcher exponential.
+    /// These patterns make a backtracking matcher exponential. Here, their number of steps is at
+    /// most the pattern's length multiplied by the text's length.
     #[test]
     fn nothing_is_tried_again() {
         let text = "a".repeat(1_000);

@@ -14,9 +14,9 @@ pub(super) fn show(link: PciLink) -> String {
     format!("{} GT/s x{}", f64::from(link.megatransfers) / 1_000.0, link.lanes)
 }
 
-/// Checks a device's link, or returns why it is unknown. A link that its slot limits gets a
-/// warning. A link that is slower than both the device and the slot support fails the check, and
-/// the operator is told to reseat the parts named in `seated`.
+/// Checks a device's link, or returns why it is unknown. A link that is limited by its PCIe slot
+/// gets a warning. If both the device and the slot support a faster link, the check fails, and the
+/// operator is told to reseat the parts named in `seated`.
 pub(super) fn link(name: &str, pci: &PciDevice, seated: &str) -> Known<Finding> {
     let (link, own) = (pci.link.clone()?, pci.link_max.clone()?);
     let port = pci.port_max.unwrap_or(own);

@@ -55,8 +55,9 @@ impl Condition {
         std::iter::once(self.key.as_str()).chain(self.values.variables())
     }
 
-    /// Whether the request meets the condition. If a variable has no value, a negated condition
-    /// holds in a Deny and fails in an Allow.
+    /// Whether the request meets the condition. `denies` is true for a Deny statement. A variable
+    /// without a value matches nothing. In an Allow, such a variable also makes a negated condition
+    /// fail if the request has the condition's key.
     pub fn is_met(&self, context: PolicyContext<'_>, denies: bool) -> bool {
         let is_met = self.is_met_by(context.values(&self.key), context, denies);
         let is_misread = context.dialect == Dialect::Minio
@@ -65,9 +66,9 @@ impl Condition {
         if !is_misread {
             return is_met;
         }
-        // In these cases, MinIO's value of the key is not the true one: it has an empty string for
-        // an absent version ID, and the request's tags for those of the stored object. Evaluate the
-        // condition with the true value too, and use the stricter of the two outcomes.
+        // In these cases, MinIO's value of the key is not the true one: MinIO uses an empty string
+        // for an absent version ID, and the request's tags in place of the stored object's tags.
+        // Evaluate the condition with the true value too, and use the stricter of the two outcomes.
         let found = PolicyContext { dialect: Dialect::Aws, ..context }.values(&self.key);
         let is_truly_met = self.is_met_by(found, context, denies);
         if denies { is_met || is_truly_met } else { is_met && is_truly_met }
@@ -94,7 +95,7 @@ impl Condition {
             return context.meter.exceeds(expected.len()) || expected.contains(&found.is_none());
         }
         // Whether every value of the request must pass, rather than one. MinIO negates the result
-        // of the whole set, and AWS the result for each value.
+        // for the whole set, while AWS negates the result for each value.
         let needs_all = match quantity {
             SetQualifier::One => is_negated,
             SetQualifier::All => !(is_minio && is_negated),

@@ -82,8 +82,9 @@ impl DirectoryEdit<'_> {
         }
         let removes_permissions = secret.is_some() || is_enabled == Some(false);
         if secret.is_some() {
-            // Anyone who knew the old secret may have created sessions with it. A session carries
-            // the time of the last revocation if that is in the future.
+            // Anyone who knew the old secret may have created sessions with it. If the last
+            // revocation time is in the future, newer sessions have it as their issue time, so this
+            // revocation must be later still.
             let parent = Parent::user(&name);
             let before_micros = self.now.max(self.directory.sessions_since(&parent) + 1);
             self.end_sessions(parent, before_micros)?;

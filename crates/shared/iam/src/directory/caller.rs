@@ -14,7 +14,7 @@ use crate::{ExplainedPolicy, Policy, Principal};
 /// A user, access key or session that may currently sign requests.
 ///
 /// Root's own key never gives a `DirectoryCaller`, because nodes know root without the user
-/// directory. A key or session of root may do whatever [`Self::limit`] allows.
+/// directory. A key or session of root has root's permissions, restricted by [`Self::limit`].
 #[derive(Clone, Copy)]
 pub struct DirectoryCaller<'a> {
     /// The user's name, or the name of the owner of the key or session.
@@ -110,8 +110,8 @@ impl<'a> DirectoryCaller<'a> {
     }
 
     /// Whether the caller may create and change their own access keys. Credentials that expire or
-    /// have a limiting policy may not, because they could create a key without that limit. The
-    /// exception is an external user's session without a limiting policy, although it expires.
+    /// have a limiting policy may not, because they could create a key without that limit. As an
+    /// exception, an external user's session may do so if it has no limiting policy.
     #[must_use]
     pub const fn may_change_keys(&self) -> bool {
         // A session is the only way for an external user to sign in.
@@ -197,7 +197,8 @@ impl fmt::Debug for IdentityPolicies<'_> {
 
 impl Directory {
     /// Looks up the caller that signs with `access_key`. `None` if the key is unknown, disabled or
-    /// expired, or if its owner was removed or disabled. Also `None` for root's own key.
+    /// expired, or if [`Self::policies_of_parent`] refuses its owner. Also `None` for root's own
+    /// key.
     #[must_use]
     pub fn caller(&self, access_key: &str, now_micros: u64) -> Option<DirectoryCaller<'_>> {
         // Root may have been renamed to the name of an existing user.
@@ -238,7 +239,8 @@ impl Directory {
     }
 
     /// Looks up the caller that signs with `session`. `None` if the session has expired or was
-    /// revoked, or if its owner was removed or disabled.
+    /// revoked, or if its owner was removed or disabled. Also `None` for an external user who is
+    /// inactive, or who is no longer covered by the node's provider settings.
     #[must_use]
     pub fn session<'a>(
         &'a self,
@@ -266,9 +268,9 @@ impl Directory {
         })
     }
 
-    /// A session takes its permissions from the newest token of its OpenID client. If the directory
-    /// has no record of that token, as for sessions from older releases, the session uses its own
-    /// policies. See also [`DirectoryCaller::by_own_token`].
+    /// A session takes its permissions from the user's newest token for the same OpenID client. If
+    /// the directory has no record of that token, as for sessions from older releases, the session
+    /// uses its own policies. See also [`DirectoryCaller::by_own_token`].
     fn rights_of_openid<'a>(&'a self, session: &'a Session) -> Option<IdentityPolicies<'a>> {
         let name = self.name_of(&session.parent);
         let record = match session.claims.get(ExternalUser::CLIENT_CLAIM) {
@@ -297,6 +299,8 @@ impl Directory {
     }
 
     /// The policies for the keys and sessions of `parent`. `None` if it was removed or disabled.
+    /// Also `None` for an external user who is inactive, or who is no longer covered by the node's
+    /// provider settings.
     #[must_use]
     pub fn policies_of_parent<'a>(&'a self, parent: &'a Parent) -> Option<IdentityPolicies<'a>> {
         match parent {

@@ -267,7 +267,8 @@ pub enum ChangeError {
     /// The key of an OpenID user would be valid for too long.
     #[error("an OpenID user's access key must expire within 90 days; choose an earlier time")]
     ExpiresTooLate,
-    /// An OpenID user has keys from another client, which may grant other permissions.
+    /// An OpenID user has keys that were created through another OpenID client, which may grant
+    /// other permissions.
     #[error(
         "this user's access keys belong to the OpenID client `{client}`; sign in with that \
          client, or remove them first"

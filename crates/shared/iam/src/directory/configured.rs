@@ -1,9 +1,10 @@
-//! The identity providers in a node's settings. Sessions and access keys are checked against them
-//! on each request, so they lose whatever the settings no longer grant.
+//! The identity providers in a node's settings. The credentials of external users are checked
+//! against the settings on each request, and lose any access that the settings no longer grant.
 
 use std::collections::BTreeMap;
 
-/// Patterns of subjects, each with comma-separated policies. A final `*` matches any ending.
+/// Pairs of a pattern for OpenID subjects (the `sub` claim) and comma-separated policy names. A
+/// final `*` in a pattern matches any suffix.
 pub type SubjectPolicies = [(String, String)];
 
 /// The identity providers that a node is configured for.

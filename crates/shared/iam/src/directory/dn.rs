@@ -12,7 +12,8 @@ const BYTES_MAX: usize = 2048;
 pub struct DistinguishedName(String);
 
 impl DistinguishedName {
-    /// Parses a DN of at least two components. A local name never parses, because it has no comma.
+    /// Parses a DN of at least two components. The name of a local user or group never parses,
+    /// because it has no comma.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let components = components(text).filter(|all| all.len() >= 2)?;

@@ -31,7 +31,7 @@ pub struct LdapUser {
     pub username: String,
     /// The groups that the user is a member of.
     pub groups: Vec<DistinguishedName>,
-    /// The server's ID of the entry. A later entry with the same DN has another one. Empty if
+    /// The server's ID of the entry. A later entry with the same DN has a different ID. Empty if
     /// unknown.
     pub id: String,
 }
@@ -41,7 +41,7 @@ pub struct LdapUser {
 pub(super) struct ExternalGroup {
     pub(super) name: String,
     key: String,
-    /// Its number in [`ExternalUsers::groups`], once it is there.
+    /// The group's number in [`ExternalUsers::groups`]; 0 until the group is added to that map.
     pub(super) index: usize,
 }
 
@@ -60,7 +60,8 @@ impl PartialEq for ExternalGroup {
 /// The most recent information from an identity provider about a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalUser {
-    /// False while the LDAP server lacks or locks the user. Their credentials are refused then.
+    /// False while the user is missing or locked at the LDAP server, or has been replaced by a
+    /// namesake. Their credentials are refused then.
     pub is_active: bool,
     /// The policies that an OpenID provider named.
     pub(super) policies: Vec<String>,
@@ -321,7 +322,8 @@ impl ExternalUsers {
         all.get(&holder.dn()?.key())
     }
 
-    /// The names of the policies that the user `name` has by their record.
+    /// The names of a user's policies: those attached to an LDAP user and their groups, or those
+    /// that an OpenID provider named.
     pub fn policy_names<'a>(
         &'a self,
         name: &'a str,

@@ -23,8 +23,8 @@ pub(super) fn record(
 
 /// Stores a provider's information about a user, unless the record is newer. A *namesake* is a
 /// different LDAP entry with the same DN. If `user` is a namesake, the recorded user's sessions are
-/// ended. If the recorded user also has keys or settings, the record is deactivated instead of
-/// replaced.
+/// ended. If the recorded user also has access keys or policies, or is disabled, the record is
+/// deactivated instead of replaced.
 fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) {
     if directory.external.is_current(name, user) {
         return;

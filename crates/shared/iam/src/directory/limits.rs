@@ -15,26 +15,29 @@ pub(crate) const ACCESS_KEY_CHARS: std::ops::RangeInclusive<usize> = 3..=128;
 /// have caused security holes in other object stores.
 pub(super) const NOT_IN_ACCESS_KEYS: [char; 3] = ['=', ',', '/'];
 
-/// Characters of secret keys. Shorter ones can be guessed from one signature.
+/// The length of secret keys, in characters. Shorter keys can be guessed from one signature.
 pub(crate) const SECRET_KEY_CHARS: std::ops::RangeInclusive<usize> = 8..=128;
 
-/// Characters of the names of groups and policies.
+/// The length of group and policy names, in characters.
 pub(crate) const NAME_CHARS: std::ops::RangeInclusive<usize> = 1..=128;
 
-/// The length of an access key's display name, as MinIO's clients allow.
+/// The maximum length of an access key's display name, as MinIO's clients allow.
 pub(crate) const KEY_NAME_CHARS_MAX: usize = 32;
 
-/// Bytes of an access key's description, as MinIO's clients allow.
+/// The maximum size of an access key's description, as MinIO's clients allow.
 pub(crate) const DESCRIPTION_BYTES_MAX: usize = 256;
 
-/// Characters of a session's policy (STS API, AssumeRole, `Policy`).
+/// The maximum length of a session's policy (STS API, AssumeRole, `Policy`).
 pub const SESSION_POLICY_CHARS_MAX: usize = 2048;
 
-/// Characters of a session token. It travels in a header of each request, and HTTP/2 servers accept
-/// 16 KiB of headers by default. Compressed, 200 groups with UUIDs as names take about 6,000.
+/// The maximum length of a session token.
+///
+/// The token is sent in a header, and HTTP/2 servers accept 16 KiB of headers by default. A
+/// compressed token with 200 groups that are named by UUIDs has about 6,000 characters.
 pub const TOKEN_CHARS_MAX: usize = 12 << 10;
 
-/// Bytes of a session's policies and claims before compression. Every request parses them.
+/// The maximum size of a session's policies and claims before compression. Every request parses
+/// them.
 pub const SESSION_BYTES_MAX: usize = 128 << 10;
 
 /// The duration of a session: 15 minutes to a year, which is the range that MinIO's clients

@@ -1,4 +1,5 @@
-//! The user directory: a cluster's users, groups, named policies, access keys and sessions.
+//! The user directory: a cluster's users, groups, named policies, access keys and session
+//! revocations.
 //!
 //! The directory is one cluster document, which is read whole, changed by [`Directory::change`],
 //! and written whole. Times and random bytes are passed in, and the module does no I/O. It does not
@@ -154,8 +155,9 @@ impl Directory {
         stored::write(self, keys, random)
     }
 
-    /// Each record under a name such as `user alice`, for comparing two directories. Secrets are
-    /// not encrypted. The records that sign-ins of LDAP and OpenID users write are left out.
+    /// Returns each record's bytes with a name such as `user alice`, for comparing two directories.
+    /// Secrets are not encrypted. The records that sign-ins of LDAP and OpenID users write are left
+    /// out.
     #[must_use]
     pub fn records(&self) -> Vec<(String, Vec<u8>)> {
         stored::records(self)
@@ -228,10 +230,10 @@ impl Directory {
     }
 
     /// Stores the records of external users, and keeps them at least until `sessions_end_micros`.
-    /// Drops the other records that no access key or session needs any more.
+    /// Drops the other records, unless [`Self::external_in_use`] lists them.
     ///
     /// # Errors
-    /// [`ChangeError::Full`], but only for users without a record.
+    /// [`ChangeError::Full`] if the directory would be too large and one of `users` is new.
     pub fn put_external(
         &mut self,
         users: &[(String, ExternalUser)],

@@ -36,7 +36,7 @@ pub struct Group {
     pub is_enabled: bool,
     /// Policies attached to it.
     pub policies: SortedNames,
-    /// When the group or its list of members was last changed.
+    /// When the group or its list of members was last changed, other than by deleting a user.
     pub updated_micros: u64,
 }
 

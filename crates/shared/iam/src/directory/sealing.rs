@@ -46,7 +46,7 @@ impl fmt::Debug for Secret {
 pub struct SealingKey {
     /// The key ID, which is stored with the encrypted data.
     pub(super) number: u64,
-    /// Encrypts the secrets in the stored directory.
+    /// Encrypts the secrets in the stored directory, and the values of [`SealingKeys::seal_value`].
     pub(super) stored: Aes256Gcm,
     /// Encrypts session tokens.
     pub(super) tokens: Aes256Gcm,
@@ -76,7 +76,7 @@ impl fmt::Debug for SealingKey {
 }
 
 /// The cluster's keys. After a rotation of the cluster secret, the old key is needed in `earlier`
-/// until the directory has been rewritten and the sessions issued with it have expired.
+/// until the directory has been rewritten and the sessions issued with the old key have expired.
 #[derive(Clone, Debug)]
 pub struct SealingKeys {
     /// Encrypts and decrypts.

@@ -8,10 +8,10 @@
 //!
 //! The access key is the associated data of the encryption, so a token works only with its own key.
 //!
-//! A session ends when it expires, when its owner (its *parent*) is removed, or through
-//! [`super::Change::EndSessions`]. Only the user directory knows about the last two. So every
-//! request goes through [`super::Directory::session`], which is the only way to get a token's
-//! secret key.
+//! A session ends when it expires, when its owner (its *parent*) is removed, or when it is revoked,
+//! as by [`super::Change::EndSessions`] or a change of the owner's secret key. Only the user
+//! directory knows about removals and revocations. So every request goes through
+//! [`super::Directory::session`], which is the only way to get the secret key of a received token.
 
 use std::{collections::BTreeMap, io::Read as _};
 

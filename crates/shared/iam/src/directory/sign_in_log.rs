@@ -2,10 +2,10 @@
 //! directory.
 //!
 //! The log is a sequence of small *pages*, which are stored in a ring of cluster documents, here
-//! called *slots*. The stored directory has the position up to which it includes the log, and
-//! readers apply the entries after it. An entry only says what a provider reported, so it is valid
-//! after any concurrent change of the directory. Each rewrite of the directory includes the entries
-//! so far, which frees the ring.
+//! called *slots*. The stored directory records how much of the log it includes, and readers apply
+//! the later entries. An entry only says what a provider reported, so it is valid after any
+//! concurrent change of the directory. Each rewrite of the directory includes the entries so far,
+//! which frees the ring.
 
 use std::sync::Arc;
 
@@ -117,7 +117,8 @@ pub fn start(directory: &mut Directory, id: u128) {
     directory.log.get_or_insert(SignInLogPosition { id, page: 0, entries: 0, stored: (0, 0) });
 }
 
-/// Separates the directory from its log, for another site. The applied entries stay.
+/// Separates the directory from its log before the directory is sent to another site. The applied
+/// entries stay.
 pub fn detach(directory: &mut Directory) {
     directory.log = None;
 }
@@ -182,8 +183,8 @@ pub fn extend(directory: &Directory, content: &[u8], sign_in: &LoggedSignIn) -> 
     Some(out.into_bytes())
 }
 
-/// Drops the records that nothing needs any more, if the log has new entries. Sign-ins that go to
-/// the log leave this to the next rewrite.
+/// Drops the unused records of external users, if the log has new entries. A logged sign-in does
+/// not drop them, so the next rewrite of the directory does.
 pub fn prune(directory: &mut Directory, now_micros: u64) {
     if progress(directory) != 0 {
         external_changes::prune(directory, now_micros);

@@ -11,8 +11,8 @@ use super::{
 };
 
 /// The largest overhead of a stored record besides its texts: nonce, tag, times, lengths and flags.
-/// Every release must use the same value, or one could refuse changes to a directory that another
-/// has filled.
+/// Every release must use the same value, or one release could refuse changes to a directory that
+/// another release has filled.
 const RECORD_BYTES: usize = 88;
 
 /// The largest size of a member's reference to a group.
@@ -109,7 +109,7 @@ const fn record(texts: usize) -> usize {
     RECORD_BYTES + texts
 }
 
-/// A name's length takes up to two bytes.
+/// The stored size of a list of names. Each name has a length prefix of up to two bytes.
 fn names(names: &SortedNames) -> usize {
     names.iter().map(|name| name.len() + 2).sum()
 }

@@ -1,4 +1,4 @@
-//! Lists and lookups for administrators. Lists are sorted by name.
+//! Lists and lookups for administrators. Within each kind of record, lists are sorted by name.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,6 +1,7 @@
-//! Determines whether full-size packets reach the other nodes. The usual test needs `ping`, for
-//! which a node's process may lack the privileges. The bandwidth measurement between nodes also
-//! sends full-size packets, so its result is used instead.
+//! Determines whether full-size packets reach the other nodes.
+//!
+//! The usual test runs `ping`, but a node may lack the privileges for that. The bandwidth
+//! measurement between nodes also sends full-size packets, so its result is used instead.
 
 use crate::{
     gather::{FullPackets, Peer},

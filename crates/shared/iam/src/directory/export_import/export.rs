@@ -17,7 +17,8 @@ use crate::{
 /// The format version of groups and policy mappings.
 const VERSION: u32 = 1;
 
-/// Exports everything except sessions and the built-in policies, which every cluster has.
+/// Exports the local users, groups, access keys, policies and policy attachments. The built-in
+/// policies are left out, because every cluster has them.
 #[must_use]
 pub fn export(directory: &Directory) -> ExportFiles {
     let policies = directory.policies().filter(|(_, named)| !named.is_built_in);

@@ -1,4 +1,5 @@
-//! The external owner of an exported access key, who is described in the key's own entry.
+//! Writes and reads the LDAP or OpenID user that owns an exported access key. An export describes
+//! this user in the key's own entry.
 
 use serde_json::{Value, json};
 

@@ -28,8 +28,8 @@ pub struct ExportFiles {
     pub group_policies: BTreeMap<String, Mapping>,
     /// Policies of LDAP and OpenID users.
     pub federated_policies: BTreeMap<String, Mapping>,
-    /// The *dialects* of the policies: whether AWS's or MinIO's rules evaluate each. Only Holdfast
-    /// writes this file, and MinIO ignores it.
+    /// The *dialects* of the policies: whether each is evaluated by AWS's or by MinIO's rules. Only
+    /// Holdfast writes this file, and MinIO ignores it.
     pub dialects: Option<Dialects>,
     /// What is known about how the exporting cluster used LDAP. This is not stored in the archive.
     pub ldap: SourceLdap,
@@ -102,7 +102,8 @@ pub struct ExportedKey {
     /// The LDAP groups of its owner.
     #[serde(default, deserialize_with = "null_is_none", skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// What MinIO signs into its tokens. `sa-policy` says whether the key has a policy of its own.
+    /// The claims of MinIO's token for the key. `sa-policy` says whether the key has a policy of
+    /// its own.
     #[serde(default, deserialize_with = "null_is_none")]
     pub claims: BTreeMap<String, Value>,
     /// The key's own policy, or null.
@@ -215,7 +216,7 @@ impl ExportFiles {
     }
 }
 
-/// An empty file is `null` or `{}`.
+/// Parses `bytes` into `file`. A file without entries may contain `null` instead of `{}`.
 fn fill<T: DeserializeOwned + Default>(file: &mut T, bytes: &[u8]) -> serde_json::Result<()> {
     *file = serde_json::from_slice::<Option<T>>(bytes)?.unwrap_or_default();
     Ok(())

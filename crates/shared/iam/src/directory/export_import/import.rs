@@ -45,7 +45,8 @@ pub struct ImportUpdate {
     /// When the first of the repeated imports began. Older entries are this cluster's own, and are
     /// never replaced.
     pub since_micros: u64,
-    /// Whether newer entries that the files lack are removed. Otherwise they are reported.
+    /// Whether entries created since then are removed if the files lack them. Otherwise they are
+    /// reported.
     pub prunes: bool,
 }
 
@@ -344,8 +345,8 @@ fn not_carried_over(policy: &Policy) -> Option<EntryOutcome> {
     )))
 }
 
-/// The policy that limits a key. It is an error if the key had one that the archive lacks, because
-/// the key would gain permissions.
+/// The policy that limits a key. If the key had a policy but the archive lacks it, this fails,
+/// because the key would gain permissions.
 fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOutcome> {
     let is_embedded = key.claims.get("sa-policy").is_some_and(|kind| kind == "embedded-policy");
     match &key.session_policy {
@@ -357,7 +358,8 @@ fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOut
     }
 }
 
-/// Parses a status. Users and groups use other words than keys. An empty status means enabled.
+/// Parses a status. Users and groups are `enabled` or `disabled`, and keys are `on` or `off`. An
+/// empty status means enabled.
 fn is_enabled(status: &str) -> std::result::Result<bool, EntryOutcome> {
     match status {
         "enabled" | "on" | "" => Ok(true),

@@ -41,13 +41,13 @@ pub enum EntryOutcome {
     Updated,
     /// The entry was removed, because it is not in the files.
     Removed,
-    /// No change was needed, for this reason.
+    /// Nothing was changed, for this reason.
     Skipped(String),
     /// The entry was not imported because it would have no effect, for this reason.
     LeftOut(&'static str),
     /// The entry has less access than the files give it, for this reason. This is not a failure.
     Withheld(String),
-    /// Its policy was imported as it is, but allows less here, as this text explains.
+    /// The entry's policy was imported unchanged, but allows less than in MinIO. The text says how.
     Narrowed(String),
     /// The entry could not be imported as it is in the files, for this reason.
     Failed(String),

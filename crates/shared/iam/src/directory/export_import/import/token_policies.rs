@@ -14,8 +14,9 @@ use crate::directory::{Directory, DistinguishedName};
 const VARYING_ACTIONS: [&str; 3] =
     [r#""Action":"kms:"#, r#""Action":"sts:"#, r#""Action":"admin:CreateUser""#];
 
-/// Returns a failure for each such policy. `here` maps the name of each policy in `files` to its
-/// name in `directory`, or to `None` if it was not imported.
+/// Returns a failure for each policy that SSO tokens name and that was renamed or not imported.
+/// Renamed copies of built-in policies are not reported. `here` maps the name of each policy in
+/// `files` to its name in `directory`, or to `None` if it was not imported.
 pub(super) fn check(
     files: &ExportFiles,
     here: &BTreeMap<String, Option<String>>,

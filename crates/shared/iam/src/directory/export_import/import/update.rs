@@ -1,8 +1,8 @@
 //! Repeated imports, which update the entries from earlier passes to match the other cluster.
 //!
 //! The import *owns* the entries that were created since its first pass began. Only these are
-//! changed or removed. A group has no time of creation, so the import owns a group if the group was
-//! last changed since then and the import owns all of its members.
+//! replaced or removed. A group has no time of creation, so the import owns a group if the group
+//! was last changed since then and the import owns all of its members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -127,7 +127,8 @@ impl<'a> Importing<'a, '_> {
         self.outcome_of(changes, EntryOutcome::Updated)
     }
 
-    /// Detaches the policies that users and groups do not have in the files.
+    /// For the users and groups that the import owns, detaches the policies that the files do not
+    /// give them.
     pub(super) fn update_relations(&mut self) {
         if self.update.is_none() {
             return;
@@ -159,7 +160,8 @@ impl<'a> Importing<'a, '_> {
         self.detach(detached);
     }
 
-    /// Detaches the policies that LDAP users and groups do not have in the files.
+    /// As [`Self::update_relations`], for LDAP users and groups. A DN that the files do not list is
+    /// only reported, unless the import prunes.
     pub(super) fn update_ldap_policies(&mut self) {
         let files = self.files;
         let users =
@@ -214,8 +216,8 @@ impl<'a> Importing<'a, '_> {
         }
     }
 
-    /// Removes or reports what the import owns and the files lack. Keys are handled first, then
-    /// groups, users and policies, so that an entry is removed before those that it refers to.
+    /// Removes or reports the owned entries that are not in the files. The order is keys, groups,
+    /// users and policies, so that nothing is removed while another of these entries needs it.
     pub(super) fn handle_leftovers(&mut self) {
         let Some(update) = self.update else { return };
         let files = self.files;

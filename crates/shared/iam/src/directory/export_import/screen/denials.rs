@@ -10,17 +10,19 @@ use serde_json::json;
 use super::{ImportedKind, ScreenedFiles, has_effect, is_off, withheld};
 use crate::directory::{Directory, DistinguishedName};
 
-/// A policy that denies everything. It is attached instead of disabling the users, because an LDAP
-/// group cannot be disabled and its members are not known.
+/// A policy that denies all S3, admin and KMS actions. LDAP users and groups get this policy
+/// instead of being disabled, because an LDAP group cannot be disabled and its members are not
+/// known.
 pub(super) const BLOCKING_POLICY: &str = "import-blocked";
 
 /// The name in this cluster of each policy in the archive; `None` if it was not imported.
 type LocalNames = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {
-    /// Checks the `result` of an import. Returns whether the files have changed, so that the import
-    /// must be undone and repeated. `users` are the users that were imported, or that already
-    /// existed here with the same secret key.
+    /// Checks the `result` of an import. Disables or blocks, in the files, the users and groups
+    /// that lost a Deny. If there are any, returns true, and the import must be undone and
+    /// repeated. `users` are the users that were imported, or that already existed here with the
+    /// same secret key.
     pub(in crate::directory::export_import) fn withhold_for_lost_denials(
         &mut self,
         result: &Directory,

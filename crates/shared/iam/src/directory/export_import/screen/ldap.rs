@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, fmt::Write as _, mem};
 use super::{ImportedKind, ScreenedFiles, denials::BLOCKING_POLICY, has_effect, withheld};
 use crate::directory::{DistinguishedName, export_import::files::Mapping};
 
-/// Maps the case-folded form of each DN that has policies to the spelling under which MinIO looks
-/// them up, or to `None` if that spelling is not certain.
+/// For each DN with policies, the spelling under which MinIO looks them up; `None` if that spelling
+/// is not certain. The map's keys are the case-folded DNs.
 type UsedSpellings = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {
@@ -111,7 +111,7 @@ fn is_stale(name: &str, used: &UsedSpellings) -> bool {
     used.and_then(Option::as_deref).is_some_and(|used| used != name)
 }
 
-/// MinIO's normal form is ours with each byte outside ASCII in hexadecimal.
+/// MinIO's normal form of a DN. It is Holdfast's form with non-ASCII bytes escaped in hexadecimal.
 fn minio_spelling(dn: &DistinguishedName) -> String {
     let mut spelling = String::new();
     for byte in dn.as_str().bytes() {

@@ -1,9 +1,10 @@
-//! Rewrites an archive so that it grants nothing that its source refused.
+//! Rewrites an archive so that it grants no access that the exporting cluster denied.
 //!
 //! MinIO stores and exports entries that it does not honour. Rewriting the same archive again gives
-//! the same result, so a repeated import finds no difference. Only the keys of SSO users also
-//! depend on this cluster: on their owners' sign-ins and their stored expiry times. The rules
-//! follow `policyDBGet` and `IsAllowedServiceAccount` in minio/minio.
+//! the same result, so a repeated import finds no difference. The result can also depend on this
+//! cluster: on the sign-ins of SSO users, on the stored expiry times of their keys, and on which
+//! Deny policies can be attached. The rules follow `policyDBGet` and `IsAllowedServiceAccount` in
+//! minio/minio.
 
 mod denials;
 mod ldap;
@@ -22,7 +23,7 @@ use crate::directory::Directory;
 const MINIO_POLICIES: [&str; 5] =
     ["consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"];
 
-/// `holdfast-minio-drives` gives this claim to a key whose claims have an unknown signature.
+/// `holdfast-minio-drives` adds this claim to a key if it cannot verify the key's signed token.
 const UNVERIFIED_CLAIM: &str = "holdfastUnverified";
 
 /// A rewritten archive, and the report of the access that was removed from it.
@@ -118,7 +119,8 @@ fn is_off(status: &str) -> bool {
     matches!(status, "disabled" | "off")
 }
 
-/// Whether a document, which may be invalid, has a statement with this effect.
+/// Whether a document may have a statement with this effect. The document can be invalid, so any
+/// string value that equals `effect` counts.
 fn has_effect(document: &Value, effect: &str) -> bool {
     match document {
         Value::Array(items) => items.iter().any(|item| has_effect(item, effect)),

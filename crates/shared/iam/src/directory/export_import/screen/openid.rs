@@ -2,9 +2,9 @@
 //!
 //! A *mapping* is the list of policies that an exported archive attaches to one user or group.
 //!
-//! MinIO names such a user by a hash, under which it stores the policies of their last sign-in.
-//! Each key has the claims of the token with which it was created, but Holdfast has only one set of
-//! claims for a user. The import takes those of the user's newest key.
+//! MinIO names an SSO user by a hash, under which it stores the policies of their last sign-in.
+//! Each key has the claims of the token with which it was created, but Holdfast has one set of
+//! claims for all keys of a user. The import takes the claims of the newest token.
 
 use std::collections::BTreeMap;
 
