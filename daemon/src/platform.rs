@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::config::Listen;
 
-/// A node's clock, randomness, size, network and disks.
+/// A node's clock, randomness, memory, processors, network and disks.
 #[dyn_async]
 pub trait Platform: Send + Sync {
     /// The machine's clock.
@@ -45,7 +45,7 @@ pub trait Platform: Send + Sync {
     /// Opens the port for S3 and the fabric.
     ///
     /// # Errors
-    /// [`FatalError`] when the port stays in use, or the address is not this machine's.
+    /// [`FatalError`] when the port cannot be bound, for example because it stays in use.
     async fn bind(&self, listen: Listen) -> Result<Listener, FatalError>;
 
     /// The addresses of a host; none if its name does not resolve.
@@ -57,7 +57,7 @@ pub trait Platform: Send + Sync {
     /// Connects the node called `name` to its peers, over TLS if there are `certs`.
     fn fabric_dialer(&self, name: &str, certs: Option<Arc<Certs>>) -> Arc<dyn Dialer>;
 
-    /// Connects to the targets of bucket notifications.
+    /// The network for connections to notification targets and replication destinations.
     fn target_network(&self) -> Arc<dyn TargetNetwork>;
 
     /// The directories of the node's drives.
@@ -93,7 +93,7 @@ pub(crate) enum AcceptedConnection {
 }
 
 impl Listener {
-    /// Waits for the next connection. Cancelling the wait loses none.
+    /// Waits for the next connection. No connection is lost if the wait is cancelled.
     pub(crate) async fn accept(&mut self) -> io::Result<(AcceptedConnection, SocketAddr)> {
         match self {
             Self::Tcp(socket) => {

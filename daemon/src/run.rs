@@ -131,10 +131,10 @@ struct Process {
     workers: Arc<WorkerRunner>,
     /// A gateway's part in `adminctl cache`.
     cache_agent: OnceLock<Arc<CacheAgent>>,
-    /// The cluster level that this node marks its drives with. Peers that do not support it are
-    /// refused.
+    /// The cluster level that this node records on its drives. Peers that do not support this level
+    /// are refused.
     level_mark: SharedLevel,
-    /// The runtimes that share the work with the one that [`run`] was called on.
+    /// The process's runtimes, except the one that [`run`] was called on.
     other_runtimes: Vec<Handle>,
 }
 
@@ -523,7 +523,8 @@ impl Process {
         })
     }
 
-    /// This node's index in `urls` and its URL, which its certificate must name.
+    /// Returns this node's index in `urls` and its URL. If the cluster has several nodes, also
+    /// checks the certificates against that URL.
     async fn identify(&self, urls: &[String]) -> Result<(usize, String), FatalError> {
         let me = self.find_me(urls).await?;
         self.check_certs(urls.get(me).filter(|_| urls.len() > 1))?;
@@ -689,9 +690,9 @@ fn takes_writes(members: Arc<ClusterNodes>, engine: Arc<Engine>) -> impl Fn() ->
     move || members.missing(&engine).is_none()
 }
 
-/// The nodes with which this one exchanges incarnations before its drives open. These are the
-/// layout's nodes, plus the reachable nodes in the volumes, which may be the layout's nodes at new
-/// addresses.
+/// The nodes with which this node exchanges drive incarnations before its drives open. These are
+/// the layout's other nodes, plus the reachable nodes that the volumes setting names. The latter
+/// are included because the layout's nodes may have new addresses.
 fn asked_before_opening(
     mut named: Vec<Arc<RemoteNode>>,
     others: &PeerList,
@@ -708,8 +709,8 @@ fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.separations.raise(document.layout.separations());
 }
 
-/// The nodes that a starting node queries for the layout: all that the volumes name, or only itself
-/// if they name none.
+/// The nodes that a starting node queries for the layout: all nodes in the volumes setting. If that
+/// setting names no hosts, the node queries only itself.
 fn startup_nodes(
     urls: &[String],
     me: usize,

@@ -28,7 +28,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Runs the command.
 ///
 /// # Errors
-/// When an argument is wrong or the target cannot be written.
+/// When the command cannot run, for example because an argument is wrong, a drive or key file
+/// cannot be opened, or the target cannot be written.
 pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> {
     _ = open_files::raise_open_files();
     let runtime =

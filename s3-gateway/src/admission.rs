@@ -1,8 +1,8 @@
 //! Admission control: limits how many requests the gateway processes at once.
 //!
 //! A request waits in a queue for its *turn*, the permit to be processed. An S3 request with a body
-//! first needs an upload slot. An anonymous request also needs an [`AnonymousPermit`], which has a
-//! lower limit.
+//! first needs an upload slot. An anonymous request also needs an [`AnonymousPermit`], which limits
+//! anonymous requests to a share of the turns.
 //!
 //! ```text
 //! arrives --> waits for its turn --> is processed --> its response is sent --> done
@@ -69,15 +69,15 @@ const LEAVING_SHARE: usize = 16;
 /// that they cannot lock out authenticated clients.
 const ANONYMOUS_SHARE: usize = 4;
 
-/// `1 / READS_SHARE` of the turns is reserved for requests without a body, so that slow uploads
-/// cannot block reads.
+/// S3 requests with a body must leave `1 / READS_SHARE` of the turns to other requests, so that
+/// slow uploads cannot block reads.
 const READS_SHARE: usize = 8;
 
 /// The queues, permits and memory budgets that limit incoming requests.
 pub(crate) struct RequestAdmission {
     /// The queue for turns.
     line: WaitQueue,
-    /// Requests with a body take one of these before they enter `line`.
+    /// The upload slots. An S3 request with a body takes one before it enters `line`.
     uploads: UserSlots,
     /// Memory for request data that must be buffered before it can be processed.
     pub(crate) held: MemoryBudget,
@@ -111,8 +111,7 @@ pub(crate) struct AdmissionPermit {
 
 impl AdmissionPermit {
     /// Keeps the given permits until the response has been sent. `turn` is either the request's
-    /// turn, which a short response may keep, or the permit that [`RequestAdmission::leave`] got in
-    /// exchange for it.
+    /// turn, or the sending permit that replaced the turn in [`RequestAdmission::leave`].
     pub(crate) const fn new(
         turn: OwnedSemaphorePermit,
         anonymous_permit: Option<AnonymousPermit>,
@@ -147,9 +146,8 @@ impl RequestAdmission {
         self.unread.enter(network.unwrap_or_default().into())
     }
 
-    /// Waits for the permit of an anonymous request. An HTTP/2 request with a body gets it at once
-    /// or fails, because its data would arrive while it waits, and anonymous requests get no memory
-    /// for that.
+    /// Waits for the permit of an anonymous request. An HTTP/2 request with a body fails instead of
+    /// waiting. Its data would arrive during the wait, and no memory is reserved for that data.
     pub(crate) async fn anonymous_permit(
         &self,
         parts: &Parts,
@@ -265,7 +263,7 @@ impl RequestAdmission {
     }
 }
 
-/// Runs `reading` for as long as `place` is not taken away for another request.
+/// Runs `reading`, and cancels it if the waiting room gives the permit `place` to another request.
 ///
 /// # Errors
 /// The error of `reading`, or `SlowDown` if another request needed the permit.

@@ -35,9 +35,10 @@ fn health_url(config: &Config, scheme: Scheme) -> String {
     let ip = config.listen.ip.filter(|ip| !ip.is_unspecified());
     let address =
         SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), config.listen.port);
-    // Docker Swarm adds a container to DNS only when it is healthy, and replaces an unhealthy
-    // one. The health of a cluster's node therefore must not depend on its peers. A single node
-    // is healthy when it serves, which is what `depends_on` waits for.
+    // Docker Swarm adds a container to DNS only when it is healthy, and replaces an unhealthy one.
+    // The health of a cluster's node therefore must not depend on its peers. A single node has no
+    // peers, and is healthy only once it serves, so that Docker Compose's `depends_on` waits until
+    // S3 works.
     let is_single = matches!(config.role, Role::Server { .. }) && config.node_urls().len() < 2;
     let probe = if is_single { "serving" } else { "live" };
     format!("{}://{address}/_health/{probe}", scheme.name())

@@ -45,7 +45,7 @@ impl TailEvents {
 pub(crate) struct TailWriter;
 
 impl io::Write for TailWriter {
-    /// The log writes each event with one call.
+    /// Adds `event` as one line, because the logger passes a whole event in each call.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         TAIL.lock().add(event);
         Ok(event.len())

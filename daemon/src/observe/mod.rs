@@ -3,8 +3,8 @@
 //! | module | holds |
 //! |---|---|
 //! | [`telemetry`] | the log, and traces to a collector |
-//! | [`collector`] | where spans go, by OpenTelemetry's variables |
-//! | `exporter` | spans over HTTP, and the log of a failing collector |
+//! | [`collector`] | the trace collector's settings, read from OpenTelemetry's variables |
+//! | `exporter` | sends spans over HTTP, and logs a warning when exports fail |
 //! | [`log_tail`] | the last lines of the log |
 //! | [`output`] | writes the log without blocking the threads that serve |
 //! | [`container`] | the URL for the container image's health check |

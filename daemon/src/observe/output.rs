@@ -18,8 +18,8 @@ use std::{
 
 use parking_lot::{Condvar, Mutex};
 
-/// The queue's limit: some 20,000 lines, enough to hold a burst of lines, or those logged while the
-/// log's reader restarts.
+/// The queue's limit, about 20,000 lines. That is enough for a burst of logging, or for a restart
+/// of the program that reads the log.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// How long a process that exits or panics waits for its last lines to be written.
@@ -67,7 +67,7 @@ impl OutputStream {
 }
 
 impl Write for OutputStream {
-    /// The log writes each event with one call.
+    /// Queues `line` as one unit, because the logger passes a whole event in each call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.enqueue(line.to_vec());
         Ok(line.len())

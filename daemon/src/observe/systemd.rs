@@ -12,8 +12,8 @@ use std::{
 /// The time limit for sending a datagram, so that a stalled receiver cannot block the node.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends `state` (`READY=1`, `STOPPING=1`, `STATUS=...`) to the socket that `NOTIFY_SOCKET` names.
-/// Does nothing if there is none.
+/// Sends `state`, such as `READY=1`, to `socket`, which is the value of `NOTIFY_SOCKET`. Does
+/// nothing if that value is missing or empty.
 ///
 /// # Errors
 /// When the datagram cannot be sent. The service can continue regardless.

@@ -41,9 +41,9 @@ use crate::observe::{
 /// The log filter when none is set.
 const LOG_DEFAULT: &str = "info";
 
-/// Directives that are added to every log filter. Spans and their exporter do not belong in the
-/// log. The Kafka and NATS clients would log every retry, although a notification target reports
-/// its errors itself.
+/// Directives that are added to every log filter. They hide trace spans, and OpenTelemetry's
+/// messages below the warning level. They also silence the Kafka and NATS clients, which would log
+/// every retry. Notification targets report their own errors.
 const LOG_WITHOUT: [&str; 4] =
     ["holdfast_trace=off", "opentelemetry=warn", "rskafka=off", "async_nats=off"];
 
@@ -189,7 +189,7 @@ fn resource(attributes: &str, name: Option<&str>, port: u16) -> Resource {
     builder.build()
 }
 
-/// The exporter to `collector`, or the reason why there is none.
+/// Builds the provider that exports spans to `collector`, or returns why it cannot be built.
 fn provider(
     collector: &Collector,
     resource: Resource,

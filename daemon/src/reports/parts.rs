@@ -45,13 +45,13 @@ const LOG_LOOK_EVERY: Duration = Duration::from_secs(1);
 pub struct NodeParts {
     /// Its interface for administration.
     pub admin: Arc<dyn AdminView>,
-    /// Its drives and clients, its sets, and the other nodes.
+    /// The sources of its metrics, including its engine, drives, request statistics and peers.
     pub sources: Arc<MetricSources>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The cluster's nodes, as the volumes name them.
+    /// The cluster's nodes, as the volumes setting names them.
     pub volumes: Vec<NamedNode>,
-    /// The same volumes by pool.
+    /// The volumes setting, divided into pools.
     pub pools: Vec<PoolSpec>,
     /// Its settings without secrets.
     pub settings: BTreeMap<String, String>,
@@ -72,7 +72,7 @@ impl NodeParts {
         peers.now().iter().filter(|peer| authority_of(peer.name()) < server.as_str()).count()
     }
 
-    /// The node's condition: its healing, workers, recent failures and warnings.
+    /// The node's condition, including its healing, workers, recent failures and warnings.
     pub(super) fn condition(&self, node: &str) -> ReportStream {
         let MetricSources { activity, sizes, .. } = &*self.sources;
         let (node, admin, sizes) = (node.to_owned(), self.admin.clone(), sizes.view());
@@ -240,7 +240,8 @@ impl NodeParts {
     }
 }
 
-/// The unfinished backup, and the pause of replication if there is anything to replicate to.
+/// Returns the unfinished backup and the replication pause, where they exist. The pause is not read
+/// if the cluster has no replication destination.
 async fn backup_state(sources: &MetricSources) -> (Option<BackupView>, Option<ReplicationPause>) {
     let backup = sources.engine.moves.backup().await.unwrap_or_default();
     if sources.services.destinations.all().is_empty() {

@@ -54,7 +54,8 @@ impl ProcessReports {
     }
 
     /// Passes on a command to stop or restart. The response is sent before the process ends. A
-    /// restart is refused if the process could not start again.
+    /// restart is refused if the process could not start again. `CheckRestart` runs only that
+    /// check.
     pub(super) fn order(&self, node: &str, order: ProcessCommand) -> ReportStream {
         let (view, orders) = (self.view(node), self.orders.clone());
         one(async move {

@@ -12,9 +12,8 @@ use holdfast_node::failure::FatalError;
 
 use super::{Process, sizes::memory_bytes};
 
-/// Data that waits to be written to the cache takes at most the memory divided by this. A gateway
-/// can spare this share because it has no drives. A storage node spends a larger share on its
-/// drives.
+/// Data that waits to be written to the cache takes at most `1 / QUEUE_SHARE` of the memory. A
+/// gateway can spare this share because it has no drives.
 const QUEUE_SHARE: u64 = 8;
 
 /// The upper limit on the data that waits to be written to the cache. A longer queue would not help
@@ -36,7 +35,7 @@ pub(super) fn start(process: &Process) -> Result<Option<Arc<DiskCache>>, FatalEr
     Ok(Some(cache))
 }
 
-/// Lets reads use the cache, and starts to follow `adminctl cache warm`.
+/// Lets reads use the cache, and starts the agent that carries out `adminctl cache warm`.
 pub(super) fn attach(process: &Process, engine: &Arc<Engine>, cache: Option<Arc<DiskCache>>) {
     if let Some(cache) = &cache {
         engine.attach_disk_cache(cache.clone());

@@ -103,7 +103,7 @@ impl Process {
         node: &str,
         openid: &OpenIdProviders,
     ) -> Arc<Services> {
-        // A gateway has no URL of its own, so its events name a node.
+        // A gateway has no URL of its own. Unless a public URL is set, its events name a node.
         let own = node.contains("://").then(|| node.to_owned());
         let url = self.config.console.public_url.clone().or(own);
         let of_node = || self.config.node_urls().into_iter().next();
@@ -225,7 +225,7 @@ impl Process {
         upkeep::start(pools);
     }
 
-    /// Adds this node's drives and its peers to the administration's defaults.
+    /// Builds the admin API's configuration, which connects it to this node's parts and its peers.
     fn admin_config(
         &self,
         gateway: &GatewayConfig,

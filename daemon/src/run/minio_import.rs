@@ -36,7 +36,8 @@ enum ImportStage {
     Finished,
 }
 
-/// Returns when the import is finished, by this call, an earlier start or an operator.
+/// Runs the import, unless it is already finished or there is nothing to import. If the import is
+/// incomplete, waits until an operator finishes it.
 pub(super) async fn import_once(process: &Process, running: &Running) -> Result<(), FatalError> {
     let Some(drives) = &process.config.import_from else { return Ok(()) };
     let store = &running.engine.store;
@@ -70,9 +71,9 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
     Ok(())
 }
 
-/// Fails if MinIO was used after the import. Serving the imported data would hide the objects
-/// written and the access revoked in MinIO since then, and importing again would undo what was
-/// changed here.
+/// Fails if MinIO's data has changed since the import. Serving the imported data would ignore the
+/// later writes and revoked permissions in MinIO. Importing again would undo the changes made in
+/// Holdfast. Removed buckets and unreadable drives cause only a warning.
 async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
     let Ok(imported) = serde_json::from_slice::<MinioSourceState>(record) else {
         log_unchecked(drives, "its state was not recorded");

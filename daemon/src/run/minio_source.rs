@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The most buckets that a message lists by name.
 const NAMED_MAX: usize = 10;
 
-/// The fingerprints of a whole deployment.
+/// A MinIO deployment's ID, with a hash of each bucket and a hash of its users and policies.
 #[derive(Serialize, Deserialize)]
 pub(super) struct MinioSourceState {
     deployment_id: String,

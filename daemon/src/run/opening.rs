@@ -90,11 +90,13 @@ pub(super) fn seat_factory(
     })
 }
 
-/// The ID of the drive that may be opened in a directory. That is the drive found there if it was
-/// last opened on this node, and otherwise the layout's drive for the path. A drive of the cluster
-/// that was last on another node is not opened until the other nodes have been queried
-/// ([`holdfast_node::reconciler::action`], INV-MEMBER-4). To keep it closed even if the layout has
-/// it at this path, this returns `DriveId::NIL`, which matches no drive.
+/// The ID of the drive that may be opened in a directory.
+///
+/// If the directory holds a drive that was last opened on this node, returns that drive's ID.
+/// Otherwise returns the ID that the layout has for the path, with one exception. A drive that was
+/// last on another node must stay closed until the other nodes have been queried
+/// ([`holdfast_node::reconciler::action`], INV-MEMBER-4). If the layout has that drive or no drive
+/// at the path, the result is `DriveId::NIL`, which matches no drive.
 fn expected(
     layout: &Layout,
     me: NodeIndex,
@@ -133,8 +135,8 @@ pub(crate) struct DriveOpener<'a> {
 }
 
 impl DriveOpener<'_> {
-    /// Completes an interrupted formatting, and opens the drives that have not been rolled back to
-    /// an older state than the peers remember.
+    /// Completes an interrupted formatting, and opens the drives. A drive does not serve if it was
+    /// rolled back to an older state than the peers remember.
     ///
     /// # Errors
     /// [`FatalError`] as for [`open`], or when this node's drives are copies of the drives of a

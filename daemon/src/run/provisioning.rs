@@ -75,14 +75,15 @@ struct Provisioner {
     /// This node's identity; `None` on a gateway, which has no identity that survives a restart.
     node: Option<String>,
     level: Arc<LevelKeeper>,
-    /// The file and the default buckets that `apply` works on. The file is removed once it is
-    /// applied or its mistake is recorded, so that a retry skips it.
+    /// The file and the default buckets that `apply` works on. The `file` field is cleared once the
+    /// file is applied or its mistake is recorded, so that a retry skips the file.
     remaining: ProvisionSettings,
     progress: watch::Sender<ProvisionProgress>,
     /// The mistakes in the file and in the default buckets. They are collected only if the cluster
     /// is in use, because otherwise they are fatal.
     mistakes: Vec<String>,
-    /// The applied file, until it is known that none of its edits was skipped.
+    /// The applied file, kept until a check shows that none of its changes remains skipped. Changes
+    /// can be skipped if the cluster has no record of the previous file.
     unconfirmed: Option<Manifest>,
     is_retry: bool,
     awaits_promotion: bool,

@@ -26,6 +26,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 impl Process {
     /// Waits until the cluster accepts writes, runs the import and provisioning, and reports ready.
+    /// If the node lacks a secret or key that the cluster uses, it stays unready.
     ///
     /// # Errors
     /// [`FatalError`] when waiting does not help: this node's clock is wrong, the import from MinIO

@@ -69,8 +69,8 @@ fn count_acceptances(engine: &Weak<Engine>) -> Option<u32> {
     engine.upgrade().map(|engine| engine.comparisons.resumptions())
 }
 
-/// A connection that breaks when `adminctl drive accept` ends, because that command may have paused
-/// replication. The next connection is then checked.
+/// A connection whose writes fail once `adminctl drive accept` has ended, because that command may
+/// have paused replication. The caller must reconnect, which checks for a pause again.
 struct CheckedStream {
     stream: Box<dyn TargetStream>,
     engine: Weak<Engine>,

@@ -7,8 +7,8 @@ use holdfast_node::drives::bucket_directories;
 use super::Running;
 
 impl Running {
-    /// Creates the buckets that empty directories have requested. If a bucket cannot be created,
-    /// its request is kept for the next start.
+    /// Creates a bucket with the name of each empty directory that was found. If a bucket cannot be
+    /// created, the next start tries again.
     pub(super) async fn create_requested_buckets(&self) {
         for path in &self.asking {
             for name in blocking(path, |path| bucket_directories::requested(&path)).await {

@@ -1,6 +1,7 @@
-//! Keeps a node unready while it lacks a key that the cluster uses: the cluster secret that the
-//! stored users are encrypted with, or a key of the key ring (INV-CRYPT-8). The node still serves
-//! root, whose commands recover from a lost key.
+//! Keeps a node unready while it lacks a key that the cluster uses (INV-CRYPT-8).
+//!
+//! That key is either the cluster secret that encrypts the stored users, or a key of the key ring.
+//! The node still serves the root user, who can run the commands that recover from a lost key.
 
 use std::time::Duration;
 

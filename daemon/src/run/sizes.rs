@@ -1,4 +1,4 @@
-//! Combines the machine's size with the settings that limit it.
+//! Derives the node's limits from the machine's memory and processors, and from the settings.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
     platform::Platform,
 };
 
-/// The sizes for `node`, whose drives are at `paths`.
+/// The limits and drive sizes of `node`, whose drives are at `paths`.
 pub(super) async fn node_sizes(
     platform: &dyn Platform,
     config: &Config,
@@ -56,7 +56,8 @@ fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
     }
 }
 
-/// The transfer sizes, for connections that are made before the drives are measured.
+/// The buffer sizes for connections. They depend only on the memory, so they are known before the
+/// drives are measured.
 pub(super) fn transfer_sizes(platform: &dyn Platform, config: &Config) -> TransferSizes {
     TransferSizes::of(memory_bytes(platform, config))
 }

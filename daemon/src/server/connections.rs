@@ -49,14 +49,15 @@ pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// closed. The longest known timeout is a load balancer's 10 minutes.
 pub const IDLE_MAX: Duration = Duration::from_secs(660);
 
-/// A client that reads none of its refusals for this long is gone, or is trying to waste memory.
+/// How long an idle connection is kept while its client reads none of its refusals. Such a client
+/// is gone, or is trying to waste memory.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The grace period of a dismissed connection, for requests and data that are already in flight.
 const DISMISS_GRACE: Duration = Duration::from_secs(4);
 
-/// When a limit is reached, connections are closed until `limit / FREED_SHARE` is free again. They
-/// are closed in batches, because choosing them scans all connections.
+/// When a limit is reached, connections are closed to free about `limit / FREED_SHARE`. They are
+/// closed in batches, because choosing them scans all connections.
 const FREED_SHARE: usize = 64;
 
 /// The limit on connections with an incomplete request head, or an incomplete HTTP/2 frame outside
@@ -81,8 +82,8 @@ const RESERVE_SHARE: usize = 8;
 /// The smallest reserve, because each peer opens several connections.
 const RESERVE_MIN: usize = 16;
 
-/// One in this many busy connections may be draining the body of a refused request. The limit
-/// exists because any anonymous client can make a connection drain a body.
+/// At most `busy_max / LINGERING_SHARE` bodies of refused requests are drained (read and discarded)
+/// at once. The limit exists because any anonymous client can send such a body.
 const LINGERING_SHARE: usize = 8;
 
 /// The connections of clients, including those of peers that have not authenticated yet.
@@ -221,7 +222,8 @@ impl ClientConnections {
             speaking.map(|client| (client.head_began_at.load(Relaxed), client.number)).collect();
         speaking.sort_unstable();
         for (_, number) in speaking.iter().take(PARTIAL_HEADS_MAX / FREED_SHARE) {
-            // A busy connection first completes its response. Stop counting its head now.
+            // A busy connection stays open until its response is sent, so stop counting its
+            // incomplete head now.
             if let Some(client) =
                 present.staying.get(number).filter(|client| !client.has_partial_head())
             {
@@ -297,8 +299,8 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Chooses up to `count` idle connections to dismiss. Networks with the most connections come
-/// first, and within a network the connection that has been idle longest.
+/// Chooses up to `count` idle connections to dismiss. Connections are grouped by [`network`], and
+/// the largest groups come first. Within a group, the longest-idle connection comes first.
 fn choose_idle_to_dismiss(present: &HashMap<u64, Arc<ClientConnection>>, count: usize) -> Vec<u64> {
     let mut crowds: HashMap<IpAddr, usize> = HashMap::new();
     present.values().for_each(|client| *crowds.entry(client.network).or_default() += 1);

@@ -49,8 +49,9 @@ pub(crate) struct ConsoleListener {
 }
 
 impl ConsoleListener {
-    /// Starts serving, unless the console is off. A port that is in use is logged and does not stop
-    /// the node: S3 matters more.
+    /// Starts serving, unless the console is off. If the port cannot be bound, the console takes
+    /// any free port, unless its address is fixed. A failure is logged and does not stop the node,
+    /// because S3 matters more.
     pub(crate) fn open(
         &self,
         settings: &ConsoleSettings,

@@ -3,7 +3,7 @@
 //! | path | response |
 //! |---|---|
 //! | `/_health/live`, `/minio/health/live` | 200 while the process runs, whatever other nodes do |
-//! | `/_health/ready`, `/minio/health/ready` | 200 while the node reaches a write quorum |
+//! | `/_health/ready`, `/minio/health/ready` | 200 while the node is ready for writes |
 //! | `/_health/serving` | 200 while the node should get clients, even if only reads work |
 //! | `/_health/primary` | as `/_health/serving`, but only at the primary of two sites |
 //! | `/_health/may-stop` | 412 while stopping the node would cause an avoidable outage |
@@ -19,8 +19,8 @@ use http_body_util::Full;
 
 use crate::server::rollout::{RolloutState, sets_needing};
 
-/// The path prefix of MinIO's checks. A bucket from an earlier release may be called `minio`, so a
-/// signed request to these paths is passed on to S3, as are all other paths in that bucket.
+/// The path prefix of MinIO's checks. A bucket from an earlier release may be called `minio`, so
+/// only unsigned requests to the checks' exact paths count as health checks.
 const MINIO: &str = "/minio/health/";
 
 /// A health check.
@@ -79,8 +79,8 @@ impl HealthCheck {
         matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::Primary | Self::MayStop)
     }
 
-    /// Whether the check decides if the node gets clients, rather than if it is stopped or
-    /// restarted.
+    /// Whether the check is used to route clients. The other checks are used to decide on a stop or
+    /// restart.
     pub(crate) const fn routes_clients(self) -> bool {
         match self {
             Self::Ready | Self::Serving | Self::Primary | Self::MinioReady => true,
@@ -124,9 +124,9 @@ impl HealthCheck {
             (Self::MinioReady, _) => bare(ready),
             (Self::MinioCluster(check_kind), Some(health)) => {
                 let mut answer = health.answer(check_kind).await.map(|()| Full::default());
-                // `mc ready` waits for this check. The client's next command needs more than a
-                // quorum, because a new cluster stores its level and its first buckets only after
-                // it has a quorum. So this check also requires the node to be ready.
+                // `mc ready` waits for this check, so the check also requires the node to be ready.
+                // A quorum is not enough for the client's next command, because a new cluster still
+                // has to store its cluster level and its first buckets.
                 if answer.status().is_success() && !check_kind.is_read && !check_kind.stops {
                     *answer.status_mut() = ready;
                 }

@@ -67,7 +67,7 @@ const HTTP1_HEAD_BYTES: usize = 64 << 10;
 /// Binds the port, and waits if a previous process is still releasing it.
 ///
 /// # Errors
-/// [`FatalError`] when the port stays in use, or the address is not this machine's.
+/// [`FatalError`] when the port cannot be bound, for example because it stays in use.
 pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
     let begun = Instant::now();
     let mut is_reported = false;

@@ -3,7 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`listener`] | accepts and closes connections |
-//! | [`router`] | routes requests to S3 or to the fabric |
+//! | [`router`] | passes each request to its service, such as S3 or the fabric |
 //! | [`connections`] | the limits on the number and idle time of client connections |
 //! | [`idle_timeout`] | the timeout for clients that stop reading |
 //! | `gathered_body` | several pieces of a response in one vectored write |

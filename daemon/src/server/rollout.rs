@@ -2,12 +2,10 @@
 //! routes clients and restarts one node at a time.
 //!
 //! Kubernetes has one readiness probe for two purposes: a ready pod gets clients, and a ready pod
-//! lets a rollout or drain go on to the next pod. A node that has just started is therefore held
-//! to a stricter rule than one that has joined:
-//!
-//! ```text
-//! starting --(takes writes, and its own drives keep no other node from stopping)--> joined
-//! ```
+//! lets a rollout or drain go on to the next pod. A node that has just started therefore gets
+//! clients only after it has *joined*, unless the cluster is read-only. A node joins once it
+//! accepts writes and the rollout does not have to wait for its drives. From then on, it gets
+//! clients for as long as any set can be read.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -36,9 +34,8 @@ impl RolloutState {
     }
 }
 
-/// The sets that would stop serving writes or reads if `node` stopped now, although they could do
-/// without it if all their drives were healthy. A set that can never do without this node is left
-/// out, because waiting cannot help it.
+/// The sets that would stop serving writes or reads if `node` stopped now. A set is left out if it
+/// would need the node even with all drives healthy, because waiting cannot help that set.
 pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     let is_needing = |set: &&SetView| {
         let drives = || view.drives.iter().filter(|it| it.set == set.set && it.node == node);
@@ -56,9 +53,8 @@ pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
 }
 
 /// Whether a rollout has to wait for the drives of `node`. That is the case if one of them is out
-/// of service or being rebuilt, while some other node may not stop. The rollout does not wait if
-/// every node has such a drive, because then every pod would be held back and clients would have no
-/// pod to use.
+/// of service or being rebuilt, while some other node cannot stop safely. The rollout does not wait
+/// if every reachable node has such a drive, because clients would then have no pod to use.
 fn is_awaited(view: &ClusterView, node: &str) -> bool {
     let is_intact = |node: &str| {
         let mut drives = view.drives.iter().filter(|drive| drive.node == node);

@@ -1,4 +1,4 @@
-//! Routes requests to S3 or the fabric.
+//! Routes requests to S3, the fabric, health checks, metrics, the model hub or the web console.
 
 use std::{
     convert::Infallible,
@@ -94,7 +94,7 @@ impl http_body::Body for HeldBody {
     }
 }
 
-/// Routes requests to S3 or the fabric. S3 is installed once the drives are open.
+/// Routes the requests of one port. S3 is installed once the drives are open.
 pub struct RequestRouter {
     fabric: Option<FabricService>,
     gateway: OnceLock<GatewayService>,
@@ -108,7 +108,7 @@ pub struct RequestRouter {
     /// Set while the import of `HOLDFAST_IMPORT_FROM` is unfinished. Applications get 503 then,
     /// because an object that has not been copied yet would otherwise look deleted.
     is_importing: AtomicBool,
-    /// The cause and the fix, while the cluster secret cannot decrypt the stored users or keys.
+    /// The cause and the fix, while this node lacks a secret or key that the cluster uses.
     secret_problem: Mutex<Option<&'static str>>,
     rollout: RolloutState,
     /// Connections and requests that were refused because all connections were busy.
@@ -191,7 +191,8 @@ impl RequestRouter {
         std::mem::replace(&mut *self.secret_problem.lock(), new)
     }
 
-    /// Sets whether all clients but `adminctl` get 503.
+    /// Sets whether an import from MinIO is unfinished. If so, S3, admin and model hub requests get
+    /// 503, unless they come from `adminctl`.
     pub(crate) fn set_importing(&self, is_importing: bool) {
         self.is_importing.store(is_importing, Ordering::SeqCst);
     }

@@ -1,9 +1,9 @@
 //! The process's allocator: mimalloc, called through its fast paths and configured to delay
 //! returning memory to the system.
 //!
-//! glibc's allocator returns memory between stripes and then requests it again. With that
-//! allocator, encoding bodies of 1 MiB at 12+4 costs 0.56 CPU-seconds per GB, against 0.20 if it
-//! keeps the memory.
+//! glibc's allocator returns memory after each erasure-coded stripe and then requests it again.
+//! With that allocator, encoding 1 MiB bodies into 12 data and 4 parity shards costs 0.56
+//! CPU-seconds per GB. If the memory is kept, the cost is 0.20.
 #![allow(unsafe_code)]
 
 use std::{
@@ -106,13 +106,13 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Sets mimalloc's purge delay, unless `MIMALLOC_PURGE_DELAY` does. Call it first in `main`.
+/// Sets mimalloc's purge delay, unless `MIMALLOC_PURGE_DELAY` is set. Call it first in `main`.
 pub fn start() {
     // SAFETY: the option exists, and options may be set at any time.
     unsafe { mi_option_set_default(OPTION_PURGE_DELAY, PURGE_DELAY_MILLIS) };
 }
 
-/// Turns huge pages off on a node with little memory, unless `MIMALLOC_ALLOW_THP` decides.
+/// Turns huge pages off on a node with little memory, unless `MIMALLOC_ALLOW_THP` is set.
 pub fn adapt_to_memory(configured_bytes: Option<u64>) {
     let bytes = resources::memory().bytes.min(configured_bytes.unwrap_or(u64::MAX));
     if bytes < HUGE_PAGES_MEMORY_MIN && std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {

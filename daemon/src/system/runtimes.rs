@@ -13,8 +13,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// peer.
 pub(crate) const RUNTIMES_MAX: usize = 16;
 
-/// The default size of a runtime. Smaller runtimes would send emptier frames to peers, and balance
-/// their load less well.
+/// By default, one runtime is started for each group of this many processors. Smaller runtimes
+/// would batch fewer messages into each frame to a peer, and balance their load less well.
 const PROCESSORS_PER_RUNTIME: usize = 16;
 
 /// All runtimes of the process.

@@ -29,11 +29,12 @@ pub const SECONDS_MAX: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// The counters of one operation in one bucket.
 #[derive(Default)]
 pub struct BucketCounters {
-    /// Requests in flight, except those that began before these counters existed.
+    /// Requests in flight, except `DeleteBucket` and those that began before these counters
+    /// existed.
     pub in_flight: AtomicU64,
     /// Requests that have ended.
     pub requests: AtomicU64,
-    /// Requests that got a 4xx.
+    /// Requests that got a 4xx, or whose client left before there was a response.
     pub client_errors: AtomicU64,
     /// Bytes of the requests' bodies.
     pub received_bytes: AtomicU64,

@@ -129,8 +129,8 @@ mod tests {
     use super::*;
     use crate::activity::Activity;
 
-    /// A request that outdated settings refuse and newer settings allow is reported as allowed.
-    /// Without a listener, nothing is recorded.
+    /// If a request is refused under outdated settings and then allowed under newer ones, it is
+    /// reported as allowed. Without a listener, nothing is recorded.
     #[test]
     fn what_is_judged_anew_counts_anew() {
         let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());

@@ -23,9 +23,9 @@ const MINUTES: usize = 15;
 /// The number of slowest requests that are kept for each minute.
 const SLOWEST_MAX: usize = 128;
 
-/// The number of failed requests (5xx, or the client left) that are kept for each minute, and also
-/// the number of refused ones (4xx). The whole history takes 4 MB with typical keys, and 25 MB with
-/// the longest.
+/// The limit for each of a minute's two lists of errors: failed requests (5xx, or the client left)
+/// and refused requests (4xx). The whole history takes 4 MB with typical keys, and 25 MB with the
+/// longest keys.
 const FAILED_MAX: usize = 64;
 
 /// A request, ordered by its time in microseconds.
@@ -51,7 +51,7 @@ impl Ord for Slow {
     }
 }
 
-/// The requests that are kept for one minute.
+/// The kept requests that ended in the same minute.
 #[derive(Default)]
 struct Minute {
     number: u64,

@@ -41,8 +41,8 @@ use crate::activity::{
 /// The operation name for admin requests.
 pub const ADMIN: &str = "Admin";
 
-/// The operation name for requests that were refused before their operation was known, because of a
-/// wrong signature, host or path, or because the node was overloaded.
+/// The operation name for requests that ended before their operation was known, for example because
+/// of a wrong signature or an overloaded node.
 pub const REJECTED: &str = "Rejected";
 
 /// The operation name for S3 operations that this gateway does not implement.

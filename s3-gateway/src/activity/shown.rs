@@ -7,7 +7,8 @@ use std::borrow::Cow;
 
 use holdfast_sigv4::version_2::SUB_RESOURCES;
 
-/// The parameters of S3's listings. S3's other parameters are in [`SUB_RESOURCES`].
+/// The parameters of S3's listings, and a few other S3 parameters that are not in
+/// [`SUB_RESOURCES`].
 pub(crate) const OF_LISTS: [&str; 20] = [
     "allow-unordered",
     "bucket-region",

@@ -44,8 +44,10 @@ pub struct KeptSetting {
 pub const POLICY: KeptSetting =
     KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") };
 
-/// All settings that are exported and imported. Those that restrict access come before those that
-/// grant it. MinIO ignores the files that it does not know.
+/// All settings that are exported and imported.
+///
+/// The public access block and the ownership controls come before the ACL and the policy, which
+/// they restrict. MinIO ignores the files that it does not know.
 pub const KEPT: &[KeptSetting] = &[
     KeptSetting {
         setting: names::PUBLIC_ACCESS_BLOCK,
@@ -130,7 +132,8 @@ impl BucketDocuments<'_> {
         self.make(bucket).await.map_err(AdminError)
     }
 
-    /// Builds a request for `operation`, which is authorized for the sender of the admin request.
+    /// Builds an S3 request for `operation` that carries the identity of the admin request's
+    /// sender.
     fn asking<I>(&self, operation: &str, bucket: &str, input: I) -> S3Result<S3Request<I>> {
         let (_, action) =
             ops::served(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;

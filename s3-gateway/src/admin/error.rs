@@ -15,13 +15,13 @@ pub type AdminResult<T> = Result<T, AdminError>;
 pub struct AdminError(pub(crate) S3Error);
 
 impl AdminError {
-    /// The code that programs compare.
+    /// The machine-readable error code, such as `AccessDenied`.
     #[must_use]
     pub fn code(&self) -> &str {
         self.0.code().as_str()
     }
 
-    /// Whether the same request may succeed later.
+    /// Whether the status is 503, which means that the same request may succeed later.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         self.0.status_code() == Some(StatusCode::SERVICE_UNAVAILABLE)

@@ -134,7 +134,7 @@ impl AdminRequestBody {
     /// `None` if it is longer than `bytes_max`.
     ///
     /// # Errors
-    /// When the body does not match its signature, or the node has no memory for it.
+    /// When the body cannot be received, fails verification, or does not fit the memory budget.
     pub async fn collect(
         &mut self,
         bytes_max: usize,

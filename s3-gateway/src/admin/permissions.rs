@@ -60,7 +60,7 @@ impl Permissions {
     /// Checks that the sender may perform an action on the cluster.
     ///
     /// # Errors
-    /// `AccessDenied`, with the action that is missing.
+    /// `AccessDenied`, which names the action, or the store's error if the users cannot be read.
     #[dyn_async]
     pub async fn check(&self, action: &'static str) -> AdminResult<()> {
         let RequestAuthorizer { authorizer, caller, facts, witness, .. } = &self.0;
@@ -92,7 +92,8 @@ impl Permissions {
     /// Checks that the sender is signed in, and may perform an `s3:` action on a bucket.
     ///
     /// # Errors
-    /// `AccessDenied`, or `NoSuchBucket`.
+    /// `AccessDenied`, `NoSuchBucket`, or the store's error if the bucket or the users cannot be
+    /// read.
     #[dyn_async]
     pub async fn check_bucket(&self, action: &'static str, bucket: &str) -> AdminResult<()> {
         if self.caller().is_anonymous() {
@@ -105,7 +106,8 @@ impl Permissions {
     /// Checks that the sender may perform a `kms:` action on one key.
     ///
     /// # Errors
-    /// `AccessDenied`, with the action and the key.
+    /// `AccessDenied`, which names the action and the key, or the store's error if the users cannot
+    /// be read.
     #[dyn_async]
     pub async fn check_key(&self, action: &'static str, name: &str) -> AdminResult<()> {
         let asked = RequiredAction::new(action, name, "");
@@ -115,7 +117,8 @@ impl Permissions {
         }
     }
 
-    /// As [`Self::check_key`], but uses only the cached policies and does not record the decision.
+    /// Whether the cached policies allow the sender a `kms:` action on one key. The decision is not
+    /// recorded.
     ///
     /// # Errors
     /// When the store does not respond.

@@ -23,7 +23,7 @@ const WILDCARDS: [char; 2] = ['*', '?'];
 /// Finds the buckets, prefixes and names that the sender of a request may use.
 pub struct UserReach<'a> {
     authority: &'a RequestAuthorizer,
-    /// The permissions of a request that lists one directory.
+    /// The sender's permissions in a simulated `ListObjects` request with the delimiter `/`.
     listing: Permissions,
     directory: &'a Directory,
     /// The resource patterns that the sender's own policies allow.
@@ -47,8 +47,8 @@ impl<'a> UserReach<'a> {
         Self { authority, listing, directory, patterns }
     }
 
-    /// The prefixes in a bucket that the sender may list, and the directories in which they may
-    /// read or write. The result can contain duplicates.
+    /// The prefixes in a bucket that the sender may list, and the prefixes below which the sender
+    /// may read or write. The result can contain duplicates.
     pub fn prefixes(
         &self,
         bucket: &str,

@@ -26,7 +26,7 @@ impl SettingsEditor {
     /// a document, removes that setting.
     ///
     /// # Errors
-    /// Those of the setting's PUT operation.
+    /// `NotImplemented` if `file` is unknown, or an error of the setting's PUT operation.
     #[dyn_async]
     pub async fn set(
         &self,

@@ -1,6 +1,9 @@
 //! Decodes and verifies bodies in aws-chunked framing (S3 API, "Transferring payload in multiple
 //! chunks"), with and without trailers.
 //!
+//! The decoder's states are a chunk's first line, its data, the CRLF after the data, and the rest
+//! of the body after the final chunk:
+//!
 //! ```text
 //! Line --"size"--> Data --last byte--> DataEnd --CRLF--> Line
 //!   \--"0"--> Rest: trailers, to the end of the body
@@ -77,8 +80,9 @@ struct Chunk {
 }
 
 impl Chunk {
-    /// Short pieces are copied, because each piece keeps its whole receive buffer alive. A client
-    /// that sends single bytes could otherwise make a chunk use a hundred times its length.
+    /// Buffers a piece of the chunk's data. Short pieces are copied, because each piece keeps its
+    /// whole receive buffer alive. If a client sent single bytes, a chunk could otherwise take a
+    /// hundred times its length in memory.
     fn push(&mut self, piece: Bytes) {
         if piece.len() < SHORT_BYTES {
             self.short.extend_from_slice(&piece);

@@ -32,7 +32,8 @@ const LONG_BYTES: u64 = 4 * INLINE_BYTES;
 /// The smallest batch for a blocking thread. Its 800 us of hashing justify about 20 us of wake-ups.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// The most bytes that may wait for a [`DedicatedHasher`]. This limits the memory of one upload.
+/// A body is not read further while more than this many bytes wait for its [`DedicatedHasher`].
+/// This limits the memory of one upload.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 /// The hash state of one body, and the bytes that it has yet to hash.
@@ -82,7 +83,7 @@ impl BodyHasher {
         }
     }
 
-    /// The hashes of everything pushed. Must not be called again once it was ready.
+    /// The hashes of everything pushed. Must not be called again after it has returned `Ready`.
     pub(crate) fn poll_finish(
         &mut self,
         context: &mut Context<'_>,
@@ -106,7 +107,7 @@ impl BodyHasher {
 
     /// Moves the hashing to the pool or to a blocking thread, unless it has already moved.
     fn offload_hashing(&mut self) {
-        // The pool belongs to the process, so simulated nodes would share its workers.
+        // Simulated nodes hash inline, because they would otherwise share the process's pool.
         if holdfast_blocking::is_simulated() {
             return;
         }

@@ -3,15 +3,14 @@
 //! - A *lane* is one of the streams that a worker hashes in parallel. Each has one body.
 //! - In one *turn*, a worker hashes a *slice* of the same length in each of its lanes.
 //! - A body is *pressed* while its task waits for the pool, because the body has ended or has
-//!   reached its limit of unhashed bytes. At that limit, it stays pressed until those bytes are
-//!   down to half of the limit.
+//!   exceeded its limit of unhashed bytes.
 //! - A body is *ripe*, and enters the queue, when it has [`RIPE_BYTES`] waiting, or has any bytes
 //!   waiting and is pressed.
 //!
 //! Hashing eight bodies together costs little more than hashing one. The pool therefore lets bytes
-//! wait, while their upload continues, until three quarters of the lanes can be filled. It serves a
-//! pressed body at once, however few others there are. A worker ends when it has too few bodies and
-//! none of them is pressed. It then returns the unhashed bytes to their bodies.
+//! wait, while their upload continues, until three quarters of the lanes can be filled. A pressed
+//! body does not wait for the lanes to fill. A worker ends when it has too few bodies and none of
+//! them is pressed. It then returns the unhashed bytes to their bodies.
 //!
 //! A body is hashed more slowly beside others than alone. Each body therefore gets its own worker
 //! while there are several processors for each body.
@@ -41,7 +40,8 @@ const BLOCK_BYTES: usize = 64;
 /// worth the use of a lane.
 const RIPE_BYTES: usize = 256 << 10;
 
-/// The most unhashed bytes of one body. This limits the memory of one upload.
+/// A body is not read further while it has more unhashed bytes than this. This limits the memory of
+/// one upload.
 const BACKLOG_BYTES_MAX: usize = 2 << 20;
 
 /// The most unhashed bytes of all bodies together, except that each may always have
@@ -103,8 +103,8 @@ impl BodyState {
     }
 
     /// Records that a worker has hashed `len` bytes, and returns the task to wake, if any. A task
-    /// that waits for buffer space is woken at half of the limit, so that it can refill the buffer
-    /// while the rest is hashed.
+    /// that waits for buffer space is woken when the unhashed bytes are down to half of
+    /// `backlog_bytes`. It can then refill the buffer while the rest is hashed.
     fn hashed(&mut self, len: usize, backlog_bytes: usize) -> Option<Waker> {
         self.bytes_with_worker -= len;
         let has_room = self.waiting_bytes + self.bytes_with_worker <= backlog_bytes / 2;
@@ -170,7 +170,7 @@ impl PooledBody {
         Poll::Pending
     }
 
-    /// Marks the body as pressed, so that its bytes are hashed at once and the caller is woken.
+    /// Marks the body as pressed, and stores the waker of the calling task.
     fn wait(&self, mut inner: MutexGuard<'_, BodyState>, context: &Context<'_>) {
         inner.waker = Some(context.waker().clone());
         self.note(inner);
@@ -186,7 +186,7 @@ impl PooledBody {
         }
     }
 
-    /// The hashes of everything pushed. Must not be called again once it was ready.
+    /// The hashes of everything pushed. Must not be called again after it has returned `Ready`.
     pub(crate) fn poll_finish(
         &self,
         context: &Context<'_>,
@@ -253,7 +253,7 @@ impl HashPool {
         Self { lone_bodies_max, ..Self::new(workers(processors, lanes), lanes) }
     }
 
-    /// The limits for the current number of bodies: workers, and lanes for each worker.
+    /// Returns the most workers and the most lanes per worker, for the current number of bodies.
     fn shape(&self) -> (usize, usize) {
         let bodies = self.bodies.load(Relaxed);
         if (1..=self.lone_bodies_max).contains(&bodies) {
@@ -390,7 +390,7 @@ struct HashWorker {
     /// Whether the worker is included in [`HashQueue::workers`]. A worker that panics stays
     /// included until it is dropped.
     counted: bool,
-    /// Whether there are more bodies than lanes. Bodies then use the lanes in rotation.
+    /// Whether queued bodies are waiting for a lane. Bodies then use the lanes in rotation.
     others_wait: bool,
 }
 

@@ -35,7 +35,8 @@ use crate::reports::{
 /// The size of one write or read, which matches the drive's own I/O for large objects.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// The size of a burst, which takes about 20 ms on a hard disk and 2 ms on an NVMe drive.
+/// The bytes that the test transfers between two pauses. Such a burst takes about 20 ms on a hard
+/// disk and 2 ms on an NVMe drive.
 const BURST_BYTES: u64 = 4 * PIECE_BYTES;
 
 /// The number of bytes that the test writes between two flushes. This limits how much test data a
@@ -165,8 +166,9 @@ fn unnamed(disk: &RealDisk) -> Result<Arc<dyn DiskFile>, DiskError> {
     Ok(file)
 }
 
-/// Calls `work` for each piece of `bytes`, until `limit` has passed. Returns the bytes processed,
-/// and the time spent without the pauses.
+/// Calls `work` with the offset of each piece of `bytes`, and pauses after each burst. Stops early
+/// when `limit` has passed or `wanted` is dropped. Returns the bytes processed, and the time spent
+/// without the pauses.
 fn in_bursts(
     bytes: u64,
     limit: Duration,

@@ -31,7 +31,8 @@ use crate::reports::{
 /// The payload of one message, which is as large as a message of shard data.
 const CHUNK: &[u8] = &[0x5a; 256 << 10];
 
-/// Bursts grow until one takes this long, so that the transfer outweighs the request's latency.
+/// A burst is the data that is fetched between two pauses. Its size doubles, up to the test's
+/// limit, until it takes this long, so that the transfer outweighs the request's latency.
 const BURST_MIN: Duration = Duration::from_millis(5);
 
 /// The size of the first burst.

@@ -1,8 +1,7 @@
 //! Speed tests of drives, links between nodes and objects, which can run while clients are served.
 //!
 //! Each test works in short bursts, and pauses after each burst for as long as the burst took. A
-//! test therefore keeps a drive or NIC busy for at most half of the time, and a client's request
-//! waits for at most one burst.
+//! test therefore leaves a drive or NIC to the clients for about half of the time.
 
 pub mod drives;
 pub mod links;

@@ -31,14 +31,14 @@ use crate::reports::{
     speed::{LEFT_PERCENT, RunningTest, rate},
 };
 
-/// This test's subject in the list of tests in progress.
+/// The name under which this test is listed in [`super::SpeedTests`] while it runs.
 const TESTED: &str = "objects";
 
 /// The number of concurrent requests: enough to keep a set busy, but far below a node's limit.
 const AT_ONCE: usize = 4;
 
-/// The most bytes that a node writes in one test. The first burst is written even if it exceeds
-/// this limit.
+/// The most bytes that a node writes in one test. The first [`AT_ONCE`] objects are written even if
+/// they exceed this limit.
 const WRITTEN_BYTES_MAX: u64 = 64 << 30;
 
 /// All nodes together use at most the free space divided by this. Clients need the rest.
@@ -133,7 +133,8 @@ fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
     ))
 }
 
-/// The name of this node's test bucket, which contains the node's rank.
+/// The name of this node's test bucket. It ends with the node's position in the sorted list of
+/// nodes, counted from 1.
 fn bucket_of(parts: &NodeParts) -> String {
     format!("holdfast-perf-{}", parts.place() + 1)
 }
@@ -165,7 +166,8 @@ impl Test {
         Ok(())
     }
 
-    /// Calls `work` for objects 0, 1, ... until the time is up or `most` are done. Returns the
+    /// Calls `work` for objects 0, 1, ... in bursts of [`AT_ONCE`]. The first burst always runs.
+    /// Stops when the time is up, or when another burst would exceed `most` objects. Returns the
     /// speed and the number of objects.
     async fn in_bursts<F>(
         &self,
