@@ -11,7 +11,7 @@ pub struct FatalError {
     pub cause: String,
     /// The fix.
     pub cure: String,
-    /// Settings that may be the cause and that neither text names.
+    /// Settings that may be the cause and that neither `cause` nor `cure` names.
     pub settings: Vec<&'static str>,
 }
 

@@ -1,6 +1,7 @@
 //! The limits of this node and its drives, from the machine's size and the settings.
 //!
-//! A *widening* moves a pool's objects to a new pool on the same disks.
+//! Here, a *volume* is a directory that the volumes setting lists. A *widening* moves a pool's
+//! objects to a new pool on the same disks.
 
 use std::{
     sync::{
@@ -97,7 +98,7 @@ impl NodeSizes {
         }
     }
 
-    /// Tells the drives of node `me` whether a widening moves objects between them.
+    /// Tells the drives of node `me` whether that node takes part in a widening.
     pub fn follow(&self, layout: &Layout, me: NodeIndex) {
         let is_here = |(_, new): (usize, usize)| layout.pools[new].slots().any(|it| it.node == me);
         self.shares_disks.store(layout.widening().is_some_and(is_here), Ordering::Relaxed);

@@ -79,9 +79,9 @@ fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// Reads a value as MinIO does: the rest of the line, without surrounding quotes. Within double
-/// quotes, a backslash escapes the same characters as in systemd and a shell, so that one file
-/// works for all three.
+/// Reads a value as MinIO does: the rest of the line, without surrounding quotes. A quoted value
+/// may span several lines. Within double quotes, a backslash escapes the same characters as in
+/// systemd and a shell, so that one file works for all three.
 fn as_minio(text: &str) -> (String, &str) {
     let mut chars = text.trim_start_matches([' ', '\t']).char_indices();
     if let Some((_, quote @ ('\'' | '"'))) = chars.next() {

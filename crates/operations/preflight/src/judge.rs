@@ -25,7 +25,7 @@ pub use nodes::{gigabits, judge_nodes};
 const OPEN_FILES: u64 = 1_048_576;
 
 /// The *hardware file*, with the facts that only root can read, is rewritten every hour. If it is
-/// older than this many seconds, its timer is not running.
+/// older than this many seconds, the systemd timer that rewrites it is not running.
 const ROOT_READ_AGO_MAX: u64 = 3 * 3_600;
 
 /// Runs all checks on a machine. `owner` is the user that the service runs as.
@@ -43,8 +43,8 @@ pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
     Report { checks: checks.concat() }
 }
 
-/// The disks that contain drive directories. If there are none yet, the NVMe disks that could be
-/// used for them.
+/// The disks that contain drive directories, except system disks. If there are none, returns the
+/// NVMe disks that could be used for drives.
 fn data_disks(facts: &MachineFacts) -> Vec<&DiskFacts> {
     let named = |disk: &&DiskFacts| {
         facts.folders.iter().any(|directory| directory.disk.as_ref() == Some(&disk.name))

@@ -6,8 +6,10 @@
 //! the drive that belongs there (INV-MEMBER-5).
 //!
 //! An *engine* is a container engine, such as Docker or Kubernetes. A host directory that it
-//! bind-mounts into the container is *lent*. For an empty directory, the first matching row
-//! applies:
+//! bind-mounts into the container is *lent*. A *mount marker* is a file which records that a drive
+//! has served at a mount point. A *single node* is a cluster of one node.
+//!
+//! For an empty directory, the first matching row applies:
 //!
 //! | The directory | New drive |
 //! |---|---|
@@ -31,9 +33,9 @@
 //! of `/`.
 //!
 //! `--allow-root-disk` lifts all of these refusals except two: an empty directory where a disk is
-//! expected, and one that is not where the previous drive was. A store with only one directory
-//! needs no flag and gets a warning, unless a disk is expected there or its previous drive may have
-//! been elsewhere.
+//! expected, and an empty directory that is not where the previous drive was. A single node with
+//! only one directory needs no flag and gets a warning, unless a disk is expected there or its
+//! previous drive may have been elsewhere.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -106,8 +108,8 @@ impl PreviousDrive {
         !matches!(self, Self::NoCluster | Self::NoDirectory)
     }
 
-    /// The value for one of `paths` while no cluster is known. It is `NoDirectory` only if the
-    /// nearest existing ancestor of `path` also contains another of `paths`.
+    /// Classifies `path`, one of `paths`, while no cluster is known. The result is `NoDirectory`
+    /// only if the nearest existing ancestor of `path` also contains another of `paths`.
     #[must_use]
     pub fn of_new(path: &str, paths: &[String]) -> Self {
         let own = Path::new(path).ancestors().find(|above| above.exists());
@@ -494,8 +496,8 @@ pub struct MissingDisk {
 }
 
 /// The directories among `paths` whose disks are missing, with the reasons. `past` returns what is
-/// known about a volume's previous drive, and `has_files` whether a directory is not empty. Reads
-/// file systems, and may block.
+/// known about a directory's previous drive. `has_files` returns whether a directory is not empty.
+/// Reads file systems, and may block.
 #[must_use]
 #[expect(clippy::redundant_closure_for_method_calls, reason = "the method has a fixed lifetime")]
 pub fn missing(
@@ -518,8 +520,8 @@ pub(crate) fn warnings(
     check_each(paths, rules, past, has_files, |drive, machine| drive.warning(machine))
 }
 
-/// Checks each volume once. If two pools share a volume, both drives in it get the result of that
-/// one check.
+/// Checks each directory of the volumes setting once. If two pools share such a directory, both
+/// drives in it get the result of that one check.
 fn check_each<T: Clone>(
     paths: &[String],
     rules: DirectoryRules,

@@ -51,7 +51,7 @@ enum Obstacle {
 #[must_use]
 pub(crate) fn access_obstacle(path: &str) -> Option<FatalError> {
     let directory = Path::new(path);
-    // Only a drive's own files are checked, because `lost+found` and the like stay root's.
+    // Only a drive's own files are checked, because `lost+found` and the like remain owned by root.
     let inside = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut ours = inside.filter(|entry| is_ours(&entry.file_name().to_string_lossy()));
     let obstacle = to(directory).or_else(|| ours.find_map(|entry| to(&entry.path())));

@@ -24,8 +24,7 @@ pub fn load(directories: &DriveDirectories) -> Vec<QuarantineRow> {
 
 /// Writes the rows to every drive of this node. Blocks.
 ///
-/// # Errors
-/// When the write failed on every drive.
+/// # Errors When at least one write failed and none succeeded.
 pub fn keep(directories: &DriveDirectories, rows: &[QuarantineRow]) -> Result<(), String> {
     let bytes = serde_json::to_vec(rows).map_err(|error| error.to_string())?;
     match directories.keep(QUARANTINE, &bytes) {

@@ -1,4 +1,6 @@
 //! [`Storage`]: the interface through which a node reaches the directories of its drives.
+//!
+//! Here, a *volume* is a directory that the volumes setting lists.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -28,7 +30,7 @@ pub struct FileSystemSpace {
     pub free_bytes: u64,
 }
 
-/// The directories of a node's drives, by the paths in its volumes. Calls block.
+/// The directories of a node's drives, identified by their paths. Calls block.
 ///
 /// The provided methods describe storage that has no mounts, permissions or other processes, and
 /// whose directories always exist.
@@ -54,12 +56,12 @@ pub trait Storage: Send + Sync {
 
     /// Moves a drive's files out of the way, so that its directory is blank.
     ///
-    /// # Errors
-    /// When there is a file that is not a drive's, or the file system fails.
+    /// # Errors When the directory has an unknown file, holds too many sets of old files already,
+    /// or the file system fails.
     fn set_aside(&self, path: &str) -> Result<(), String>;
 
-    /// The directories into which files were set aside in `path`, if together they take more space
-    /// than its file system has free.
+    /// The directories that [`Self::set_aside`] has created in `path`. Returns them only if
+    /// together they take more space than the file system has free.
     fn oversized_aside(&self, _path: &str) -> Vec<String> {
         Vec::new()
     }

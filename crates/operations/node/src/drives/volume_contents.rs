@@ -1,8 +1,9 @@
 //! Finds the directories of a node's drives in its volumes ([`holdfast_types::drive_path`]), and
 //! those that a widening has left behind. The functions read file systems, and may block.
 //!
-//! A *widening* moves a pool's objects to a new pool on the same disks. The old pool is *deletable*
-//! once it is retired and empty.
+//! Here, a *volume* is a directory that the volumes setting lists. A *widening* moves a pool's
+//! objects to a new pool on the same disks. The old pool is *deletable* once it is retired and
+//! empty.
 //!
 //! INV-WIDEN-1: a drive's files are deleted only if the layout marks its pool as deletable.
 
@@ -40,7 +41,7 @@ pub fn initial_directories(storage: &dyn Storage, volume: &str) -> Vec<String> {
     if paths.is_empty() { vec![volume.to_owned()] } else { paths }
 }
 
-/// Surveys a volume, and the pools' subdirectories in it.
+/// Finds out what a volume contains, and what each pool's subdirectory in it contains.
 pub(crate) fn survey_volume(storage: &dyn Storage, volume: &str) -> Vec<SurveyedDirectory> {
     let paths = [volume.to_owned()].into_iter().chain(storage.pool_directories(volume));
     paths.map(|path| SurveyedDirectory { found: survey_directory(storage, &path), path }).collect()

@@ -41,7 +41,7 @@ const BUSY_POLL: Duration = Duration::from_millis(50);
 /// How long a node searches for the names of the keys that are lost with corrupt ranges.
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 
-/// The most changes in one report, which must fit into one message between nodes.
+/// The most lost changes that one report lists. A report must fit into one message between nodes.
 const CHANGES_PER_REPORT: usize = 32;
 
 /// Inspects, marks and opens the drives of this node.
@@ -52,8 +52,8 @@ pub(crate) struct DriveAcceptance {
     directories: Arc<DriveDirectories>,
     incarnations: Arc<Incarnations>,
     peers: PeerList,
-    /// The directories that have a marker. They are cached so that a status query never waits for a
-    /// disk.
+    /// The directories for which the command has begun and not finished. They are cached so that a
+    /// status query never waits for a disk.
     marked: Arc<Mutex<BTreeSet<String>>>,
     /// Held during a step, so that one step runs at a time.
     turn: tokio::sync::Mutex<()>,
@@ -126,9 +126,9 @@ impl DriveAcceptance {
         Ok(Vec::new())
     }
 
-    /// This node's drives, once none is being opened or closed. They include outdated copies of
-    /// other nodes' drives. The command opens such a copy only if no other copy is found
-    /// (INV-MEMBER-4).
+    /// This node's drives. Waits up to `BUSY_WAIT` for drives that are being opened or closed, and
+    /// leaves out those that are still busy. The result includes outdated copies of other nodes'
+    /// drives. The command opens such a copy only if no other copy is found (INV-MEMBER-4).
     async fn own_drives(&self) -> Vec<OwnDrive> {
         let idle = async {
             while self.drives.seats().iter().any(|seat| seat.is_busy) {

@@ -74,7 +74,8 @@ impl NodeAdmin {
         self.drives.seats().iter().any(|seat| seat.drive == Some(drive) && seat.serves)
     }
 
-    /// Waits until a drive stops serving, so that the next quorum warning counts it as offline.
+    /// Waits until a drive stops serving, so that the next `drive offline` counts it as offline
+    /// when deciding whether to warn about the write quorum.
     async fn wait_until_offline(&self, drive: DriveId) {
         let stopped = async {
             while self.serves(drive) {

@@ -20,8 +20,8 @@ use crate::{
     drives::directory_contents::{DirectoryContents, SurveyedDirectory},
 };
 
-/// A node has this long to report the drives that it reaches. The node's own timeout for a drive is
-/// shorter.
+/// The time limit for a node to report the drives that it reaches. The node's own timeout for a
+/// drive is shorter.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The drives that at least one node reaches.

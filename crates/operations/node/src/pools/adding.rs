@@ -26,7 +26,7 @@ use crate::{
     drives::{directory_contents::DirectoryContents, layout_document::LayoutDocument},
 };
 
-/// A new drive has this long to show that it is open.
+/// The time limit for a new drive to show that it is open.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(2);
 
 const REUSE_HINT: &str = "; the drives of a retired pool need `adminctl cluster wipe` before reuse";
@@ -109,7 +109,8 @@ impl PoolManager {
             tracing::info!(pool, map = %next.goal(), "the new pool is filling");
             return Ok(());
         }
-        // An active pool counts for every node's readiness, so its drives must be open first.
+        // Every node's readiness depends on the active pools, so the drives must be open before the
+        // pool becomes active.
         if self.closed_drives(layout, pool).await.is_some() {
             return self.format(layout, pool, true).await.map_err(cannot_add);
         }

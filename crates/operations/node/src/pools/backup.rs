@@ -54,9 +54,9 @@ pub(super) async fn note_restore(manager: &PoolManager) -> Result<String, StoreE
     Ok("the cluster is separated from its original".to_owned())
 }
 
-/// Waits until a node has stored the layout with the new number of separations (see
-/// `cluster::addresses`) on its drives. If the node restarted before it had done so, the other
-/// nodes would refuse its connections.
+/// Waits until a node has stored on its drives the layout that records the restore. If the node
+/// restarted with an older layout, the other nodes would refuse its connections (see
+/// `cluster::addresses`).
 async fn wait_until_stored(
     manager: &PoolManager,
     layout: &Layout,

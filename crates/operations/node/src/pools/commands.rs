@@ -24,8 +24,8 @@ use super::{
     widening::WidenCommand,
 };
 
-/// A rebalance has to scan all buckets, so it is skipped unless it changes some pool's share by at
-/// least this much.
+/// A rebalance has to scan all buckets, so a change of a pool's share by less than this does not
+/// justify a rebalance.
 const SHARE_CHANGE_MIN: f64 = 0.001;
 
 #[dyn_async]
@@ -75,8 +75,7 @@ impl PoolControl for PoolManager {
     }
 
     async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
-        // A cluster below the level `POOLS` has no backups, and its layout cannot record a
-        // separation (see `cluster::addresses`).
+        // A cluster below the level `POOLS` has no backups, and its layout cannot record a restore.
         if control == MoveControl::NoteRestore
             && self.engine.read_level().await? < ClusterLevel::POOLS
         {
@@ -133,8 +132,8 @@ impl PoolManager {
         Ok(layout)
     }
 
-    /// Undoes the addition, widening or decommission of the named pool. Without a name, undoes the
-    /// last command.
+    /// Undoes `pool add`, `pool widen` or `pool decommission` for the named pool. Without a name,
+    /// undoes the last command.
     async fn cancel(
         &self,
         name: Option<&str>,

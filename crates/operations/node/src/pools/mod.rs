@@ -1,7 +1,7 @@
 //! Adds, rebalances and retires pools while the cluster runs. The engine moves the objects.
 //!
-//! Every step is a conditional change of the layout register, so any node may take it, and any
-//! node may repeat it after a crash.
+//! A command advances through conditional changes of the layout register, so any node may take its
+//! next step, or repeat a step after a crash.
 //!
 //! | module | holds |
 //! |---|---|
@@ -65,7 +65,7 @@ pub struct PoolManager {
     pub level: Arc<LevelKeeper>,
     /// The source of drive IDs.
     pub random: Arc<dyn Random>,
-    /// Runs the upkeep, and knows why its last round failed.
+    /// Runs the workers of [`upkeep`], and records why their last rounds failed.
     pub workers: Arc<WorkerRunner>,
     /// The newest layout generation that this process has told the other nodes to read.
     pub announced: AtomicU32,

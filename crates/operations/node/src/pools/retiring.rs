@@ -16,10 +16,11 @@ use crate::{
     drives::directory_contents::{DirectoryContents, SurveyedDirectory},
 };
 
-/// A node has this long to unwrap the key ring. The node's own timeout for the KMS is shorter.
+/// The time limit for a node to unwrap the key ring. The node's own timeout for the KMS is shorter.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node has this long to read a new layout. A slower node reads the layout in its next round.
+/// The time limit for a node to read a new layout. A slower node gets the layout with its next
+/// periodic read.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks the nodes that remain after the retirement. Each one that responds and has drives must
@@ -80,7 +81,7 @@ pub(super) async fn announce(manager: &PoolManager, layout: &Layout) {
     manager.announced.fetch_max(layout.generation, Relaxed);
 }
 
-/// The drives of a node that store `layout`; none if the node is unreachable.
+/// Those of a node's drives that store `layout` or a newer one; none if the node is unreachable.
 async fn confirmed_drives(node: &StartupNode, layout: &Layout) -> Result<Vec<DriveId>, String> {
     let survey = node.survey().await;
     let url = &survey.url;

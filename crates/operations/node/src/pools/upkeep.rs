@@ -31,8 +31,8 @@ const ROUND: Duration = Duration::from_secs(2);
 /// Work that is costly or not urgent is done only once in this many rounds.
 const SLOW_ROUNDS: u64 = 15;
 
-/// The number of peers that one round surveys for a newer layout. A few are enough, because a
-/// layout spreads from peer to peer, and each survey reads the layout on every drive of a node.
+/// The number of peers that one round queries for a newer layout. A few are enough, because a
+/// layout spreads from peer to peer, and each query reads the layout on every drive of a node.
 const PEERS_SURVEYED: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -122,8 +122,9 @@ impl Worker for PoolUpkeep {
 }
 
 impl PoolUpkeep {
-    /// Reads the layout register. When that fails or a set lacks nodes, the registry or those nodes
-    /// may have moved, so the layout is also read from the drives of connected nodes.
+    /// Reads the layout register. If the read fails, the registry may have moved. If a set has too
+    /// few connected nodes, their addresses may have changed. In both cases, the layout is also
+    /// read from the drives of connected nodes.
     async fn follow_layout(&mut self, known: &Layout) -> Result<(), StoreError> {
         if self.manager.level.mark.get() < ClusterLevel::POOLS && !known.needs_pool_level() {
             return Ok(());
@@ -184,7 +185,8 @@ impl PoolUpkeep {
         Ok(())
     }
 
-    /// The nodes of active pools that come before this node; `None` if it is in no active pool.
+    /// The nodes of active pools that have a lower index than this node; `None` if this node is in
+    /// no active pool.
     fn predecessors(&self, layout: &Layout) -> Option<Vec<String>> {
         let me = self.manager.nodes.me()?;
         let slots = layout.active_sets().flat_map(|set| &set.drives);

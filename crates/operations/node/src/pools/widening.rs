@@ -1,7 +1,9 @@
 //! `pool widen`: plans a pool on the disks of an existing one, and possibly on additional disks.
 //!
 //! The new pool is then added in the steps of [`super::adding`], and its first map also starts the
-//! decommission of the old pool. Each node deletes the old drives once that pool is retired.
+//! decommission of the old pool. Each node deletes the old drives once the old pool is retired.
+//!
+//! Here, a *volume* is a directory that the volumes setting lists.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +30,7 @@ use super::{
 };
 use crate::cluster::widening_check::{VolumeSpace, WideningQuery, WideningReply};
 
-/// A node has this long to check its volumes.
+/// The time limit for a node to check its volumes.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A volume, by its node and path. The node is `None` if the layout does not have it yet.

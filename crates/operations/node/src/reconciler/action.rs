@@ -1,5 +1,7 @@
-//! Decides what to do about a seat. The decisions are pure functions of the contents of its
-//! directory and, if those are not enough, of the directories of all nodes.
+//! Decides what to do about a seat. The decisions are pure functions.
+//!
+//! They depend on the seat's state, the layout, an operator's pending command and the contents of
+//! the seat's directory. Some also need the contents of the directories of all nodes.
 //!
 //! | The seat | Action |
 //! |---|---|
@@ -10,7 +12,7 @@
 //! | has had bad sectors for long | as for an amnesic drive, once the rest of its set is healthy |
 //! | is blank, or has only leftover files | replace a drive that is in no directory, if any |
 //! | has no disk, is hidden by a mount, or is inaccessible | report it; open it when it is back |
-//! | has a drive that failed to open | retry with growing pauses |
+//! | has a drive that failed to open | retry with growing pauses, unless the cause is lasting |
 //! | has a drive of another cluster | report it, and leave it alone (`late_disks`) |
 //! | has a drive that was last on another node | open it, unless another directory has it too |
 //!
@@ -44,7 +46,7 @@ const REPLACED: &str = "it was replaced while it was offline; run `adminctl driv
 pub enum SeatAction {
     /// Leave the seat as it is.
     Nothing,
-    /// Survey the directories of all nodes, and decide again.
+    /// Find out what the directories of all nodes contain, and decide again.
     SurveyAllNodes,
     /// Only report a problem, because this node cannot fix it. The text has the cause and the fix.
     Explain(String),

@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// A drive is closed within this time, unless its device hangs.
+/// How long the reconciler waits for a drive to close. Closing takes longer only if the device
+/// hangs.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
 /// How often the reconciler checks whether a drive has closed.
@@ -212,8 +213,9 @@ impl Reconciler {
     }
 
     /// Classifies the data on a drive that is about to be replaced. A drive with bad sectors counts
-    /// as `Unread`, so that the engine checks the rest of its set again: another drive may have
-    /// failed while the nodes were asked what their directories contain.
+    /// as `Unread`, unless an operator requested the replacement. For `Unread`, the engine checks
+    /// the rest of the set again, because another drive may have failed while the nodes were asked
+    /// what their directories contain.
     fn holdings(&self, at: usize, seat: &SeatReport, is_ordered: bool) -> ReplacedDriveData {
         if seat.serves {
             return ReplacedDriveData::Served;

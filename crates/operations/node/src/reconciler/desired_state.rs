@@ -7,8 +7,7 @@ use std::{
 
 use holdfast_types::DriveId;
 
-/// The reason that a drive's status shows after `adminctl drive offline`. Other nodes and `adminctl
-/// status` recognize this text.
+/// The reason that a drive's status shows after `adminctl drive offline`.
 pub(crate) const TAKEN_OFFLINE: &str =
     "an operator took it out; put it back with `adminctl drive online`";
 

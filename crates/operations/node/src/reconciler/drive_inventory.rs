@@ -106,8 +106,8 @@ impl DriveInventory {
 
     /// The slot for a directory that the layout does not know. The eligible slots are those of the
     /// missing drives that were last on the directory's node, except the slots that `missing_at`
-    /// gives to a known directory. The node's empty unknown directories get these slots in the
-    /// order of their paths.
+    /// gives to a known directory. These slots go to the node's empty directories that the layout
+    /// does not know, in the order of the directories' paths.
     fn missing_beside<'a>(
         &self,
         free: DirectoryPath<'_>,

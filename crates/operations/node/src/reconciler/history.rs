@@ -69,7 +69,7 @@ pub struct History {
     /// Since when each seat's action has depended on the directories of other nodes.
     pub(crate) since: BTreeMap<usize, Instant>,
     /// The attempts to open a drive that was last on another node, by seat, drive and open count.
-    /// Each is made only once.
+    /// Each attempt is made only once.
     pub(crate) tried: BTreeSet<(usize, DriveId, u64)>,
     /// The seats whose drive was missing or inaccessible. Such a drive is opened when it comes
     /// back.

@@ -79,8 +79,8 @@ mod tests {
     use super::*;
 
     /// A node that formed an empty cluster in the mount points of its disks must accept the disks
-    /// when they appear. It must not if one disk is blank, was not mounted late or belongs to a
-    /// third cluster, or if the cluster has two nodes.
+    /// when they appear. It must not accept them if one disk is blank, was not mounted late or
+    /// belongs to a third cluster, or if the cluster has two nodes.
     #[test]
     fn disks_of_all_drives_take_their_places_back() {
         let planned = |volumes: &str| {

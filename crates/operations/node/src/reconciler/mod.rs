@@ -62,7 +62,8 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The drives are queried for their sets' memberships once in this many rounds. A node without
-/// traffic has no other way to learn of a change.
+/// traffic has no other way to learn of a change. The exchange of open counts, and surveys for a
+/// seat that has waited for `SILENCE_MAX`, use the same interval.
 const HEAR_EVERY: u32 = 5;
 
 /// Once in this many rounds, the layout is written again to the drives that missed it.
@@ -71,7 +72,8 @@ const REWRITE_EVERY: u32 = 15;
 /// The time limit for a query to one of this node's drives.
 const ASK_WAIT: Duration = Duration::from_secs(2);
 
-/// The time that peers have to report their open counts. It is short, because the round waits.
+/// The time that peers have to report their open counts. It is short, because the round waits for
+/// their replies.
 const COMPARE_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a seat waits for a node that does not respond, which may be gone for good. Nodes that
@@ -245,7 +247,8 @@ impl Reconciler {
         }
     }
 
-    /// The volumes over which a disk was mounted since their drives were opened.
+    /// The directories of the volumes setting over which a disk was mounted since their drives were
+    /// opened.
     async fn covered(&self) -> BTreeSet<String> {
         let was = |seat: SeatReport| {
             Some((

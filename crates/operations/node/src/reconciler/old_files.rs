@@ -2,8 +2,9 @@
 //! needs their space (INV-MEMBER-10).
 //!
 //! The files stay in the drive's subdirectory `aside` while the disk has at least as much free
-//! space as they take. They always stay if they may contain keys that the set has since lost,
-//! because a check of the set's objects would not cover those keys.
+//! space as they take. Before deleting them, the worker checks that all objects of the set are
+//! readable. That check does not cover keys that the set has lost, so files that may contain such
+//! keys are never deleted.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -122,7 +123,7 @@ impl OldFiles {
             )));
         }
         for OldCopy { directory, epoch, .. } in copies {
-            // A loss may have been accepted during the check.
+            // An operator may have run `adminctl drive accept` during the check.
             if !rebuilds.knows_keys_since(set, epoch) {
                 continue;
             }

@@ -13,7 +13,7 @@ use holdfast_types::drive_path::volume_of;
 use crate::{drives::directory_contents::DirectoryContents, reconciler::Reconciler};
 
 /// The drives of a retired pool stay open this long, so that gateways and other nodes learn of the
-/// retirement before they miss those drives.
+/// retirement before those drives stop responding.
 const CLOSE_DELAY: Duration = Duration::from_secs(4);
 
 impl Reconciler {
@@ -33,8 +33,8 @@ impl Reconciler {
         self.blocking(move |directories| directories.follow(&layout, me)).await
     }
 
-    /// Adds and removes seats to match the directories, and deletes the files in those of
-    /// `deletable` that have no seat any more.
+    /// Adds and removes seats to match the directories. Then deletes the files in each `deletable`
+    /// directory that has no seat any more, unless the files may still be needed.
     pub(super) async fn update_seats(&mut self, layout: &Layout, mut deletable: Vec<String>) {
         let paths = self.directories.paths();
         let seats = self.drives.seats();

@@ -2,7 +2,7 @@
 
 use std::{env, path::Path};
 
-/// Files that exist only in containers.
+/// Paths that container engines create in their containers.
 const MARKERS: [&str; 4] = [
     "/.dockerenv",
     "/run/.containerenv",

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::failure::FatalError;
 
 /// The exit status under systemd after a request to stop. The unit does not restart the process
-/// after this status. Statuses from 150 on are reserved for applications.
+/// after this status. The Linux Standard Base reserves the statuses 150 to 199 for applications.
 pub const STOPPED: u8 = 150;
 
 /// Why the process exits.

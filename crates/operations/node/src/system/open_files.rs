@@ -3,7 +3,7 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// The most concurrent connections; further ones are closed at once. Each costs a task and buffers.
+/// The largest value of the limit for client connections. Each connection costs a task and buffers.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 /// Clients may hold one in this many descriptors. Drives and peers need the rest, because a drive
@@ -16,8 +16,8 @@ pub fn allowed() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Raises the soft limit for open files to the hard limit, and returns it. The usual soft limit of
-/// 1,024 matters only to programs that use `select`.
+/// Raises the soft limit for open files to the hard limit, and returns the resulting soft limit.
+/// The usual soft limit of 1,024 matters only to programs that use `select`.
 #[must_use]
 pub fn raise_open_files() -> usize {
     let mut limit = getrlimit(Resource::Nofile);

@@ -32,7 +32,8 @@ pub fn memory() -> MemoryLimit {
     memory_by(&|path| fs::read_to_string(path).ok())
 }
 
-/// The minimum of the machine's memory and the limits of all control groups around the process.
+/// The minimum of the machine's memory and the limits of all control groups that contain the
+/// process.
 fn memory_by(read: &dyn Fn(&str) -> Option<String>) -> MemoryLimit {
     let machine = read("/proc/meminfo").as_deref().and_then(total_of);
     let bytes = machine.unwrap_or(MEMORY_UNKNOWN);

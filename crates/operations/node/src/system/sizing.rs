@@ -7,8 +7,7 @@
 //!
 //! | parts | for |
 //! |---|---|
-//! | 16 | bodies that are being received or sent |
-//! | 4 | bodies of clients that pause |
+//! | 20 | bodies that are being received or sent |
 //! | 2 | bodies that may have to be sent again |
 //! | 12 | the drives, in equal shares: memtable, run cache, remembered Accepts and log queue |
 //! | 2 | shards that are being restored |
@@ -20,9 +19,11 @@
 //! | 2 | request data that is buffered before it can be processed |
 //!
 //! The sizes of a drive's files follow from its capacity, so that a large drive has tens of
-//! thousands of log segments and a few hundred volumes. For tests, a `scale` of N gives a drive the
-//! sizes of one with N times its capacity, divided by N, and shortens jobs that take days by the
-//! same factor. A drive of 16 GB can then have as many volumes, runs and merges as one of 16 TB.
+//! thousands of log segments and a few hundred volumes.
+//!
+//! Tests can set a `scale` of N. A drive's sizes are then computed for N times its capacity, and
+//! divided by N. Jobs that take days become N times shorter. A drive of 16 GB can then have as many
+//! volumes, runs and merges as one of 16 TB.
 
 use holdfast_drive::{
     DriveOptions, host::supervisor::NodeLimits, lsm::runs::RunSizes, volume::VolumeSizes,
@@ -82,7 +83,7 @@ pub struct Sizes {
     pub machine: MachineResources,
     /// Concurrent S3 requests. The default is one for each MiB of memory, from 1,024 to 16,384.
     pub requests: usize,
-    /// Bytes of bodies in memory.
+    /// The memory for bodies. Reads and uploads together may take a quarter more.
     pub body_bytes: u64,
     /// Bytes of verified stripes that are kept for further GETs.
     pub read_cache_bytes: u64,
@@ -243,7 +244,8 @@ impl Sizes {
     #[must_use]
     pub fn bounded_bytes(&self) -> u64 {
         let drives = self.drives.iter().map(DriveSizes::memory_bytes).sum::<u64>();
-        // Bodies take a quarter more for clients that pause, and an eighth more for resending.
+        // The engine allows bodies 10/8 of `body_bytes`, and another 1/8 for bodies that may have
+        // to be sent again.
         let bodies = self.body_bytes / 8 * 11 + self.read_cache_bytes;
         let shards = self.log_bytes + self.stream_bytes + self.straggler_bytes;
         bodies + self.restored_bytes + shards + drives + self.peer_bytes + self.held_bytes / 8 * 9
@@ -341,7 +343,7 @@ impl DriveSizes {
     /// The sizes of a drive of `capacity` bytes that has `memory` bytes of the node's memory.
     fn of(capacity: u64, memory: u64, scale: u64) -> Self {
         let whole = capacity.saturating_mul(scale);
-        // The grain, from which several sizes follow, is 16 MiB at 1 TB and 256 MiB at 15 TB.
+        // `grain` is the base value for several sizes. It is 16 MiB at 1 TB and 256 MiB at 15 TB.
         let grain = (whole >> 16).next_power_of_two();
         let volume = (whole >> 9).next_power_of_two().clamp(GIB, 32 * GIB);
         let reserve = (whole >> 10).clamp(256 * MIB, 16 * GIB);
@@ -376,8 +378,8 @@ impl DriveSizes {
         }
     }
 
-    /// The sizes while the drive shares its disk with another. On a disk of a few GiB, two drives'
-    /// files of the usual sizes would take the space that the move between them needs.
+    /// The sizes while the drive shares its disk with another. On a disk of a few GiB, files of the
+    /// usual sizes would leave too little space to move objects between the two drives.
     pub(crate) fn on_shared_disk(mut self) -> Self {
         self.segment_bytes = self.segment_bytes.min(shared_segment_bytes(self.capacity_bytes));
         self.volumes.first = self.volumes.first.min(4 * shared_segment_bytes(self.capacity_bytes));
@@ -385,7 +387,8 @@ impl DriveSizes {
     }
 
     /// The bytes that objects can use: the capacity less the reserve. A drive that is hardly larger
-    /// than its reserve still takes small objects, so it counts with an eighth of its capacity.
+    /// than its reserve still takes small objects, so the result is at least an eighth of the
+    /// capacity.
     #[must_use]
     pub fn usable_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.volumes.reserve).max(self.capacity_bytes / 8)

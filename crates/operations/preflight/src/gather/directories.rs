@@ -28,14 +28,15 @@ pub struct InspectedDirectory {
     /// The disk that it is on, when it has one.
     pub disk: Option<String>,
     /// The label of its file system, which is empty if there is none. `None` if the directory is on
-    /// the system disk, or if the label cannot be read, which needs root's privileges.
+    /// the system disk, or if the label cannot be read. Reading it needs root's privileges.
     #[serde(default)]
     pub label: Option<String>,
     /// The fstab entry that mounts the directory or a directory above it.
     pub planned: Option<Planned>,
     /// Its owner's ID and the free space.
     pub room: Known<FreeSpace>,
-    /// Its owner's name, or the user ID if that has no name.
+    /// Its owner's name, or the user ID if the owner has no name. Empty if the directory cannot be
+    /// inspected.
     pub owner: String,
 }
 

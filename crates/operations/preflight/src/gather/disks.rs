@@ -148,7 +148,7 @@ fn device_of(machine: &Computer, real: &str) -> String {
     }
 }
 
-/// Where devices are mounted, and whether one is swapped to.
+/// The mount points of `devices`, and whether any of the devices is used for swap.
 fn uses(machine: &Computer, mounts: &MountTables, devices: &[String]) -> (Vec<String>, bool) {
     let number = |name: &String| machine.text(&format!("/sys/class/block/{name}/dev")).ok();
     let numbers: Vec<String> = devices.iter().filter_map(number).collect();

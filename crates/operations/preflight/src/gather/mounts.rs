@@ -157,7 +157,8 @@ fn options(text: &str) -> Vec<String> {
     text.split(',').filter(|option| !option.is_empty()).map(str::to_owned).collect()
 }
 
-/// Both tables write white space and backslashes as `\` and three octal digits.
+/// Decodes a field of fstab or of the mount table. Both write white space and backslashes as `\`
+/// and three octal digits.
 fn unescape(text: &str) -> String {
     let mut plain = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -28,7 +28,8 @@ const HEADERS_V6: u64 = 48;
 pub struct Interface {
     /// Its name.
     pub name: String,
-    /// Its speed in megabits a second; `None` while it is down, and on virtual machines.
+    /// Its speed in megabits a second; `None` while it is down, or if its driver reports no speed,
+    /// as on many virtual machines.
     pub megabits: Option<u64>,
     /// The NICs behind it. A bond has several.
     pub cards: Vec<PciDevice>,
@@ -66,7 +67,7 @@ pub struct Peer {
     pub packets: Option<FullPackets>,
 }
 
-/// The port that the documentation and the chart give the web console.
+/// The port that the documentation and the Helm chart give the web console.
 pub(crate) const CONSOLE_PORT: u16 = 9001;
 
 /// How one zone of firewalld treats this node's port.
@@ -76,11 +77,11 @@ pub struct FirewallZone {
     pub name: String,
     /// This node's port.
     pub port: u16,
-    /// Whether the running configuration accepts it.
+    /// Whether the running configuration accepts the port.
     pub is_open: bool,
-    /// Whether the permanent configuration, which a reload or a reboot restores, accepts it.
+    /// Whether the permanent configuration, which a reload or a reboot restores, accepts the port.
     pub stays_open: bool,
-    /// Whether rich rules or IP sets, which are not evaluated here, may accept it.
+    /// Whether rich rules or IP sets, which are not evaluated here, may accept the port.
     pub has_other_rules: bool,
     /// Whether the running configuration does not list the web console's usual port.
     #[serde(default)]
@@ -221,7 +222,7 @@ fn parse_v6(digits: &str) -> Option<IpAddr> {
     Some(Ipv6Addr::from(number).into())
 }
 
-/// Routes of the main table: network, length of its prefix, metric, interface.
+/// The kernel's IPv4 and IPv6 routes: network, length of its prefix, metric, interface.
 struct IpRoutes(Vec<(IpAddr, u32, u64, String)>);
 
 impl IpRoutes {

@@ -9,7 +9,8 @@ use crate::{
     text::{counted, decimal, word},
 };
 
-/// A file system should have at least `1 / FREE_PARTS` free, or a new drive soon rejects writes.
+/// A file system should have at least `1 / FREE_PARTS` of its size free, or a new drive soon
+/// rejects writes.
 const FREE_PARTS: u64 = 10;
 
 /// A drive needs a file for each volume, log segment and sorted run, which is several thousand.

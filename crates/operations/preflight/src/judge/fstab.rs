@@ -133,8 +133,8 @@ fn cure(directory: &InspectedDirectory, new: &NewLabels) -> String {
     format!("{label_it}\n{write_it}").trim().to_owned()
 }
 
-/// The command that labels a mounted file system. XFS must be unmounted for that, which fails while
-/// a node is using it.
+/// The command that labels a mounted file system. XFS must be unmounted first, and unmounting fails
+/// while a node uses the file system.
 fn set_label(mount: &MountFacts, label: &str) -> String {
     let (device, point) = (word(&mount.source), word(&mount.point));
     let label = word(label);

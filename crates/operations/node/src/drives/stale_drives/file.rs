@@ -2,7 +2,7 @@
 //!
 //! The file is overwritten in place, which takes one flush. Each line has a checksum and states a
 //! fact that stays true. A torn write, or lines left over from a longer version of the file,
-//! therefore cannot make a drive look stale.
+//! therefore cannot make a drive look as if it was rolled back.
 
 use holdfast_drive::{
     DriveProgress, Identity,
@@ -22,7 +22,7 @@ const PATH: &str = "manifest/progress";
 /// The size limit of the file, which is enough for 100,000 drives.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The state of one drive's file during one opening of that drive.
+/// The state of one drive's file during one incarnation of that drive.
 #[derive(Default)]
 pub(super) struct ProgressFile {
     /// The version of this node's progress records (see `ledger`) that was saved last.

@@ -22,8 +22,8 @@ const ENDS_MAX: usize = 16;
 pub(super) struct Mark {
     pub progress: DriveProgress,
     /// The wall-clock time at which the mark was published. After a rollback, a drive can reach the
-    /// same open count and batch again, and only this time distinguishes the two marks. It never
-    /// decreases within an opening.
+    /// same open count and batch again, and only this time distinguishes the two marks. The time
+    /// never decreases within an opening.
     pub wall_micros: u64,
 }
 
@@ -42,7 +42,8 @@ pub(super) enum ProgressRecord {
 #[derive(Default)]
 pub(super) struct MarkLedger {
     drives: BTreeMap<DriveId, DriveRecords>,
-    /// Increases whenever [`Self::records`] changes.
+    /// Increases when a drive is opened or a newer mark is stored, so that the records are saved
+    /// again.
     pub version: u64,
 }
 
@@ -55,7 +56,7 @@ struct DriveRecords {
     heard: Option<Mark>,
     /// The last batches of earlier openings, by open count.
     ends: BTreeMap<u64, u64>,
-    /// The first marks of those openings and the current one, by open count.
+    /// The first mark of each earlier opening and of the current opening, by open count.
     firsts: BTreeMap<u64, Mark>,
     /// The open count under which the drive was found stale.
     stale_at: Option<u64>,
@@ -90,7 +91,7 @@ impl MarkLedger {
         }
     }
 
-    /// Creates a mark for each drive that has advanced. Returns whether there was any.
+    /// Creates a mark for each drive that has advanced. Returns whether it created any mark.
     pub fn publish(&mut self, wall_micros: u64) -> bool {
         let before = self.version;
         for records in self.drives.values_mut().filter(|records| !records.is_stale()) {
@@ -114,7 +115,8 @@ impl MarkLedger {
         self.version > before
     }
 
-    /// Compares a mark with the recorded progress of its drive, if this node has that drive.
+    /// Notes a mark from any node. If the drive is this node's and its history lacks the mark, the
+    /// drive counts as stale.
     pub fn check(&mut self, drive: DriveId, mark: Mark) {
         self.drives.entry(drive).or_default().check(mark);
     }

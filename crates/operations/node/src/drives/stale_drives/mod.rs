@@ -2,9 +2,10 @@
 //! drives" in docs/internals/protocol.md).
 //!
 //! Every few seconds a node publishes a progress mark (*mark* for short) for each of its drives
-//! that has written something. All nodes store the marks, and send them back whenever they connect
-//! to that node. The node closes a drive if a mark that was published for it is not part of the
-//! drive's own history. An *opening* is one incarnation of a drive, identified by its open count.
+//! that has been opened or has written since its last mark. All nodes store the marks, and send
+//! them back whenever they connect to that node. The node closes a drive if a mark that was
+//! published for it is not part of the drive's own history. An *opening* is one incarnation of a
+//! drive, identified by its open count.
 
 mod file;
 mod ledger;
@@ -169,9 +170,9 @@ impl ProgressWatch {
         tasks
     }
 
-    /// Changes the progress records, and closes the drives that turn out to be stale. The lock is
-    /// held until they are closed, so that a concurrent caller cannot return while a stale drive
-    /// still serves.
+    /// Changes the progress records, and closes the drives that turn out to be stale. The ledger
+    /// stays locked until those drives are closed, so that a concurrent caller cannot return while
+    /// a stale drive still serves.
     fn update<T>(&self, change: impl FnOnce(&mut MarkLedger) -> T) -> T {
         let mut ledger = self.ledger.lock();
         let Some(drives) = self.drives.get() else { return change(&mut ledger) };
