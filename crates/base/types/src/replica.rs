@@ -8,7 +8,7 @@ pub const REQUEST: &str = "x-minio-source-replication-request";
 /// The time that ranks the version among those of its key, in RFC 3339.
 pub const ORDER: &str = "x-minio-source-mtime";
 
-/// The version's Last-Modified in RFC 3339, if that differs from [`ORDER`].
+/// The version's Last-Modified in RFC 3339. The default is the time of the version's order.
 pub const MODIFIED: &str = "x-amz-holdfast-last-modified";
 
 /// The version's ETag, without quotes.

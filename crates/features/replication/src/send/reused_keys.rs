@@ -9,12 +9,12 @@
 //! A key is *reused* while a delete of it is in the feed. A replacing write of a reused key waits
 //! for two groups of unsent writes:
 //!
-//! 1. All writes before the delete whose keys are not reused, unless they cannot be sent
-//!    (INV-FEED-7). Such writes never wait for other writes. This group is known exactly.
+//! 1. All writes that precede the delete, can be sent, and have keys that are not reused
+//!    (INV-FEED-7). The writes in this group never wait for other writes, and are known exactly.
 //! 2. Other writes that seem to have the content of the replaced object (INV-FEED-8). This covers
-//!    renames between reused keys, and objects that were renamed again. Among reused keys, only a
-//!    newer object waits for an older one, so a swap cannot deadlock. The write of the older object
-//!    first sends a spare copy of the newer one (see `spare_copy`).
+//!    renames between reused keys, and objects that were renamed again. If two writes could wait for
+//!    each other, as in a swap, only the write of the newer object waits, which avoids a deadlock.
+//!    The write of the older object first sends a spare copy of the newer one (see `spare_copy`).
 //!
 //! # Why the second group is a guess
 //!
@@ -49,7 +49,8 @@ use super::{
     transfer::{ChangeTransfer, has_customer_key},
 };
 
-/// The most writes of the same size that are compared on each side of the delete's time.
+/// The most writes of the same size that are compared on each side of the replacing write's time.
+/// If the key was deleted again after that write, the time of that delete is used instead.
 const COMPARED_MAX: usize = 16;
 
 /// Whether a quick search shows that the key of the change is not reused.
@@ -100,8 +101,9 @@ pub(super) async fn check(
 ) -> SendResult<()> {
     let change = transfer.change;
     let replaced = found.filter(|it| text(it, "etag").trim_matches('"') != state.meta.etag);
-    // An outdated write is checked even if it replaces nothing. Its own content may have been
-    // renamed, and finishing it would release the deletes that wait for it.
+    // A write is outdated if the source has since stored a newer object in its place. Such a write
+    // is checked even if it replaces nothing, because the object that it wrote may have been
+    // renamed. Finishing the write could then release later deletes before the new key has arrived.
     let is_outdated = change.kind == ChangeKind::Written && change.order < state.order;
     if transfer.keeps_deleted() || (replaced.is_none() && !is_outdated) {
         return Ok(());
