@@ -12,7 +12,7 @@
 //! 1. All writes that precede the delete, can be sent, and have keys that are not reused
 //!    (INV-FEED-7). The writes in this group never wait for other writes, and are known exactly.
 //! 2. Other writes that seem to have the content of the replaced object (INV-FEED-8). This covers
-//!    renames between reused keys, and objects that were renamed again. If two writes could wait for
+//!    renames between reused keys, and objects that were renamed again. If two writes can wait for
 //!    each other, as in a swap, only the write of the newer object waits, which avoids a deadlock.
 //!    The write of the older object first sends a spare copy of the newer one (see `spare_copy`).
 //!
