@@ -52,7 +52,7 @@ const MISS_SECONDS: u64 = 60;
 /// Lets a burst of clients share one response or failure.
 const BURST_SECONDS: u64 = 2;
 
-/// If a request to upstream takes this long to fail, the node declines new work for
+/// If a request takes this long to find upstream unreachable, the node declines new work for
 /// [`OFFLINE_MICROS`], so that the next node gets it. Otherwise clients would time out while this
 /// node's next attempt fails just as slowly.
 const SLOW_FAILURE_MICROS: u64 = 5_000_000;
@@ -61,8 +61,9 @@ const OFFLINE_MICROS: u64 = 120_000_000;
 /// For this long after a wrong hash, a client may come back with a partial file of wrong bytes.
 pub(super) const NO_RESUMING_MICROS: u64 = 86_400_000_000;
 
-/// A download fails once upstream has rate-limited it this many times, as it does in
-/// `huggingface_hub`.
+/// The most attempts at a download that upstream rate-limits, as in `huggingface_hub`. A pull
+/// counts them for each file, and a fetch for each part. A fetch that has no bytes yet fails at the
+/// first rate limit.
 pub(super) const RATE_LIMITS_MAX: u32 = 6;
 
 /// The code of the error for a call that needs the upstream hub, if this node has none configured.

@@ -116,9 +116,9 @@ mod tests {
         DiskLocation { within: within.to_owned(), disk: disk.to_owned() }
     }
 
-    /// Goal: a tmpfs that is mounted over a drive does not become a new drive, after which the real
-    /// disk would be refused. Method: a table of where the drive was, whether that mount is still
-    /// there, whether this process served the drive, and what is mounted now.
+    /// Goal: a tmpfs that is mounted over a drive does not become a new drive. If it did, the real
+    /// disk would be refused afterwards. Method: a table of where the drive was, whether that mount
+    /// is still there, whether this process served the drive, and what is mounted now.
     #[test]
     fn covered_drive_is_not_replaced_and_memory_needs_a_command() {
         let disk = on("sdb", "/");

@@ -19,8 +19,8 @@ use super::{
     progress::{DestinationProgress, DueVersion},
 };
 
-/// The progress of a bucket's destinations is cached for the duration of its read times this
-/// factor, so that a long backlog is read less often. The two constants below limit the result.
+/// The progress of a bucket's destinations stays cached this many times as long as it took to read,
+/// so that a long backlog is read less often. The two constants below limit that time.
 const CACHED_FACTOR: u64 = 10;
 const CACHED_MICROS_MIN: u64 = 1_000_000;
 const CACHED_MICROS_MAX: u64 = 10_000_000;

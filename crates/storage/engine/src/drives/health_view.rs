@@ -33,7 +33,7 @@ pub(crate) enum HealthEvent {
     TimedOut,
     /// It or its node replied that it does not serve, or the node refused the connection.
     Unavailable,
-    /// It has not replied for a long time.
+    /// Its device has stopped completing I/O, an upload to it has stalled, or its node is silent.
     Stuck,
     /// A probe found it healthy.
     ProbedHealthy,

@@ -23,8 +23,9 @@ pub(super) struct Successors {
     pub(super) newest: Ballot,
 }
 
-/// The version ID just before `anchor`. Newer versions have lower IDs, so a front that is extended
-/// through this ID ends at `anchor`, if `anchor` is settled and live.
+/// The `through` bound that makes a read of a key's versions end at `anchor`. Such a read stops at
+/// the first settled, live version that is older than its bound. Older versions have higher IDs, so
+/// the bound is the ID just below `anchor`.
 pub(super) const fn before(anchor: VersionId) -> VersionId {
     VersionId(anchor.0 - 1)
 }
