@@ -27,7 +27,7 @@ impl std::fmt::Debug for RootKeys {
     }
 }
 
-/// The files with secrets that the settings name.
+/// The files with secrets that the settings name, except those of OpenID providers with a suffix.
 pub(super) fn files<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Vec<PathBuf> {
     let paths = holdfast_settings::secrets().filter_map(|it| env(&format!("{}_FILE", it.name)));
     paths.chain(env(VAULT_TOKEN_FILE)).map(PathBuf::from).collect()

@@ -28,7 +28,7 @@ pub(crate) enum SetReport {
         slot: usize,
         event: HealthEvent,
     },
-    /// Drives have not replied for a long time.
+    /// Drives have stopped completing I/O or replying.
     Stuck {
         slots: Vec<usize>,
         why: &'static str,
