@@ -335,7 +335,8 @@ impl Bug {
             Self::AnchorUnpromised => 500,
             Self::UnfrozenHeard => 1_055_160,
             Self::ReadsInFreeze => 4_030,
-            Self::NoFence => 8_180,
+            Self::NoFence => 12_670,
+            Self::MoverGoesOn => 48_880,
             _ => 1,
         }
     }
