@@ -154,6 +154,19 @@ def test_names_outlast_users(cluster):
     assert "user `iris` does not exist" in adminctl(cluster, *question, fails=True)
 
 
+def test_a_recreated_user_cannot_create_the_old_users_bucket(cluster):
+    """CreateBucket compared only the owner's name, and reported success without giving access."""
+    old = client(cluster.endpoints[0], *add_user(cluster, "rita", "ownbuckets"))
+    for _ in range(2):
+        old.create_bucket(Bucket="of-rita")
+    adminctl(cluster, "user", "remove", "rita")
+    new = client(cluster.endpoints[0], *add_user(cluster, "rita", "ownbuckets"))
+    assert refused(new.put_object, Bucket="of-rita", Key="k") == "AccessDenied"
+    assert refused(new.create_bucket, Bucket="of-rita") == "BucketAlreadyExists"
+    cluster.s3(1).delete_bucket(Bucket="of-rita")
+    adminctl(cluster, "user", "remove", "rita")
+
+
 def test_tenants_do_not_see_each_other(cluster):
     """Who has `ownbuckets` makes buckets, does with them what he wants, and finds no others."""
     carl, dora = (client(cluster.endpoints[0], *add_user(cluster, name, "ownbuckets")) for name in ("carl", "dora"))

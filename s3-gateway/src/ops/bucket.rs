@@ -153,7 +153,10 @@ async fn check_own(
 ) -> S3Result<()> {
     let has = gateway.store.newest_settings(bucket).await.map_err(s3_error)?;
     let exists = |detail| coded("BucketAlreadyExists", http::StatusCode::CONFLICT, detail);
-    if has.get(names::OWNER) != asked.get(names::OWNER).map(String::as_str) {
+    let differs = |name: &str| has.get(name) != asked.get(name).map(String::as_str);
+    // A new user with the name of a deleted one does not inherit that user's buckets.
+    let is_later_user = has.get(names::OWNER_SINCE).is_some() && differs(names::OWNER_SINCE);
+    if differs(names::OWNER) || is_later_user {
         return Err(exists(String::new()));
     }
     if asked.contains_key(OBJECT_LOCK) && has.get(OBJECT_LOCK).is_none() {
