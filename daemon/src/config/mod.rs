@@ -234,7 +234,7 @@ impl Config {
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
             uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
                 .map_or(Ok(None), parse_uploads_expiry)?,
-            secret_files: secrets::files(env),
+            secret_files: secrets::files(env, &openid),
             metrics_are_public: env("HOLDFAST_METRICS").map_or(Ok(false), public::parse_metrics)?,
             bucket_metrics_are_public: env("MINIO_PROMETHEUS_AUTH_TYPE") == Some("public"),
             allows_public: env("HOLDFAST_PUBLIC_ACCESS").map_or(Ok(true), public::parse_access)?,

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use holdfast_fabric::wire::auth::SECRET_BYTES_MIN;
 use holdfast_node::failure::FatalError;
+use holdfast_providers::openid::OpenIdSettings;
 use holdfast_services::NodeSecret;
+
+use super::openid::CLIENT_SECRET;
 
 /// The minimum length of a password. A shorter one can be brute-forced from one signature.
 pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
@@ -27,9 +30,17 @@ impl std::fmt::Debug for RootKeys {
     }
 }
 
-/// The files with secrets that the settings name, except those of OpenID providers with a suffix.
-pub(super) fn files<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Vec<PathBuf> {
-    let paths = holdfast_settings::secrets().filter_map(|it| env(&format!("{}_FILE", it.name)));
+/// The files with secrets that the settings name.
+pub(super) fn files<'a>(
+    env: impl Fn(&str) -> Option<&'a str>,
+    providers: &[OpenIdSettings],
+) -> Vec<PathBuf> {
+    let plain = holdfast_settings::secrets().map(|it| format!("{}_FILE", it.name));
+    let suffixed = providers
+        .iter()
+        .filter(|it| !it.suffix.is_empty())
+        .map(|it| format!("{CLIENT_SECRET}{}_FILE", it.suffix));
+    let paths = plain.chain(suffixed).filter_map(|variable| env(&variable));
     paths.chain(env(VAULT_TOKEN_FILE)).map(PathBuf::from).collect()
 }
 
@@ -85,5 +96,33 @@ pub(super) fn cluster_secret<'a>(
             "use a random string, for example from `openssl rand -hex 32`",
         )),
         text => Ok(text.map(|text| NodeSecret(text.to_owned()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use super::*;
+    use crate::config::openid::read_all;
+
+    /// The warning about world-readable secrets once missed the providers that have a suffix.
+    #[test]
+    fn secret_files_include_those_of_every_openid_provider() {
+        let url = "https://sso.example/.well-known/openid-configuration";
+        let settings = [
+            ("CONFIG_URL", url),
+            ("CLIENT_ID", "staff"),
+            ("CLIENT_SECRET_FILE", "/staff"),
+            ("CONFIG_URL_GUESTS", url),
+            ("CLIENT_ID_GUESTS", "guests"),
+            ("CLIENT_SECRET_GUESTS_FILE", "/guests"),
+        ];
+        let variables = HashMap::from(
+            settings.map(|(name, value)| (format!("HOLDFAST_OPENID_{name}"), value.to_owned())),
+        );
+        let providers = read_all(&variables).expect("the settings are valid");
+        let found = files(|name| variables.get(name).map(String::as_str), &providers);
+        assert_eq!(found, ["/staff", "/guests"].map(PathBuf::from));
     }
 }
