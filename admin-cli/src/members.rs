@@ -36,23 +36,33 @@ pub(crate) async fn drive(
         }
     };
     let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let drives = find(&view.drives, wanted)?;
+    let Some(action) = action else { return show_drives(&drives, json) };
     let mut replies = Vec::new();
-    for found in find(&view.drives, wanted)? {
+    for found in drives {
         replies.push(run_on_drive(client, command, action, (&view, found), json).await?);
     }
     Ok(replies.join("\n"))
 }
 
+/// Formats the output of `drive show`. Its JSON is an object for one drive, and an array for the
+/// two drives that share a directory during a widening.
+fn show_drives(found: &[&DriveView], json: bool) -> Result<String, ClientError> {
+    let drives: Vec<DriveView> = found.iter().map(|&drive| drive.clone()).collect();
+    let table = || tables::drives(&drives);
+    match drives.as_slice() {
+        [only] => print(json, only, table),
+        several => print(json, several, table),
+    }
+}
+
 async fn run_on_drive(
     client: &Client,
     command: &DriveCommand,
-    action: Option<&str>,
+    action: &str,
     (view, found): (&ClusterView, &DriveView),
     json: bool,
 ) -> Result<String, ClientError> {
-    let Some(action) = action else {
-        return print(json, found, || tables::drives(std::slice::from_ref(found)));
-    };
     let query = [("drive", found.drive.as_str())];
     let path = format!("/_admin/v1/drive/{action}");
     let send = async { client.at(&found.node)?.post(&path, &query).await };

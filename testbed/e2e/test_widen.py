@@ -229,6 +229,9 @@ def test_shared_disks_count_once_and_a_dead_one_is_replaced(disks):
     during = disks.steady_capacity()
     assert during["capacity_bytes"] == 5 * 128 * MIB
     assert 1.2 < during["usable_bytes"] / before["usable_bytes"] < 1.6
+    shown = disks.ask("drive", "show", disks.path(1))
+    assert isinstance(shown, list), shown
+    assert {drive["path"] for drive in shown} == {f"{disks.path(1)}", f"{disks.path(1)}/pool@1"}
     assert "on one" not in disks.problems()
     disks.unmount(2)
     disks.until(
