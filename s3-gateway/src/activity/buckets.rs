@@ -13,7 +13,7 @@ use std::{
 
 use parking_lot::RwLock;
 
-use crate::activity::counters::RequestOutcome;
+use crate::activity::{CLIENT_LEFT, counters::RequestOutcome};
 
 /// The most buckets that are tracked. Requests to others are counted only by operation. For
 /// comparison, MinIO tracks 100.
@@ -34,7 +34,7 @@ pub struct BucketCounters {
     pub in_flight: AtomicU64,
     /// Requests that have ended.
     pub requests: AtomicU64,
-    /// Requests that got a 4xx, or whose client left before there was a response.
+    /// Requests that got a 4xx.
     pub client_errors: AtomicU64,
     /// Bytes of the requests' bodies.
     pub received_bytes: AtomicU64,
@@ -111,7 +111,7 @@ impl CountedBuckets {
         };
         let Some(counters) = counters else { return };
         counters.requests.fetch_add(1, Relaxed);
-        if (400..500).contains(&outcome.status) {
+        if (400..CLIENT_LEFT).contains(&outcome.status) {
             counters.client_errors.fetch_add(1, Relaxed);
         }
         counters.received_bytes.fetch_add(outcome.received_bytes, Relaxed);
@@ -193,6 +193,8 @@ mod tests {
         ask("there", "PutObject", 412);
         ask("there", "GetObject", 404);
         assert_eq!(counted(), [("GetObject", 1, 1), ("PutObject", 2, 1)]);
+        ask("there", "GetObject", CLIENT_LEFT);
+        assert_eq!(counted()[0], ("GetObject", 2, 1), "a canceled request is not a 4xx");
         ask("there", DELETE_BUCKET, 409);
         assert_eq!(counted().len(), 3);
         ask("there", DELETE_BUCKET, 204);
