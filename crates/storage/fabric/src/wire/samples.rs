@@ -37,6 +37,21 @@ fn read_request(scope: Scope, key: RegisterKey, extent: KeyExtent, yes: bool) ->
     DriveRequest::Read(Read { scope, key, extent, inline: yes, known })
 }
 
+fn scan_request(yes: bool) -> DriveRequest {
+    DriveRequest::Scan(Scan {
+        scope: scope(),
+        space: Keyspace::Upload,
+        start: Bytes::from_static(b"a"),
+        end: yes.then(Bytes::new),
+        limit: 5,
+        metadata: yes,
+        skip_deleted: !yes,
+        skip_markers: yes,
+        versions_from: yes.then_some(VersionId::NULL),
+        digest: yes,
+    })
+}
+
 pub(super) fn entry(n: u64) -> Entry {
     Entry {
         ballot: ballot(n),
@@ -84,6 +99,7 @@ fn repair_requests(key: &RegisterKey) -> Vec<DriveRequest> {
         PendingKind::Narrow,
         PendingKind::Unsettled,
         PendingKind::Tombstones,
+        PendingKind::Buckets,
     ] {
         let after = (kind == PendingKind::Repairs).then(Bytes::new);
         all.push(DriveRequest::ListPending(ListPending { kind, age_micros: 1, after, limit: 9 }));
@@ -91,7 +107,15 @@ fn repair_requests(key: &RegisterKey) -> Vec<DriveRequest> {
     all
 }
 
-/// Requests of every kind except `SettleBatch`.
+pub(super) fn settle_batch(count: usize, register: Vec<u8>) -> DriveRequest {
+    let operation = OperationId(u128::MAX);
+    let holders = HolderMask(0x8003);
+    let item = SettleItem { register: register.into(), operation, holders };
+    let items = vec![item; count].into();
+    DriveRequest::SettleBatch(SettleBatch { scope: scope(), set_size: 16, items })
+}
+
+/// Requests of every kind.
 pub fn requests() -> Vec<DriveRequest> {
     let key = RegisterKey::part(BucketId(7), b"k", OperationId(3), 9);
     let (scope, version, operation) = (scope(), VersionId::NULL, OperationId(u128::MAX));
@@ -111,6 +135,7 @@ pub fn requests() -> Vec<DriveRequest> {
             holders: HolderMask(3),
             set_size: 16,
         }),
+        settle_batch(2, key.encode_register(version)),
         DriveRequest::Purge(Purge { scope, key: key.clone(), version, ballot: ballot(8) }),
         DriveRequest::InstallBucket(scope),
         DriveRequest::Pin(Pin {
@@ -144,20 +169,7 @@ pub fn requests() -> Vec<DriveRequest> {
         for extent in [KeyExtent::Front, KeyExtent::Through(version), KeyExtent::Only(version)] {
             all.push(read_request(scope, key.clone(), extent, yes));
         }
-        let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));
-        let space = Keyspace::Upload;
-        all.push(DriveRequest::Scan(Scan {
-            scope,
-            space,
-            start,
-            end,
-            limit: 5,
-            metadata: yes,
-            skip_deleted: !yes,
-            skip_markers: yes,
-            versions_from: yes.then_some(version),
-            digest: yes,
-        }));
+        all.push(scan_request(yes));
     }
     all.extend(members().into_iter().map(DriveRequest::Member));
     all
@@ -277,6 +289,7 @@ pub(super) fn view() -> KeyView {
         promise: ballot(10),
         memory: vec![Remembered { operation: OperationId(1), ballot: ballot(2), at }],
         remembers: true,
+        purge_floor: Some(Box::new(ballot(1))),
         counts: false,
     }
 }

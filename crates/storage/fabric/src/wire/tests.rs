@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_drive_api::*;
 use holdfast_proto::v1;
-use holdfast_register::{HolderMask, KeyView};
+use holdfast_register::KeyView;
 use holdfast_types::{
     DriveId, DriveState, ErrorClass, OperationId, RegisterKey, ShardIndex, VersionId,
 };
@@ -85,18 +85,6 @@ fn cut_and_scribbled_messages_are_errors_or_other_values_never_panics() {
     }
 }
 
-fn settle_batch(count: usize, register: Vec<u8>) -> DriveRequest {
-    let operation = OperationId(u128::MAX);
-    let holders = HolderMask(0x8003);
-    let item = holdfast_drive_api::SettleItem { register: register.into(), operation, holders };
-    let items = vec![item; count].into();
-    DriveRequest::SettleBatch(holdfast_drive_api::SettleBatch {
-        scope: scope(),
-        set_size: 16,
-        items,
-    })
-}
-
 #[test]
 fn a_batch_of_settles_is_encoded_once_and_checked() {
     let register = || RegisterKey::bucket("b").encode_register(VersionId(7));
@@ -156,13 +144,21 @@ fn packing_is_lossless_or_declined() {
 }
 
 #[test]
+fn a_view_with_a_purge_floor_is_not_packed() {
+    let view = KeyView { memory: Vec::new(), ..view() };
+    let result = Ok(DriveReply::View { view, inline: Vec::new() });
+    assert!(packed_reply::reply([&result].into_iter()).is_none());
+}
+
+#[test]
 fn packed_views_share_only_equal_registers_and_survive_damage() {
     let of_drive = |shard: u8, view: KeyView| {
         let bytes = vec![shard; 3].into();
         let inline =
             vec![InlineShard { operation: OperationId(4), shard: ShardIndex(shard), bytes }];
         let promise = ballot(shard.into());
-        let view = KeyView { memory: Vec::new(), promise, counts: shard == 1, ..view };
+        let view =
+            KeyView { memory: Vec::new(), purge_floor: None, promise, counts: shard == 1, ..view };
         DriveReply::View { view, inline }
     };
     let pack = |replies: &[DriveReply]| {
