@@ -620,6 +620,8 @@ pub struct KeyView {
     /// older versions may follow
     #[prost(bool, tag = "7")]
     pub more: bool,
+    #[prost(bytes = "bytes", optional, tag = "8")]
+    pub purge_floor: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InlineShard {

@@ -210,6 +210,7 @@ impl SimDrive {
         let remembers = sure || remembers_since(&self.state, view, since);
         let mut view = self.state.answer(extent, self.facts.floor, self.counts(bug), remembers);
         view.memory.retain(|accepted| accepted.ballot.time >= since);
+        view.purge_floor = (!remembers).then(|| Box::new(self.facts.purge_floor));
         Reply::View(view)
     }
 

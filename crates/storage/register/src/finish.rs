@@ -189,6 +189,15 @@ pub(crate) fn is_unchanged_since(
         let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
         entries.any(|held| own.contains(&held.entry.ballot))
     };
+    // An accepted entry leaves a drive only for a higher entry, or through a purge.
+    let has_accepted_nothing = |answer: &&Answer| {
+        let Answer::View(view) = answer else { return false };
+        let has_purged_nothing = view.purge_floor.as_deref().is_some_and(|floor| floor < first);
+        view.counts
+            && view.covers(version)
+            && view.registers.get(&version).is_none_or(|register| register.entries.is_empty())
+            && (has_purged_nothing || (view.remembers && view.memory.is_empty()))
+    };
     // Adoptions and revisions raise a value's ballot, but not its order. Only a write replicated
     // from another server, whose order has generation 0, gives `null` a lower order.
     let is_older = |head: Ballot| {
@@ -201,8 +210,12 @@ pub(crate) fn is_unchanged_since(
         }
         // The register would also have no value if the write had been chosen, deleted and purged.
         // But a purge leaves no older entry on any drive (INV-PURGE-1), so a drive that still holds
-        // the writer's entry rules out a purge.
-        Judgement::Absent => answers.iter().any(holds_own),
+        // the writer's entry rules out a purge. If none does, a read quorum must prove that it has
+        // never accepted the entry.
+        Judgement::Absent => {
+            answers.iter().any(holds_own)
+                || answers.iter().filter(has_accepted_nothing).count() >= quorum.read().into()
+        }
         Judgement::Unknown { .. } => false,
     }
 }

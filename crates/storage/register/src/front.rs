@@ -75,6 +75,7 @@ impl KeyState {
             promise: self.promise.max(floor),
             memory: self.memory.clone(),
             remembers,
+            purge_floor: None,
             counts,
         }
     }

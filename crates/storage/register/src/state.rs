@@ -318,6 +318,7 @@ impl KeyState {
             promise: self.promise.max(floor),
             memory: self.memory,
             remembers,
+            purge_floor: None,
             counts,
         }
     }
@@ -338,6 +339,9 @@ pub struct KeyView {
     pub memory: Vec<Remembered>,
     /// Whether `memory` is complete since the time the question named; false means "unknown".
     pub remembers: bool,
+    /// The drive's purge floor, in a reply to a Prepare without complete memory. Older releases do
+    /// not send it. Boxed because it is rare.
+    pub purge_floor: Option<Box<Ballot>>,
     /// Whether the drive counts for reads, promises and memory.
     pub counts: bool,
 }

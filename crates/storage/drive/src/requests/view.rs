@@ -119,7 +119,8 @@ impl DecideKey<ViewReply> for Prepare {
         decide_prepare(&found.state, &drive, self.ballot)?;
         found.state.promise = self.ballot;
         let remembers = remembers_since(&found.state, &drive, self.since);
-        let view = KeyView { remembers, ..view_of(core, key, found, self.extent) };
+        let purge_floor = (!remembers).then(|| Box::new(drive.purge_floor));
+        let view = KeyView { remembers, purge_floor, ..view_of(core, key, found, self.extent) };
         // This lookup may make the request wait and start again, so it must precede the promise
         // (INV-WAIT-1).
         let shards = InlineShards::of(core, &view, self.inline, basis)?;

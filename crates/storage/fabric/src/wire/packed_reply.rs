@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A number is a length in bytes. Each list begins with its length as a varint. `more`, `remembers`
-//! and `counts` are fields of [`KeyView`].
+//! and `counts` are fields of [`KeyView`]. A view with memory or a purge floor has no packed form.
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveResult, InlineShard};
@@ -43,7 +43,9 @@ pub fn reply<'a>(results: impl Iterator<Item = &'a DriveResult>) -> Option<v1::C
         match result.as_ref().ok()? {
             DriveReply::Accepted(status) => out.u8(*status as u8),
             DriveReply::Done => out.u8(DONE),
-            DriveReply::View { view, inline } if view.memory.is_empty() => {
+            DriveReply::View { view, inline }
+                if view.memory.is_empty() && view.purge_floor.is_none() =>
+            {
                 write_view(view, previous, &mut out);
                 last_registers = Some(&view.registers);
                 out.varint(inline.len() as u64);
@@ -86,7 +88,8 @@ pub fn read_replies(packed: &[u8], shards: Vec<Bytes>) -> Result<Vec<DriveReply>
 }
 
 fn write_view(view: &KeyView, previous: Option<&Registers>, out: &mut Writer) {
-    let KeyView { registers, more, highest, promise, memory: _, remembers, counts } = view;
+    let KeyView { registers, more, highest, promise, memory: _, remembers, purge_floor: _, counts } =
+        view;
     if previous == Some(registers) {
         out.u8(REPEATED_VIEW);
     } else {
@@ -143,7 +146,8 @@ fn read_view(
             bytes: shards.next().ok_or(CodecError::Truncated)?,
         });
     }
-    let view = KeyView { registers, more, highest, promise, memory: Vec::new(), remembers, counts };
+    let view =
+        KeyView { registers, more, highest, promise, remembers, counts, ..KeyView::default() };
     Ok(DriveReply::View { view, inline })
 }
 

@@ -109,6 +109,7 @@ fn view(view: &KeyView) -> v1::KeyView {
         promise: value::ballot(&view.promise),
         memory: view.memory.iter().map(remembered).collect(),
         remembers: view.remembers,
+        purge_floor: view.purge_floor.as_deref().map(value::ballot),
         counts: view.counts,
         more: view.more,
     }
@@ -130,6 +131,7 @@ fn read_view(message: v1::KeyView) -> Result<KeyView, WireError> {
             at: HybridTime(memory.at),
         })
     };
+    let purge_floor = message.purge_floor.as_deref().map(value::read_ballot).transpose()?;
     Ok(KeyView {
         registers,
         more: message.more,
@@ -137,6 +139,7 @@ fn read_view(message: v1::KeyView) -> Result<KeyView, WireError> {
         promise: value::read_ballot(&message.promise)?,
         memory: message.memory.iter().map(remembered).collect::<Result<_, WireError>>()?,
         remembers: message.remembers,
+        purge_floor: purge_floor.map(Box::new),
         counts: message.counts,
     })
 }

@@ -62,6 +62,39 @@ fn a_write_that_may_have_been_read_and_replaced_is_not_repeated() {
     }
 }
 
+/// All drives were too busy for the Accept, so none holds an entry that would rule out a purge.
+#[test]
+fn a_write_that_reached_no_drive_is_repeated_unless_it_may_have_been_purged() {
+    let restarted = |floor: Option<Ballot>| KeyView {
+        remembers: false,
+        purge_floor: floor.map(Box::new),
+        ..view(&[])
+    };
+    let unpurged = || restarted(Some(ballot(9)));
+    let moved = Ballot { generation: ballot(9).generation + 1, ..ballot(9) };
+    for (case, second, is_repeated) in [
+        ("an older purge", unpurged(), true),
+        ("a complete memory", view(&[]), true),
+        ("a purge of the write itself", restarted(Some(ballot(10))), false),
+        ("a purge in a newer layout", restarted(Some(moved)), false),
+        ("an older release", restarted(None), false),
+        ("a drive that is being rebuilt", KeyView { counts: false, ..unpurged() }, false),
+    ] {
+        let (drives, mut machine) = (Drives::all_up(4), blind(&[]).0);
+        for drive in 0..4 {
+            machine.on_reply(Round(1), drive, Reply::Silent);
+        }
+        let mut machine = machine.again(drives, entry(1, Ballot::ZERO), drives.up);
+        machine.start();
+        machine.on_ballot(ballot(30));
+        machine.on_reply(Round(2), 3, Reply::Silent);
+        machine.on_reply(Round(2), 2, Reply::View(restarted(None)));
+        machine.on_reply(Round(2), 0, Reply::View(unpurged()));
+        let step = machine.on_reply(Round(2), 1, Reply::View(second));
+        assert_eq!(is_accept(&step), is_repeated, "{case}: {step:?}");
+    }
+}
+
 /// The version may have been chosen, moved to another set and purged here.
 #[test]
 fn a_withdrawn_version_is_not_repeated_because_its_register_is_empty() {
