@@ -25,7 +25,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_register::HolderMask;
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
+    BucketId, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
     view::{QuarantineRow, QuarantineView},
 };
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ use self::reverted::RevertedWrite;
 use super::{
     copies::{DISPUTED, EntryCopies, EntryFate},
     healer::{EntryRepair, find_if_current},
-    stamps::StampCache,
+    stamps::{StampCache, with_register},
     throttle::Throttle,
 };
 
@@ -53,9 +53,6 @@ const ENTRIES_MAX: usize = 1_000;
 
 /// A reason is truncated to this many characters.
 const WHY_CHARS: usize = 300;
-
-/// The most attempts for one version. An attempt is repeated if the bucket or the set has changed.
-const ROUNDS: u32 = 4;
 
 const MICROS: u64 = 1_000_000;
 
@@ -351,22 +348,15 @@ impl Quarantine {
         };
         let set = &set.for_repair();
         let stamps = StampCache::default();
-        let mut retried = Err(StoreError::Internal { message: "not tried".to_owned() });
-        for _ in 0..ROUNDS {
-            let stamp = stamps.of(key);
-            if stamp.phase == BucketPhase::Deleted {
-                retried = Ok(RetryOutcome::Gone);
-                break;
-            }
-            let retrying = self.retry_under(set, stamp, (key, version), &entry, by);
-            retried = isolate(&set.drives.runner, HEALER, retrying).await;
-            match &retried {
-                Err(StoreError::BucketChanged { current }) => stamps.learn(*current),
-                Err(StoreError::SetChanged { .. }) => {}
-                _ => break,
-            }
-        }
-        let retried = retried.unwrap_or_else(|error| RetryOutcome::Short(error.to_string()));
+        let entry = &entry;
+        let attempt = |register: RegisterLocator| async move {
+            let retrying = self.retry_under(set, &register, entry, by);
+            isolate(&set.drives.runner, HEALER, retrying).await.map(Some)
+        };
+        let retried = match with_register(set, &stamps, key, version, attempt).await {
+            Ok(outcome) => outcome.unwrap_or(RetryOutcome::Gone),
+            Err(error) => RetryOutcome::Short(error.to_string()),
+        };
         if matches!(retried, RetryOutcome::Whole | RetryOutcome::Gone) {
             self.records.lock().leave(key, version, &retried);
         }
@@ -376,11 +366,12 @@ impl Quarantine {
     async fn retry_under(
         &self,
         set: &Set,
-        scope: BucketStamp,
-        (key, version): (&RegisterKey, VersionId),
+        register: &RegisterLocator,
         entry: &QuarantinedVersion,
         by: RetriedBy<'_>,
     ) -> Result<RetryOutcome, StoreError> {
+        let RegisterLocator { scope, version, .. } = *register;
+        let key = &register.route.key;
         let census = Census::take(set, scope, (key, version), entry.operation).await?;
         let full = HolderMask::full(set.drives.n());
         if census.whole == full {
@@ -389,9 +380,7 @@ impl Quarantine {
         if census.held == 0 && census.silent == 0 {
             return Ok(RetryOutcome::Gone);
         }
-        let route = set.drives.route(key)?;
-        let lacking = HolderMask(set.drives.seen(&route).up.0 & !census.whole.0);
-        let register = &RegisterLocator { drives: set.drives.clone(), route, scope, version };
+        let lacking = HolderMask(set.drives.seen(&register.route).up.0 & !census.whole.0);
         // A read quorum can miss a version that few drives hold.
         let copies = EntryCopies::evaluate(set, register).await?;
         let throttle = match by {
