@@ -75,7 +75,8 @@ pub(crate) fn create_zeroed(
 
 /// Syncs a directory after a rename. If that fails, even for lack of space, it is unknown which
 /// name survives a crash. The error is therefore final: the caller must not retry the rename with
-/// another file number.
+/// another file number. Unlike with [`DiskError::of_sync`], that includes a sync that never ran,
+/// because the rename has already happened.
 fn sync_names(disk: &dyn Disk, directory: &str) -> Result<(), DiskError> {
     disk.sync_dir(directory).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
 }
