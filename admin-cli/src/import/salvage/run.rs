@@ -160,7 +160,8 @@ impl SalvageRun {
         Ok(keys)
     }
 
-    /// Visits the problems that belong to no version.
+    /// Visits the problems that belong to no version. Each call reads the file again, because a run
+    /// can report too many orphans to keep in memory.
     pub(super) fn visit_gaps(&self, visit: &mut dyn FnMut(SalvageLine)) -> Result<(), CallError> {
         for line in self.lines::<SalvageLine>("problems.jsonl", 0)? {
             let (_, mut line) = line?;
