@@ -126,21 +126,3 @@ def test_a_recreated_mirror_is_noticed_without_its_creation_date(pair, has_new_o
         )
         wait_replicated(pair.source, bucket)
         pair.source.adminctl("replicate", "remove", bucket, "--yes")
-
-
-def test_an_archived_copy_does_not_end_the_recovery_point(pair):
-    """The proxy refuses to read the copy, as S3 does for Glacier. `verify --content` took that for a loss."""
-    bucket = pair.new_bucket()
-
-    def archive(request):
-        if (request.method, request.key) == ("GET", "cold") and "tagging" not in request.query:
-            request.refusal = (403, "InvalidObjectState")
-
-    with proxy_to(pair.destination.endpoints[0]) as proxy:
-        put(pair.source.s3(), bucket, "cold")
-        mirror(pair, bucket, f"{proxy.url}/{bucket}")
-        wait_replicated(pair.source, bucket)
-        proxy.intercept = archive
-        assert verify(pair.source, bucket, "--content")["counts"]["unreadable"] == 1
-        assert status(pair.source, bucket)["recovery_point_micros"] is not None
-        pair.source.adminctl("replicate", "remove", bucket, "--yes")

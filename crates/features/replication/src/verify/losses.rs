@@ -169,9 +169,7 @@ fn is_lost(pair: &BucketPair, version: &ComparedVersion) -> bool {
     match version.verdict {
         VersionVerdict::Missing => !version.was_shared,
         VersionVerdict::Different(_) => !pair.is_two_way,
-        // An archived copy still exists. But without `--content`, a copy is read only because its
-        // ETag does not confirm it, so it may have other bytes.
-        VersionVerdict::Unreadable { is_archived, .. } => !(is_archived && pair.compares_content),
+        VersionVerdict::Unreadable { .. } => true,
         _ => false,
     }
 }
