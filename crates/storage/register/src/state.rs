@@ -340,7 +340,7 @@ pub struct KeyView {
     /// Whether `memory` is complete since the time the question named; false means "unknown".
     pub remembers: bool,
     /// The drive's purge floor, in a reply to a Prepare without complete memory. Older releases do
-    /// not send it. Boxed because it is rare.
+    /// not send it, and no drive does for an overdue operation. Boxed because it is rare.
     pub purge_floor: Option<Box<Ballot>>,
     /// Whether the drive counts for reads, promises and memory.
     pub counts: bool,

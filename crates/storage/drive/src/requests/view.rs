@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_drive_api::{DriveReply, InlineShard, Prepare, Read, ShardRead};
 use holdfast_register::{KeyExtent, KeyView, decide::remembers_since, decide_prepare};
-use holdfast_types::{ErrorClass, OperationId, ShardIndex};
+use holdfast_types::{ErrorClass, OperationId, ShardIndex, limits};
 
 use crate::{
     log::commits::{CommitWaiters, Completion},
@@ -119,7 +119,10 @@ impl DecideKey<ViewReply> for Prepare {
         decide_prepare(&found.state, &drive, self.ballot)?;
         found.state.promise = self.ballot;
         let remembers = remembers_since(&found.state, &drive, self.since);
-        let purge_floor = (!remembers).then(|| Box::new(drive.purge_floor));
+        // The floor lacks the purges that a corrupt range missed before it was refilled. Tombstones
+        // outlive requests, so those purges can only concern an operation that is overdue.
+        let is_overdue = drive.now.micros() > self.since.micros() + limits::REQUEST_MICROS_MAX;
+        let purge_floor = (!remembers && !is_overdue).then(|| Box::new(drive.purge_floor));
         let view = KeyView { remembers, purge_floor, ..view_of(core, key, found, self.extent) };
         // This lookup may make the request wait and start again, so it must precede the promise
         // (INV-WAIT-1).
