@@ -419,6 +419,16 @@ fn a_purged_register_refuses_what_is_older() {
     let purged =
         Err(DriveError::Refused { drive: DRIVE, refusal: Refusal::Purged { floor: ballot(5) } });
     assert_eq!(late, purged);
+    // The restarted drive remembers nothing, so it sends the floor unless the writer is overdue.
+    for (micros, floor) in [(30_000_000, Some(ballot(5))), (60_000_000, None)] {
+        rig.clock.advance_micros(micros);
+        let (scope, key, since, ballot) = (scope(), key("k"), ballot(6).time, ballot(micros));
+        let prepare =
+            Prepare { extent: KeyExtent::Front, scope, key, ballot, since, inline: false };
+        let reply = rig.call(DriveRequest::Prepare(Box::new(prepare)));
+        let Ok(DriveReply::View { view, .. }) = reply else { panic!("{reply:?}") };
+        assert_eq!(view.purge_floor, floor.map(Box::new));
+    }
 }
 
 /// A drive whose sync has failed serves no more requests. A blank or foreign drive does not open,
