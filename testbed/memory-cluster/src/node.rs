@@ -43,6 +43,7 @@ pub struct Faults {
     drop_answers: AtomicUsize,
     /// Microseconds each block of a shard stream takes.
     block_delay: AtomicU64,
+    hides_purge_floor: AtomicBool,
 }
 
 struct Cell {
@@ -204,6 +205,11 @@ impl MemoryNode {
         self.cell(drive).faults.drop_answers.store(count, SeqCst);
     }
 
+    /// The drive's replies to a Prepare lack its purge floor, like those of version 0.3.0.
+    pub fn hide_purge_floor(&self, drive: DriveId) {
+        self.cell(drive).faults.hides_purge_floor.store(true, SeqCst);
+    }
+
     /// No space for new objects or repairs.
     pub fn set_full(&self, drive: DriveId, full: bool) {
         self.cell(drive).drive.lock().set_full(full);
@@ -305,7 +311,12 @@ impl MemoryNode {
         }
         for (reply, request) in requests {
             let mut drive = cell.drive.lock();
-            let result = drive.handle(request);
+            let mut result = drive.handle(request);
+            if cell.faults.hides_purge_floor.load(SeqCst)
+                && let Ok(DriveReply::View { view, .. }) = &mut result
+            {
+                view.purge_floor = None;
+            }
             let lost = |left: usize| left.checked_sub(1);
             let lost = cell.faults.drop_answers.fetch_update(SeqCst, SeqCst, lost).is_ok();
             let lost = lost || !is_heard;

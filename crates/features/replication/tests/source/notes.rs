@@ -143,11 +143,12 @@ async fn a_delete_is_in_the_feed_when_its_retry_is_acknowledged() {
     }
 }
 
-/// Drives that have just restarted cannot say whether they took a write that got no reply. That
-/// once failed a request whose only uncertain write was its record, which may be stored twice.
+/// Without their purge floors, drives that have just restarted cannot show whether they took a
+/// write. That once failed a request whose only uncertain write was its record, which may be stored
+/// twice.
 #[tokio::test(start_paused = true)]
 async fn a_record_whose_outcome_is_unknown_is_stored_again() {
-    for is_record in [false, true] {
+    for (is_record, has_floors) in [(false, true), (false, false), (true, false)] {
         let cluster = Cluster::new(4, 1);
         let engine = cluster.engine(None, 1, Knobs::default());
         engine.store.create_bucket("b", "").await.unwrap();
@@ -155,6 +156,11 @@ async fn a_record_whose_outcome_is_unknown_is_stored_again() {
         // The restarted drives refuse the first ballot, and the last drive does not reply.
         cluster.nodes.iter().for_each(|node| node.restart(node.drives()[0]));
         cluster.nodes[3].set_fuse(Some(Fuse::new(0, 0, false)));
+        if has_floors {
+            engine.store.put_object(request("k"), body("data")).await.unwrap();
+            continue;
+        }
+        cluster.nodes.iter().for_each(|node| node.hide_purge_floor(node.drives()[0]));
         if is_record {
             let feed = engine.feed.changes();
             let change = VersionChange { key: KEY.clone(), ..VersionChange::default() };

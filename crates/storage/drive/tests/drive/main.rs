@@ -422,9 +422,14 @@ fn a_purged_register_refuses_what_is_older() {
     // The restarted drive remembers nothing, so it sends the floor unless the writer is overdue.
     for (micros, floor) in [(30_000_000, Some(ballot(5))), (60_000_000, None)] {
         rig.clock.advance_micros(micros);
-        let (scope, key, since, ballot) = (scope(), key("k"), ballot(6).time, ballot(micros));
-        let prepare =
-            Prepare { extent: KeyExtent::Front, scope, key, ballot, since, inline: false };
+        let prepare = Prepare {
+            extent: KeyExtent::Front,
+            scope: scope(),
+            key: key("k"),
+            ballot: ballot(micros),
+            since: ballot(6).time,
+            inline: false,
+        };
         let reply = rig.call(DriveRequest::Prepare(Box::new(prepare)));
         let Ok(DriveReply::View { view, .. }) = reply else { panic!("{reply:?}") };
         assert_eq!(view.purge_floor, floor.map(Box::new));

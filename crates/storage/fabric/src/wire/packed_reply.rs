@@ -88,8 +88,7 @@ pub fn read_replies(packed: &[u8], shards: Vec<Bytes>) -> Result<Vec<DriveReply>
 }
 
 fn write_view(view: &KeyView, previous: Option<&Registers>, out: &mut Writer) {
-    let KeyView { registers, more, highest, promise, memory: _, remembers, purge_floor: _, counts } =
-        view;
+    let KeyView { registers, more, highest, promise, remembers, counts, .. } = view;
     if previous == Some(registers) {
         out.u8(REPEATED_VIEW);
     } else {

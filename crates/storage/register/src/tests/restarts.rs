@@ -80,7 +80,8 @@ fn a_write_that_reached_no_drive_is_repeated_unless_it_may_have_been_purged() {
         ("an older release", restarted(None), false),
         ("a drive that is being rebuilt", KeyView { counts: false, ..unpurged() }, false),
     ] {
-        let (drives, mut machine) = (Drives::all_up(4), blind(&[]).0);
+        let drives = Drives::all_up(4);
+        let mut machine = blind(&[]).0;
         for drive in 0..4 {
             machine.on_reply(Round(1), drive, Reply::Silent);
         }
