@@ -145,8 +145,16 @@ fn read_view(
             bytes: shards.next().ok_or(CodecError::Truncated)?,
         });
     }
-    let view =
-        KeyView { registers, more, highest, promise, remembers, counts, ..KeyView::default() };
+    let view = KeyView {
+        registers,
+        more,
+        highest,
+        promise,
+        memory: Vec::new(),
+        remembers,
+        purge_floor: None,
+        counts,
+    };
     Ok(DriveReply::View { view, inline })
 }
 
