@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::view::ImportedVersion;
 
-use super::{destination::PlacedVersion, source::SourceVersion};
+use super::{destination::PlacedVersion, rows::SourceVersion};
 
 /// The action for one version.
 pub(super) enum KeyStep<'a> {

@@ -18,7 +18,8 @@ use md5::{Digest as _, Md5};
 
 use super::{
     details::{SSE, format_micros, request_headers, url_decoded},
-    source::{SourceVersion, digest_of, header_text},
+    rows::SourceVersion,
+    source::{digest_of, header_text},
 };
 
 #[derive(Clone, Copy)]

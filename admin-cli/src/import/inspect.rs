@@ -11,7 +11,8 @@ use http::{HeaderMap, Method};
 use super::{
     details::{SourceDetails, parse_micros},
     encoded_words::decode_metadata,
-    source::{SourceBucket, SourceVersion, header_text},
+    rows::SourceVersion,
+    source::{SourceBucket, header_text},
     unknown::UnknownKind,
 };
 

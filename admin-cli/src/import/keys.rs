@@ -23,7 +23,8 @@ use super::{
     order::newest_first,
     removals::PendingRemovals,
     report::{FindingSubject, ImportReport, PassMode},
-    source::{SourceBucket, SourceVersion},
+    rows::SourceVersion,
+    source::SourceBucket,
     unknown::UnknownKind,
     visible::{VisibleBucket, confirm_difference, disputed_keys},
 };

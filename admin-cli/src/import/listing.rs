@@ -4,10 +4,7 @@
 use holdfast_remote::s3::{CallError, ListingCursor};
 use holdfast_types::view::ImportedVersion;
 
-use super::{
-    destination::DestinationBucket,
-    source::{SourceBucket, SourceVersion},
-};
+use super::{destination::DestinationBucket, rows::SourceVersion, source::SourceBucket};
 
 /// The versions of one key on both sides, as they are listed.
 pub(super) struct KeyOnBothSides {

@@ -9,7 +9,8 @@ use holdfast_types::{VersionId, view::ImportedVersion};
 use super::{
     listing::KeyOnBothSides,
     order::{has_one_latest, has_tied_marker, newest_first},
-    source::{SourceBucket, SourceVersion, is_derived},
+    rows::{SourceVersion, is_derived},
+    source::SourceBucket,
 };
 
 /// Whether the bucket's listing is enough to act on a key. It is never enough to remove a version.

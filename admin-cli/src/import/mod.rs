@@ -17,7 +17,7 @@
 //! | `identity` | whether the source is the one of earlier passes |
 //! | `finished` | whether the source has changed since `finish` |
 //! | `keys`, `settings`, `users` | one pass over a bucket's keys, its settings, or the users |
-//! | `listing`, `lookup`, `order` | both sides' versions of each key |
+//! | `rows`, `listing`, `lookup`, `order` | both sides' versions of each key |
 //! | `visible`, `key_file` | the keys that clients see, and those of `--keys` |
 //! | `compare`, `objects` | the steps that make the versions of a key equal |
 //! | `removals`, `replacement` | the checks before a copy is deleted or overwritten |
@@ -54,6 +54,7 @@ mod refusals;
 mod removals;
 mod replacement;
 mod report;
+mod rows;
 mod salvage;
 mod seaweedfs;
 mod server;

@@ -17,7 +17,8 @@ use super::{
     refusals::check_version,
     replacement::{check_replacement, is_overwritten},
     report::{FindingSubject, ImportReport, PassMode},
-    source::{SourceBucket, SourceVersion},
+    rows::SourceVersion,
+    source::SourceBucket,
     transfer::{BodyTransfer, TransferOutcome},
 };
 

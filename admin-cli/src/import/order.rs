@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::source::SourceVersion;
+use super::rows::SourceVersion;
 
 /// Sorts the rows of one key newest first.
 ///

@@ -14,7 +14,7 @@ use super::{
     destination::{DestinationBucket, parse_json},
     details::metadata_bytes,
     report::{FindingSubject, ImportReport},
-    source::SourceVersion,
+    rows::SourceVersion,
 };
 
 /// S3's limits for the tags of an object.

@@ -6,7 +6,7 @@
 
 use holdfast_remote::s3::{CallError, ListedPage, PageMarker};
 
-use super::source::{SourceBucket, SourceVersion};
+use super::{rows::SourceVersion, source::SourceBucket};
 
 impl SourceBucket<'_> {
     /// A page with all keys between `marker` and the marker of the next page.
