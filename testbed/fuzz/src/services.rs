@@ -1,16 +1,12 @@
 //! The small parsers of the hub, the console, notifications, providers, tracing and the import.
 //! The first field is the kind of input.
 //!
-//! Some files are included by path, which saves compiling the engine and `adminctl`.
+//! Some files are included by path, because their parsers are private.
 
 #[allow(dead_code, reason = "the console uses the rest")]
 #[path = "../../../crates/operations/console/src/cookie.rs"]
 mod cookie;
-#[allow(dead_code, reason = "the import uses the rest")]
-#[path = "../../../admin-cli/src/import/details.rs"]
-mod details;
-#[path = "../../../admin-cli/src/import/encoded_words.rs"]
-mod encoded_words;
+mod import;
 #[allow(dead_code, reason = "the console uses the rest")]
 #[path = "../../../crates/operations/console/src/message.rs"]
 mod message;
@@ -19,21 +15,25 @@ mod message;
 mod x509;
 
 use holdfast_engine_api::meta::ObjectMeta;
-use holdfast_hub::fuzzing::{parse_model_card, parse_request};
-use holdfast_hub_source::fuzzing::parse_listing;
+use holdfast_hub::fuzzing::{parse_authorization, parse_model_card, parse_request, parse_tag};
+use holdfast_hub_source::fuzzing::{parse_listing, parse_refusal, parse_revision};
 use holdfast_notify::{
+    fuzzing::parse_nats_replies,
     rules::{EventFilter, EventFormat, is_event_name},
     settings::TargetSettings,
     syntax::{config_line, parse_config_line},
 };
-use holdfast_providers::{ldap::fuzzing::parse_attribute, vault::fuzzing::parse_response};
+use holdfast_providers::{
+    ldap::fuzzing::{parse_attribute, parse_login_names},
+    vault::fuzzing::parse_response,
+};
 use holdfast_remote::OutboundGuard;
 use holdfast_trace::{Context, tracing::Span};
-use holdfast_types::{limits::USER_METADATA_BYTES_MAX, seam::SeededRandom};
+use holdfast_types::seam::SeededRandom;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 
-use self::{cookie::EncryptedCookie, details::SourceDetails, x509::CertificateFields};
+use self::{cookie::EncryptedCookie, x509::CertificateFields};
 use crate::input::{fields, join, split, text_seeds};
 
 pub(crate) fn parse(input: &[u8]) -> bool {
@@ -42,11 +42,16 @@ pub(crate) fn parse(input: &[u8]) -> bool {
     let json = || serde_json::from_slice::<Value>(second).unwrap_or_default();
     match kind {
         b"hub" => parse_request(&a, &b, c.parse().unwrap_or(0), &d),
+        b"bearer" => parse_authorization(&parse_headers(first)),
+        b"tag" => parse_tag(first, &b),
         b"card" => parse_model_card(&a),
         b"upstream" => parse_listing(&parse_headers(first), &json()),
+        b"revision" => parse_revision(&a, &json()),
+        b"refusal" => a.parse().is_ok_and(|status| parse_refusal(status, &parse_headers(second))),
         b"console" => parse_form(&a, &b),
         b"cookie" => session_cookie().read::<Value>(&parse_headers(first)).is_some(),
         b"notify" => parse_target(&a),
+        b"nats" => parse_nats_replies(&a),
         b"filter" => {
             let filter =
                 EventFilter { events: vec![a.to_string()], prefix: b.into(), suffix: c.into() };
@@ -54,10 +59,14 @@ pub(crate) fn parse(input: &[u8]) -> bool {
                 && filter.selects(EventFormat::Minio, "s3:ObjectCreated:Put", d.as_bytes())
         }
         b"ldap" => parse_attribute(&a, second),
+        b"login" => parse_login_names(&a, &b),
         b"vault" => parse_response(&parse_headers(first), json()),
         b"x509" => CertificateFields::parse(first).is_some_and(|it| !it.issuer_name().is_empty()),
         b"trace" => is_sampled(&Context::of(&parse_headers(first))),
-        b"import" => parse_details(&parse_headers(first), &b),
+        b"import" => import::parse_details(&parse_headers(first), &b),
+        b"rows" => import::parse_rows(first),
+        b"setting" => import::parse_setting(first),
+        b"policy" => import::parse_policy(first),
         // Another site sends this in a version's record.
         b"meta" => ObjectMeta::from_bytes(first).is_ok(),
         _ => false,
@@ -99,22 +108,6 @@ fn is_sampled(context: &Context) -> bool {
         Span::none()
     });
     has_span
-}
-
-/// A source's headers and tags become valid headers of an upload, with the same tags.
-fn parse_details(headers: &HeaderMap, tags: &str) -> bool {
-    let mut source = SourceDetails::of_headers(headers);
-    source.details.tags = details::parse_tags(tags);
-    // Without a listing, encoded words are decoded only if the metadata is too long.
-    let padding = "x-amz-meta-padding";
-    source.details.headers.insert(padding.to_owned(), "a".repeat(USER_METADATA_BYTES_MAX));
-    encoded_words::decode_metadata(&mut source.details, None);
-    source.details.headers.remove(padding);
-    for (name, value) in source.request_headers(None) {
-        assert!(HeaderValue::from_str(&value).is_ok(), "{name}: {value:?}");
-        assert!(name != "x-amz-tagging" || details::parse_tags(&value) == source.details.tags);
-    }
-    source.details.retention.is_some()
 }
 
 /// A certificate with only the fields that the parser reads.

@@ -101,7 +101,9 @@ impl UpstreamHub {
             let (problem, asked_seconds) = match self.follow(url, range).await {
                 Ok(found) if found.0.status.is_success() => return Ok(found),
                 Ok((response, last)) => {
-                    let refusal = self.refusal(url, &response, last.origin() == url.origin());
+                    let is_from_hub = last.origin() == url.origin();
+                    let refusal =
+                        self.refusal(url, response.status, &response.headers, is_from_hub);
                     if !matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504) {
                         return Err(refusal);
                     }
@@ -142,9 +144,7 @@ impl UpstreamHub {
             if !response.status.is_redirection() {
                 return Ok((response, url));
             }
-            let target = url.join(header_text(&response.headers, "location")).ok();
-            let target = target.filter(|it| it.scheme() == "https" || it.scheme() == url.scheme());
-            url = target.ok_or_else(|| {
+            url = redirect_target(&url, &response.headers).ok_or_else(|| {
                 CallError::Invalid(format!("{first} redirects to an invalid or insecure URL"))
             })?;
             response.into_status().await;
@@ -171,9 +171,14 @@ impl UpstreamHub {
 
     /// Turns an error response into an [`UpstreamError`]. A proxy's 404 has no error code, and does
     /// not mean "missing". A CDN's 403 is about its signed URL, and not about the repository.
-    fn refusal(&self, url: &Url, response: &HttpResponse, is_from_hub: bool) -> UpstreamError {
-        let text = |name| header_text(&response.headers, name);
-        let mut status = response.status;
+    pub(crate) fn refusal(
+        &self,
+        url: &Url,
+        mut status: StatusCode,
+        headers: &HeaderMap,
+        is_from_hub: bool,
+    ) -> UpstreamError {
+        let text = |name| header_text(headers, name);
         let mut code = text("x-error-code");
         let details = format!("{code} {}", text("x-error-message"));
         let problem = format!("{url} returned {status}: {}", details.trim());
@@ -192,13 +197,13 @@ impl UpstreamHub {
             429 => {}
             _ => return CallError::Invalid(message).into(),
         }
-        let headers = REFUSAL_HEADERS.into_iter().filter(|name| !text(name).is_empty());
-        let wait_seconds = asked_pause(&response.headers).filter(|_| status == 429);
+        let names = REFUSAL_HEADERS.into_iter().filter(|name| !text(name).is_empty());
+        let wait_seconds = asked_pause(headers).filter(|_| status == 429);
         UpstreamError::Refused {
             status,
             code: code.to_owned(),
             message,
-            headers: headers.map(|name| (name.to_owned(), text(name).to_owned())).collect(),
+            headers: names.map(|name| (name.to_owned(), text(name).to_owned())).collect(),
             wait_seconds: wait_seconds.map(|seconds| seconds.min(PAUSE_SECONDS_MAX)),
         }
     }
@@ -212,6 +217,12 @@ impl UpstreamHub {
         let fix = self.url_setting;
         CallError::Invalid(format!("{url} did not return what a hub's API returns; check {fix}"))
     }
+}
+
+/// The URL that a redirect leads to; `None` if it is invalid or leaves HTTPS.
+pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Option<Url> {
+    let target = from.join(header_text(headers, "location")).ok();
+    target.filter(|it| it.scheme() == "https" || it.scheme() == from.scheme())
 }
 
 /// The seconds in `Retry-After`, or in `RateLimit: "api";r=0;t=SECONDS`.

@@ -60,18 +60,28 @@ impl UpstreamHub {
     ) -> Result<UpstreamRevision, UpstreamError> {
         let url = self.api_url(repository, &format!("revision/{}", revision.replace('/', "%2F")));
         let (info, _) = self.get_json(&url, true).await?;
+        self.parse_revision(repository, revision, &info).ok_or_else(|| self.malformed(&url).into())
+    }
+
+    /// `None` if `info` names no commit, or another commit than the requested one.
+    pub(crate) fn parse_revision(
+        &self,
+        repository: &Repository,
+        revision: &str,
+        info: &Value,
+    ) -> Option<UpstreamRevision> {
         let commit = info["sha"].as_str().unwrap_or_default().to_owned();
         if !is_commit(&commit) || (is_commit(revision) && commit != revision) {
-            return Err(self.malformed(&url).into());
+            return None;
         }
         let id = info["id"].as_str().and_then(|id| Repository::new(repository.kind, id));
         let is_set = |field: &str| !matches!(info[field], Value::Null | Value::Bool(false));
-        Ok(UpstreamRevision {
+        Some(UpstreamRevision {
             source: UpstreamCommit { hub: self.clone(), repository: repository.clone(), commit },
             id: id.unwrap_or_else(|| repository.clone()),
             is_restricted: is_set("gated") || is_set("private"),
             file_count: info["siblings"].as_array().map_or(0, Vec::len),
-            metadata: ModelMetadata::from_info(&info),
+            metadata: ModelMetadata::from_info(info),
         })
     }
 
@@ -85,12 +95,7 @@ impl UpstreamHub {
         repository: &Repository,
     ) -> Result<BTreeMap<String, String>, UpstreamError> {
         let (refs, _) = self.get_json(&self.api_url(repository, "refs"), true).await?;
-        let entries = ["tags", "branches"].into_iter().filter_map(|kind| refs[kind].as_array());
-        let named = entries.flatten().filter_map(|entry| {
-            let commit = entry["targetCommit"].as_str().filter(|commit| is_commit(commit))?;
-            Some((entry["name"].as_str()?.to_owned(), commit.to_owned()))
-        });
-        Ok(named.collect())
+        Ok(parse_refs(&refs))
     }
 
     fn api_url(&self, repository: &Repository, rest: &str) -> Url {
@@ -162,6 +167,15 @@ fn unusable(hub: &UpstreamHub, path: &str, entry: &Value) -> UpstreamError {
         headers: Vec::new(),
         wait_seconds: None,
     }
+}
+
+pub(crate) fn parse_refs(refs: &Value) -> BTreeMap<String, String> {
+    let entries = ["tags", "branches"].into_iter().filter_map(|kind| refs[kind].as_array());
+    let named = entries.flatten().filter_map(|entry| {
+        let commit = entry["targetCommit"].as_str().filter(|commit| is_commit(commit))?;
+        Some((entry["name"].as_str()?.to_owned(), commit.to_owned()))
+    });
+    named.collect()
 }
 
 pub(crate) fn parse_file(entry: &Value) -> Option<CommitFile> {

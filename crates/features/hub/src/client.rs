@@ -8,7 +8,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, S3Endpoint, ServerRole};
 use holdfast_s3_gateway::{CredentialSource as _, activity::ClientAddress};
 use holdfast_sigv4::{UNSIGNED_PAYLOAD, sign::Credentials};
-use http::{Method, Request, header, request::Parts};
+use http::{HeaderMap, Method, Request, header, request::Parts};
 
 use crate::{
     bucket::{LOCAL_URL, ObjectResponse, ServedBucket, etag_of, read_document},
@@ -32,7 +32,8 @@ impl HubClient {
     /// Checks the request's token. A client with another hub's token is anonymous, because clients
     /// send the token of their login at huggingface.co to any endpoint.
     pub(crate) async fn authenticate(bucket: Arc<ServedBucket>, request: Parts) -> HubResult<Self> {
-        let Some(token) = bearer_token(&request).filter(|it| it.starts_with(HubToken::PREFIX))
+        let Some(token) =
+            bearer_token(&request.headers).filter(|it| it.starts_with(HubToken::PREFIX))
         else {
             return Ok(Self { bucket, request, signer: None });
         };
@@ -137,8 +138,8 @@ impl HubReader for HubClient {
     }
 }
 
-fn bearer_token(request: &Parts) -> Option<&str> {
-    let authorization = request.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let authorization = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = authorization.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }

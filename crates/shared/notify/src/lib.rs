@@ -14,6 +14,9 @@
 
 mod delivery;
 pub mod event;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod jetstream;
 mod kafka;
 mod nats;

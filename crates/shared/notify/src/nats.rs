@@ -43,7 +43,7 @@ struct NatsConnection {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct NatsServerInfo {
+pub(crate) struct NatsServerInfo {
     max_payload: Option<usize>,
     tls_required: bool,
     tls_available: bool,
@@ -173,25 +173,35 @@ impl NatsConnection {
 
     /// Handles the server's lines up to the first one with the operation `wanted`.
     async fn read_until(&mut self, wanted: &str) -> io::Result<()> {
-        let not_nats = || io::Error::other("the response is not from NATS; check the address");
         loop {
             self.stream.flush().await?;
             let mut line = String::new();
             if (&mut self.stream).take(LINE_BYTES_MAX).read_line(&mut line).await? == 0 {
                 return Err(io::Error::other("the server closed the connection"));
             }
-            let line = line.strip_suffix("\r\n").ok_or_else(not_nats)?;
-            let (operation, rest) = line.split_once(' ').unwrap_or((line, ""));
-            match operation {
-                "INFO" => self.info = serde_json::from_str(rest).map_err(|_| not_nats())?,
-                "PING" => self.stream.write_all(b"PONG\r\n").await?,
-                "PONG" | "+OK" => {}
-                "-ERR" => return Err(io::Error::other(format!("the server returned {rest:.300}"))),
-                _ => return Err(not_nats()),
+            let (operation, info) = parse_line(&line)?;
+            if let Some(info) = info {
+                self.info = info;
+            }
+            if operation == "PING" {
+                self.stream.write_all(b"PONG\r\n").await?;
             }
             if operation == wanted {
                 return Ok(());
             }
         }
+    }
+}
+
+/// The operation in a line from the server, and the content of an `INFO`. An `-ERR` is an error.
+pub(crate) fn parse_line(line: &str) -> io::Result<(&str, Option<NatsServerInfo>)> {
+    let not_nats = || io::Error::other("the response is not from NATS; check the address");
+    let line = line.strip_suffix("\r\n").ok_or_else(not_nats)?;
+    let (operation, rest) = line.split_once(' ').unwrap_or((line, ""));
+    match operation {
+        "INFO" => Ok((operation, Some(serde_json::from_str(rest).map_err(|_| not_nats())?))),
+        "PING" | "PONG" | "+OK" => Ok((operation, None)),
+        "-ERR" => Err(io::Error::other(format!("the server returned {rest:.300}"))),
+        _ => Err(not_nats()),
     }
 }

@@ -77,8 +77,7 @@ async fn newest_complete(
     history: &str,
 ) -> HubResult<Option<String>> {
     let repo = hub.bucket.repository(repository);
-    let entries: Vec<_> = history.split(' ').map_while(parse_entry).collect();
-    for (commit, files_min, bytes_min) in entries {
+    for (commit, files_min, bytes_min) in parse_history(history) {
         let Some(mut list) = repo.read_valid_list(&commit).await? else { continue };
         repo.locate(&commit, &mut list).await?;
         let (files, bytes) = list.stored_totals();
@@ -94,6 +93,11 @@ async fn newest_complete(
         }
     }
     Ok(None)
+}
+
+/// Each commit with its count of files and bytes, up to the first malformed entry.
+pub(crate) fn parse_history(history: &str) -> Vec<(String, u64, u64)> {
+    history.split(' ').map_while(parse_entry).collect()
 }
 
 fn parse_entry(entry: &str) -> Option<(String, u64, u64)> {

@@ -63,9 +63,10 @@ impl<'a> LdapQueries<'a> {
         if let Some(user) = self.usable_user(dn.as_str(), last_name).await? {
             return Ok(Some(user));
         }
-        let attributes = self.user_attributes();
+        let attributes = user_attributes(&self.settings.users);
         let entry = self.connection.read(dn.as_str(), ANY_ENTRY, &attributes).await?;
-        let names = entry.map(|entry| self.login_names(&entry)).unwrap_or_default();
+        let names =
+            entry.map(|entry| login_names(&self.settings.users, &entry)).unwrap_or_default();
         for name in names {
             if let Some(user) = self.usable_user(dn.as_str(), &name).await? {
                 return Ok(Some(user));
@@ -161,7 +162,7 @@ impl<'a> LdapQueries<'a> {
             return Ok(None);
         }
         let filter = self.settings.users.filter_for(name, "");
-        let attributes = self.user_attributes();
+        let attributes = user_attributes(&self.settings.users);
         let entry = self.connection.read(dn, &filter, &attributes).await?;
         let Some(entry) = entry else { return Ok(None) };
         if account::is_locked_out(&entry) {
@@ -194,8 +195,10 @@ impl<'a> LdapQueries<'a> {
             }
         }
         if let [entry] = entries.as_slice()
-            && let Some(name) =
-                self.login_names(entry).into_iter().next().filter(|name| name != typed)
+            && let Some(name) = login_names(&self.settings.users, entry)
+                .into_iter()
+                .next()
+                .filter(|name| name != typed)
         {
             let mut others = self.entries_named(&name).await?;
             others.retain(|other| other.dn != entry.dn);
@@ -218,7 +221,7 @@ impl<'a> LdapQueries<'a> {
             return Ok(Vec::new());
         }
         let users = &self.settings.users;
-        let attributes = self.user_attributes();
+        let attributes = user_attributes(users);
         let filter = users.filter_for(name, "");
         let (entries, _) = self.connection.search(&users.bases, &filter, &attributes).await?;
         Ok(entries)
@@ -227,7 +230,7 @@ impl<'a> LdapQueries<'a> {
     async fn with_groups(&mut self, entry: &SearchEntry, typed: &str) -> Result<LdapUser, String> {
         // The login name comes from the entry if possible. Servers ignore case and spaces, so a
         // user could type a spelling that evades a policy's condition.
-        let names = self.login_names(entry);
+        let names = login_names(&self.settings.users, entry);
         let username = names.first().cloned().unwrap_or_else(|| typed.trim().to_lowercase());
         let search = &self.settings.groups;
         let mut filters = BTreeSet::from([search.filter_for(&username, &entry.dn)]);
@@ -262,33 +265,33 @@ impl<'a> LdapQueries<'a> {
         groups.dedup_by_key(|group| group.key());
         Ok(LdapUser { dn: dn_of(entry)?, username, groups, id: account::id_of(entry) })
     }
+}
 
-    fn user_attributes(&self) -> Vec<&'a str> {
-        let mut attributes: Vec<&'a str> = account::attributes();
-        attributes.extend(self.login_attributes().iter().map(|login| login.attribute));
-        attributes
-    }
+fn user_attributes(users: &LdapSearch) -> Vec<&str> {
+    let mut attributes: Vec<&str> = account::attributes();
+    attributes.extend(login_attributes(users).iter().map(|login| login.attribute));
+    attributes
+}
 
-    fn login_attributes(&self) -> Vec<LoginAttribute<'a>> {
-        self.settings.users.filter.split('(').filter_map(LoginAttribute::of).collect()
-    }
+fn login_attributes(users: &LdapSearch) -> Vec<LoginAttribute<'_>> {
+    users.filter.split('(').filter_map(LoginAttribute::of).collect()
+}
 
-    /// The entry's login names, in the order of the user filter.
-    fn login_names(&self, entry: &SearchEntry) -> Vec<String> {
-        // A server returns an attribute under its primary name, even if the filter has an alias.
-        let asked = self.user_attributes();
-        let is_asked = |name: &str| asked.iter().any(|it| it.eq_ignore_ascii_case(name));
-        let aliased = entry.attrs.iter().filter(|(name, _)| !is_asked(name)).min();
-        let mut names = Vec::new();
-        for login in self.login_attributes() {
-            let values = match (account::values_of(entry, login.attribute), aliased) {
-                ([], Some((_, values))) => values.as_slice(),
-                (values, _) => values,
-            };
-            names.extend(values.iter().filter_map(|value| login.name_in(value)));
-        }
-        names
+/// The entry's login names, in the order of the user filter.
+pub(super) fn login_names(users: &LdapSearch, entry: &SearchEntry) -> Vec<String> {
+    // A server returns an attribute under its primary name, even if the filter has an alias.
+    let asked = user_attributes(users);
+    let is_asked = |name: &str| asked.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let aliased = entry.attrs.iter().filter(|(name, _)| !is_asked(name)).min();
+    let mut names = Vec::new();
+    for login in login_attributes(users) {
+        let values = match (account::values_of(entry, login.attribute), aliased) {
+            ([], Some((_, values))) => values.as_slice(),
+            (values, _) => values,
+        };
+        names.extend(values.iter().filter_map(|value| login.name_in(value)));
     }
+    names
 }
 
 /// A comparison with the login name in the user filter: `(ATTRIBUTE=PREFIX%sSUFFIX)`.
