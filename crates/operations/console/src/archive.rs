@@ -8,6 +8,7 @@ use std::{io, sync::Arc, time::UNIX_EPOCH};
 
 use bytes::Bytes;
 use holdfast_remote::s3::{CallError, ListedPage, ListingCursor, PageMarker, PagedLister};
+use holdfast_types::limits::KEY_BYTES_MAX;
 use http::{HeaderMap, HeaderValue, Method, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -49,12 +50,9 @@ impl From<io::Error> for DownloadAborted {
 /// Responds to a form with `bucket`, the `prefix` to remove from names, and one `name` for each
 /// object or directory, relative to that prefix.
 pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
-    let bucket = form.require("bucket")?.to_owned();
-    object_path(&bucket, "")?;
-    // Forms rewrite line breaks, so pages URL-encode keys once more.
-    let prefix = url_decode(form.get("prefix").unwrap_or_default());
+    let (bucket, prefix) = read_location(form)?;
     let names = form.0.iter().filter(|(field, _)| field == "name");
-    let keys: Vec<String> = names.map(|(_, name)| prefix.clone() + &url_decode(name)).collect();
+    let names: Vec<String> = names.map(|(_, name)| url_decode(name)).collect();
     let title = prefix.rsplit('/').find(|segment| !segment.is_empty()).unwrap_or(&bucket);
     let disposition = attachment(&format!("{title}.zip"));
 
@@ -72,7 +70,7 @@ pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
         large_permit: None,
     };
     tokio::spawn(async move {
-        if let Err(DownloadAborted(why)) = writer.write(keys).await {
+        if let Err(DownloadAborted(why)) = writer.write(names).await {
             // This fails if the browser has left.
             let _ = failures.send(Err(why)).await;
         }
@@ -87,6 +85,19 @@ pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/zip"));
     headers.insert(header::CONTENT_DISPOSITION, disposition);
     Ok(response)
+}
+
+/// The form's bucket and prefix. Both are copied for every name, so their length is limited.
+fn read_location(form: &FormValues) -> ConsoleResult<(String, String)> {
+    let bucket = form.require("bucket")?.to_owned();
+    object_path(&bucket, "")?;
+    // Forms rewrite line breaks, so pages URL-encode keys once more.
+    let prefix = url_decode(form.get("prefix").unwrap_or_default());
+    if bucket.len().max(prefix.len()) > KEY_BYTES_MAX {
+        let message = format!("the bucket and the prefix must not exceed {KEY_BYTES_MAX} bytes");
+        return Err(ConsoleError::invalid(message));
+    }
+    Ok((bucket, prefix))
 }
 
 struct DirectoryLister {
@@ -127,8 +138,9 @@ struct ArchiveWriter {
 }
 
 impl ArchiveWriter {
-    async fn write(mut self, keys: Vec<String>) -> Result<(), DownloadAborted> {
-        for key in keys {
+    async fn write(mut self, names: Vec<String>) -> Result<(), DownloadAborted> {
+        for name in names {
+            let key = self.prefix.clone() + &name;
             if key.is_empty() || key.ends_with('/') {
                 self.add_directory(&key).await?;
             } else {
@@ -225,4 +237,19 @@ fn size_and_time(headers: &HeaderMap) -> Option<(u64, u64)> {
     let modified = httpdate::parse_http_date(text("last-modified")?).ok()?;
     let size = text("content-length")?.parse().ok()?;
     Some((size, modified.duration_since(UNIX_EPOCH).ok()?.as_secs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A form with a huge prefix and many names once needed their product in memory.
+    #[test]
+    fn overlong_bucket_or_prefix_is_refused() {
+        let is_valid = |form: String| read_location(&FormValues::parse(&form)).is_ok();
+        let longest = "a".repeat(KEY_BYTES_MAX);
+        assert!(is_valid(format!("bucket=docs&prefix={longest}")));
+        assert!(!is_valid(format!("bucket=docs&prefix={longest}a")));
+        assert!(!is_valid(format!("bucket={longest}a")));
+    }
 }

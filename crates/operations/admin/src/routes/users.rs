@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use holdfast_iam::{
     Dialect,
-    directory::{Change, KeyUpdate, Secret, UserOrGroup, export_import::ImportUpdate},
+    directory::{Change, ChangeError, KeyUpdate, Secret, UserOrGroup, export_import::ImportUpdate},
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
@@ -26,11 +26,14 @@ use crate::{
         external::{NameScope, end_sessions_of, resolve_holder, resolve_user},
         import::ImportOptions,
         order::{DirectoryTransaction, TransactionPrecondition},
-        reach,
+        reach, refusal,
         source_ldap::SourceReport,
         views,
     },
 };
+
+/// No valid user name is longer: 128 characters of up to four bytes each.
+const USER_NAME_BYTES_MAX: usize = 512;
 
 /// The changes to make, and the credentials to return if they were generated.
 type WithSecret = (DirectoryTransaction, Option<CreatedKeyView>);
@@ -147,6 +150,7 @@ async fn order_of(
 ) -> AdminResult<WithSecret> {
     let change = match asked {
         UserAdminCommand::AddUser { user, secret_key, policies, groups } => {
+            check_name_length(&user)?;
             let (secret, made) = secret_of(users, &user, secret_key);
             let mut changes = vec![put_user(&user, secret)];
             if !policies.is_empty() {
@@ -207,6 +211,16 @@ async fn order_of(
         UserAdminCommand::RemoveAccessKey { access_key } => Change::RemoveKey { access_key },
     };
     Ok((change.into(), None))
+}
+
+/// A new user's name is copied for each of their groups before the request is authorized and the
+/// name is validated, so its length needs a limit first.
+fn check_name_length(user: &str) -> AdminResult<()> {
+    if user.len() <= USER_NAME_BYTES_MAX {
+        return Ok(());
+    }
+    let why = "it must have 3 to 128 characters";
+    Err(refusal(ChangeError::InvalidAccessKey { access_key: user.to_owned(), why }.into()))
 }
 
 /// An unchanged document keeps its dialect (AWS or MinIO), unless the request has `rules=aws`.

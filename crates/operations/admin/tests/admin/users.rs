@@ -374,6 +374,23 @@ async fn orders_do_what_they_say_once() {
     assert_eq!((users[0].user.as_str(), users[0].access_keys), ("alice", 1));
 }
 
+/// The name was copied for each group before authorization, so any user could make a node allocate
+/// gigabytes. The longest valid name still gets as far as authorization.
+#[tokio::test(start_paused = true)]
+async fn overlong_user_name_is_refused_before_it_is_copied() {
+    let on = gateway();
+    let alice = add_user(&on, "alice", &[]).await;
+    for (characters, status) in [(128, 403), (129, 400)] {
+        let add = UserAdminCommand::AddUser {
+            user: "\u{10400}".repeat(characters),
+            secret_key: SecretText::default(),
+            policies: Vec::new(),
+            groups: vec!["staff".to_owned()],
+        };
+        assert_eq!(order(&on, &alice, &add).await.status, status);
+    }
+}
+
 /// A decision query explains what allows or denies a request, for users, anonymous clients and
 /// root.
 #[tokio::test(start_paused = true)]
