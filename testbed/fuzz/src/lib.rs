@@ -3,10 +3,12 @@
 
 #![cfg(debug_assertions)]
 
+mod admin;
 mod fabric;
 mod identity;
 mod input;
 mod minio_drives;
+mod node;
 mod remote;
 mod s3;
 mod s3_request;
@@ -68,6 +70,9 @@ pub const FABRIC: Target = Target { parse: fabric::parse, seeds: fabric::seeds, 
 /// The small parsers of the hub, the console, notifications, providers, tracing and the import.
 pub const SERVICES: Target =
     Target { parse: services::parse, seeds: services::seeds, memory_mib: 2 };
+
+/// The admin APIs, the console, site messages, and the responses of replication's destinations.
+pub const ADMIN: Target = Target { parse: admin::parse, seeds: admin::seeds, memory_mib: 16 };
 
 impl Target {
     /// Parses one input, and returns whether it was accepted.

@@ -1,7 +1,8 @@
 //! Sends each field of an input as a request to a new gateway, over a pipe in memory.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, error::Error, sync::Arc, time::Duration};
 
+use futures::{FutureExt as _, future::BoxFuture};
 use holdfast_engine_api::settings::REPLICA_WRITERS;
 use holdfast_s3_gateway::{GatewayConfig, GatewayService, TrustedProxies, activity::ClientAddress};
 use holdfast_services::{RootCredentials, Services, ServicesConfig};
@@ -49,7 +50,8 @@ fn send_all(store: &StubStore, input: &[u8], sign: fn(&mut TextRequest), code: &
         let mut is_accepted = None;
         for mut request in fields::<4>(input).into_iter().filter_map(TextRequest::parse) {
             sign(&mut request);
-            let response = exchange(&gateway, request, 1 + input.len() % 5).await;
+            let response = exchange(|it| gateway.handle(it), request, 1 + input.len() % 5).await;
+            let response = response.expect("the gateway responds");
             let status = response.get(9..12).unwrap_or_default();
             assert!(status != "500", "{response}");
             is_accepted.get_or_insert(status.starts_with(['2', '3']) || response.contains(code));
@@ -72,12 +74,21 @@ fn gateway(store: &StubStore) -> GatewayService {
     holdfast_s3_gateway::service(Services::new(Arc::new(store.clone()), &shared), config)
 }
 
-/// Sends the body in `pieces`, so that parsers must resume in the middle of a line.
-async fn exchange(gateway: &GatewayService, mut request: TextRequest, pieces: usize) -> String {
+/// Sends the body in `pieces`, so that parsers must resume in the middle of a line. Returns `None`
+/// if the response does not begin in time.
+pub(crate) async fn exchange<'a, B>(
+    handle: impl Fn(http::Request<Incoming>) -> BoxFuture<'a, http::Response<B>>,
+    mut request: TextRequest,
+    pieces: usize,
+) -> Option<String>
+where
+    B: http_body::Body + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
     let (mut client, server) = tokio::io::duplex(1 << 20);
     let service = service_fn(|mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(ClientAddress([127, 0, 0, 1].into()));
-        hyper::service::Service::call(gateway, request)
+        handle(request).map(Ok::<_, Infallible>)
     });
     let serve = async {
         let mut builder = http1::Builder::new();
@@ -97,6 +108,5 @@ async fn exchange(gateway: &GatewayService, mut request: TextRequest, pieces: us
     let (_, has_ended) = tokio::join!(send, serve);
     let mut response = Vec::new();
     client.read_to_end(&mut response).await.expect("it is in memory");
-    assert!(has_ended || !response.is_empty(), "the gateway did not respond");
-    String::from_utf8_lossy(&response).into_owned()
+    (has_ended || !response.is_empty()).then(|| String::from_utf8_lossy(&response).into_owned())
 }

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use holdfast_sigv4::{ALGORITHM, Chain, SigningKey, UNSIGNED_PAYLOAD, text};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use sha2::{Digest as _, Sha256};
 
 use crate::input::split;
@@ -42,12 +43,20 @@ impl TextRequest {
     }
 
     /// The value of a header, which is added if it is missing.
-    fn header_or(&mut self, name: &str, default: &str) -> String {
+    pub(crate) fn header_or(&mut self, name: &str, default: &str) -> String {
         if let Some((_, value)) = self.headers.iter().find(|(known, _)| known == name) {
             return String::from_utf8_lossy(value).into_owned();
         }
         self.headers.push((name.to_owned(), default.into()));
         default.to_owned()
+    }
+
+    /// The headers that are valid.
+    pub(crate) fn header_map(&self) -> HeaderMap {
+        let headers = self.headers.iter().filter_map(|(name, value)| {
+            HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value).ok())
+        });
+        headers.collect()
     }
 
     pub(crate) fn head(&mut self) -> Vec<u8> {

@@ -8,7 +8,8 @@ use holdfast_fuzz::*;
 #[test]
 fn every_seed_is_accepted() {
     let mut refused = Vec::new();
-    for target in [MINIO_DRIVES, S3_ANONYMOUS, S3_SIGNED, IDENTITY, REMOTE, FABRIC, SERVICES] {
+    let all = [MINIO_DRIVES, S3_ANONYMOUS, S3_SIGNED, IDENTITY, REMOTE, FABRIC, SERVICES, ADMIN];
+    for target in all {
         assert!(!target.run(b"nonsense"));
         let seeds = (target.seeds)().into_iter().filter(|seed| !target.run(seed));
         refused.extend(seeds.map(|seed| seed.escape_ascii().to_string()));

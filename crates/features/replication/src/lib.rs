@@ -22,6 +22,9 @@ mod send;
 pub mod site;
 pub mod verify;
 
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub use self::send::fuzzing;
 pub use self::{
     client::connect,
     removal::discard_destination,

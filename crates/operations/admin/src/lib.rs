@@ -72,4 +72,7 @@ pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};
 pub use replay_guard::{ReplayPeer, SeenAdminRequests};
 pub use replication::watch_destinations;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub use sealed::fuzzing;
 pub use service::install;

@@ -16,6 +16,9 @@
 //! empty piece 0, which is not sent. The nonce includes the piece's number. A piece that is added,
 //! dropped or moved is therefore detected.
 
+#[cfg(debug_assertions)]
+pub mod fuzzing;
+
 use std::sync::Arc;
 
 use aes_gcm::{
@@ -58,6 +61,10 @@ impl SealKind {
 
     /// Derives the key for one body.
     fn key(self, password: &[u8], salt: &[u8]) -> [u8; 32] {
+        #[cfg(debug_assertions)]
+        if let Some(key) = fuzzing::fast_key(self, password, salt) {
+            return key;
+        }
         let mut key = [0; 32];
         if self == Self::Pbkdf2Aes {
             pbkdf2::pbkdf2_hmac::<Sha256>(password, salt, PBKDF2_ROUNDS, &mut key);

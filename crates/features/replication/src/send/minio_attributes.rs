@@ -163,7 +163,7 @@ fn attribute_call(transfer: &ChangeTransfer<'_>, name: &'static str) -> S3Call {
     transfer.version_call(Method::PUT).query(name, "").header(replica::REQUEST, "true")
 }
 
-fn has_tags(found: &HeaderMap, encoded: &str) -> bool {
+pub(super) fn has_tags(found: &HeaderMap, encoded: &str) -> bool {
     let decoded = |query: &str| -> BTreeSet<Vec<Vec<u8>>> {
         let pair = |pair: &str| pair.splitn(2, '=').map(|it| decode_query(it).into()).collect();
         query.split('&').map(pair).collect()
@@ -208,7 +208,7 @@ fn in_force(lock: ObjectLock, now_micros: u64) -> ObjectLock {
     }
 }
 
-fn date(micros: u64) -> String {
+pub(super) fn date(micros: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_micros(micros.min(MICROS_MAX));
     humantime::format_rfc3339_micros(time).to_string()
 }

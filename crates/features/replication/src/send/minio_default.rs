@@ -55,7 +55,7 @@ async fn read(transfer: &ChangeTransfer<'_>) -> SendResult<BucketLock> {
     Ok(BucketLock { default_retention })
 }
 
-fn parse(default: &XmlElement) -> Option<(RetentionMode, Period)> {
+pub(super) fn parse(default: &XmlElement) -> Option<(RetentionMode, Period)> {
     let count = |name| default.text_of(name).parse().ok().filter(|count| *count > 0);
     let period = count("Days").map(Period::Days).or_else(|| count("Years").map(Period::Years))?;
     Some((RetentionMode::named(&default.text_of("Mode").to_ascii_uppercase())?, period))

@@ -24,6 +24,9 @@ mod body;
 mod counters;
 mod early_delete;
 mod error;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod headers;
 mod holdfast;
 mod kept_deletes;

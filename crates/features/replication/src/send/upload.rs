@@ -195,14 +195,17 @@ async fn list_parts(transfer: &ChangeTransfer<'_>, id: &str) -> SendResult<Recei
         let call = transfer.key_call(Method::GET).query("uploadId", id);
         let response = transfer.request(call.optional("part-number-marker", &after)).await?;
         let page = expect_root(&response, "ListPartsResult")?;
-        parts.extend(page.children.iter().filter_map(|part| {
-            let number = part.text_of("PartNumber").parse().ok()?;
-            Some((number, (part.text_of("Size").parse().ok()?, part.text_of("ETag").to_owned())))
-        }));
+        parts.extend(page.children.iter().filter_map(read_part));
         if page.text_of("IsTruncated") != "true" || !(known + 1..PARTS_MAX).contains(&parts.len()) {
             return Ok(parts);
         }
     }
+}
+
+/// The number, size and ETag of a listed part.
+pub(super) fn read_part(part: &XmlElement) -> Option<(u32, (u64, String))> {
+    let number = part.text_of("PartNumber").parse().ok()?;
+    Some((number, (part.text_of("Size").parse().ok()?, part.text_of("ETag").to_owned())))
 }
 
 /// Sends a part unless it is there.

@@ -51,7 +51,7 @@ impl BodyHash {
         Ok(sizes.map(|sizes| Self::new(found.clone(), Some(sizes))))
     }
 
-    fn new(found: HeaderMap, parts: Option<VecDeque<u64>>) -> Self {
+    pub(super) fn new(found: HeaderMap, parts: Option<VecDeque<u64>>) -> Self {
         Self { found, parts, current: Md5::new(), finished: Vec::new() }
     }
 

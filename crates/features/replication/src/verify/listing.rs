@@ -229,7 +229,7 @@ impl CopyLister<'_> {
     }
 }
 
-fn read_page(list: &XmlElement, remote_prefix: &str) -> Option<RemotePage> {
+pub(super) fn read_page(list: &XmlElement, remote_prefix: &str) -> Option<RemotePage> {
     let is_encoded = list.text_of("EncodingType") == "url";
     let decoded = |key: &str| match is_encoded {
         true => String::from_utf8_lossy(&decode_query(key)).into_owned(),

@@ -34,6 +34,9 @@ mod confirm;
 mod content;
 mod delivered_repairs;
 mod fetch;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod headers;
 mod identity;
 mod inspect;

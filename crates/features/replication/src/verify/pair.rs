@@ -205,7 +205,7 @@ impl BucketPair {
 
 /// Removes `remote_prefix` from the prefix in a mirror's lifecycle rule, so that the rule applies
 /// to the source's keys. Returns whether the rule can match any mirrored key.
-fn strip_prefix(element: &mut XmlElement, remote_prefix: &str) -> bool {
+pub(super) fn strip_prefix(element: &mut XmlElement, remote_prefix: &str) -> bool {
     if element.name != "Prefix" {
         return element.children.iter_mut().all(|child| strip_prefix(child, remote_prefix));
     }
