@@ -133,6 +133,8 @@ def test_policies_apply_however_names_are_spelled(slapd, node, folder):
     assert found[0]["policies"] == ["readwrite"]
     assert found[0]["memberOfMappings"] == [{"group": group, "policies": ["own"]}]
     assert "Zürich" in node.mc("idp", "ldap", "policy", "entities", "new")
+    twice = node.mc("idp", "ldap", "policy", "entities", "new", "--policy", "own", "--policy", "own")
+    assert len(json.loads(twice)["result"]["policyMappings"]) == 1
     node.adminctl("policy", "detach", "readwrite", "--from", "zoe")
     assert node.put(keys) == "AccessDenied"
     for holder in (["--to", "nobody"], ["--to", group], ["--to-group", f"cn=None,{GROUPS}"], ["--to-group", PEOPLE]):

@@ -19,6 +19,9 @@ use crate::{
     json::{Json, JsonMembers},
 };
 
+/// Each decision copies its statement's name, and a bulk delete holds a thousand decisions.
+const SID_SHOWN_BYTES_MAX: usize = 256;
+
 /// A statement, ready to be evaluated.
 #[derive(Debug, Clone)]
 pub(crate) struct Statement {
@@ -54,7 +57,7 @@ impl Statement {
             return Err(wrong("a statement must be a JSON object").at(&name));
         };
         if let Some(sid) = take_text(&mut members, "Sid").map_err(|error| error.at(&name))? {
-            name = format!("{name} {sid:?}");
+            name = format!("{name} {:?}", &sid[..sid.floor_char_boundary(SID_SHOWN_BYTES_MAX)]);
         }
         Self::read(&name, members, language).map_err(|error| error.at(&name))
     }

@@ -100,3 +100,13 @@ fn bulk_delete_under_a_large_honest_policy_is_allowed() {
         assert_eq!(decision.effect, Effect::Allowed, "key {number}");
     }
 }
+
+/// A bulk delete holds the reasons of a thousand decisions.
+#[test]
+fn reason_has_only_the_start_of_a_long_sid() {
+    let sid = "\u{20ac}".repeat(5_000);
+    let long = policy(json!([{"Sid": sid, "Effect": "Deny", "Action": "s3:*", "Resource": "*"}]));
+    let reason = decide(&long, "k", &LongHeaders::default(), &Budget::default()).by;
+    let expected = format!("statement 1 {:?} of the policy denies it", &sid[..255]);
+    assert_eq!(reason.expect("a statement denies it").to_string(), expected);
+}

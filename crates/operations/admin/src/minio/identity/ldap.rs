@@ -1,6 +1,8 @@
 //! The listings of `mc idp ldap`. Its subcommands that change something use the handlers for local
 //! users.
 
+use std::collections::BTreeSet;
+
 use holdfast_iam::directory::{DistinguishedName, ExternalUsers, LdapPolicies};
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 use serde_json::{Value, json};
@@ -110,7 +112,9 @@ pub(crate) async fn keys_of_many(
     Ok(ResponseForm::Sealed(Value::Object(keys::by_owner(request, &directory, &parents).await?)))
 }
 
+/// Leaves out repeated values, because each one would repeat a list of users in the response.
 fn values<'a>(request: &'a AdminRequest<'_>, parameter: &str) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
     let pairs = request.query.iter().filter(|(name, _)| name == parameter);
-    pairs.map(|(_, value)| &**value).collect()
+    pairs.map(|(_, value)| &**value).filter(|value| seen.insert(*value)).collect()
 }
