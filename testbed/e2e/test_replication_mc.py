@@ -39,6 +39,8 @@ def test_rules_are_added_changed_exported_and_removed(pair, mc):
     assert "asynchronous" in mc("add", own, *remote, "--sync", fails=True)
     mc("add", own, *remote)
     wait_equal(source.s3(), destination.s3(), bucket)
+    # mc stores the destination before its rule, and nothing needs a repair in between.
+    assert [job["kind"] for job in source.ask("jobs", "list")["jobs"] if job["bucket"] == bucket] == ["repair"]
     assert f"{destination.endpoints[0].removeprefix('http://')}/{bucket}" in mc("ls", own)
 
     mc("add", f"{own}/logs", *remote, "--id", "logs", "--priority", 5, "--tags", "a=b")

@@ -431,7 +431,9 @@ impl Verifier {
         for destination in registry.all() {
             let old = ledger.get(&destination.id);
             let scope = match self.context.scope_of(&destination).await {
-                Ok(Some(scope)) => scope.revision,
+                // A new destination is stored before its rule. A repair that started in between
+                // would be cancelled by the next one, and take its count of versions with it.
+                Ok(Some(scope)) if old.is_some() || scope.idle_reason.is_none() => scope.revision,
                 // A site asks for its first repair itself, once all buckets send their changes.
                 Ok(None) if old.is_some() => String::new(),
                 _ => continue,
