@@ -7,7 +7,9 @@
 use bytes::Bytes;
 use holdfast_iam::{
     Dialect,
-    directory::{Change, ChangeError, KeyUpdate, Secret, UserOrGroup, export_import::ImportUpdate},
+    directory::{
+        Change, ChangeError, KeyUpdate, Secret, UserOrGroup, export_import::ImportUpdate, limits,
+    },
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
@@ -31,9 +33,6 @@ use crate::{
         views,
     },
 };
-
-/// No valid user name is longer: 128 characters of up to four bytes each.
-const USER_NAME_BYTES_MAX: usize = 512;
 
 /// The changes to make, and the credentials to return if they were generated.
 type WithSecret = (DirectoryTransaction, Option<CreatedKeyView>);
@@ -216,10 +215,7 @@ async fn order_of(
 /// A new user's name is copied for each of their groups before the request is authorized and the
 /// name is validated, so its length needs a limit first.
 fn check_name_length(user: &str) -> AdminResult<()> {
-    if user.len() <= USER_NAME_BYTES_MAX {
-        return Ok(());
-    }
-    let why = "it must have 3 to 128 characters";
+    let Err(why) = limits::check_access_key_length(user) else { return Ok(()) };
     Err(refusal(ChangeError::InvalidAccessKey { access_key: user.to_owned(), why }.into()))
 }
 

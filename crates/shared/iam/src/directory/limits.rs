@@ -59,11 +59,20 @@ pub(crate) const SESSION_KEY_PREFIX: &str = "ASIAHF";
 /// mistaken for the root user. An existing user with this name is kept.
 const ROOT: &str = "root";
 
-/// Validates a new user name or access key.
-pub(super) fn check_access_key(name: &str) -> Result<(), &'static str> {
+/// Validates the length of a user name or access key.
+///
+/// # Errors
+/// The rule that the name breaks.
+pub fn check_access_key_length(name: &str) -> Result<(), &'static str> {
     if !ACCESS_KEY_CHARS.contains(&name.chars().count()) {
         return Err("it must have 3 to 128 characters");
     }
+    Ok(())
+}
+
+/// Validates a new user name or access key.
+pub(super) fn check_access_key(name: &str) -> Result<(), &'static str> {
+    check_access_key_length(name)?;
     if name.contains(NOT_IN_ACCESS_KEYS)
         || name.chars().any(|c| c.is_whitespace() || c.is_control())
     {

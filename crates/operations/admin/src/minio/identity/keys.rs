@@ -21,7 +21,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{ResponseForm, is_enabled, opened, policy_of, time};
+use super::{ResponseForm, distinct_values, is_enabled, opened, policy_of, time};
 use crate::{
     operations::Admin,
     users::{
@@ -227,8 +227,8 @@ pub(crate) async fn list_many(
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
     let directory = admin.users.directory().await?;
-    let named = request.query.iter().filter(|(name, _)| name == "users");
-    let mut parents: Vec<Parent> = named.map(|(_, user)| directory.parent(user)).collect();
+    let named = distinct_values(request, "users").into_iter();
+    let mut parents: Vec<Parent> = named.map(|user| directory.parent(user)).collect();
     if request.is_true("all") {
         check_lists_all(request).await?;
         let users = directory.users().into_iter().map(|(name, _)| Parent::user(name));

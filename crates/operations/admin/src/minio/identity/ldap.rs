@@ -1,14 +1,12 @@
 //! The listings of `mc idp ldap`. Its subcommands that change something use the handlers for local
 //! users.
 
-use std::collections::BTreeSet;
-
 use holdfast_iam::directory::{DistinguishedName, ExternalUsers, LdapPolicies};
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 use serde_json::{Value, json};
 
 use super::{
-    ResponseForm,
+    ResponseForm, distinct_values,
     keys::{self, LIST},
     list,
 };
@@ -33,11 +31,11 @@ pub(crate) async fn entities(
         lookup.server()?;
     }
     let mut users = Vec::new();
-    for name in values(request, "user") {
+    for name in distinct_values(request, "user") {
         users.push(user_mapping(&lookup, name).await?);
     }
-    let groups = values(request, "group");
-    let mut policies = values(request, "policy");
+    let groups = distinct_values(request, "group");
+    let mut policies = distinct_values(request, "policy");
     let users_of = by_policy(by_dn(&external.user_policies));
     let groups_of = by_policy(by_dn(&external.group_policies));
     if users.is_empty() && groups.is_empty() && policies.is_empty() {
@@ -97,7 +95,7 @@ pub(crate) async fn keys_of_many(
     let directory = admin.users.directory().await?;
     let lookup = admin.users.lookup(request, &directory, NameScope::Ldap, LIST);
     let mut parents = Vec::new();
-    for name in values(request, "userDNs") {
+    for name in distinct_values(request, "userDNs") {
         parents.push(lookup.parent(name).await?);
     }
     if request.is_true("all") {
@@ -110,11 +108,4 @@ pub(crate) async fn keys_of_many(
         parents.push(lookup.parent("").await?);
     }
     Ok(ResponseForm::Sealed(Value::Object(keys::by_owner(request, &directory, &parents).await?)))
-}
-
-/// Leaves out repeated values, because each one would repeat a list of users in the response.
-fn values<'a>(request: &'a AdminRequest<'_>, parameter: &str) -> Vec<&'a str> {
-    let mut seen = BTreeSet::new();
-    let pairs = request.query.iter().filter(|(name, _)| name == parameter);
-    pairs.map(|(_, value)| &**value).filter(|value| seen.insert(*value)).collect()
 }

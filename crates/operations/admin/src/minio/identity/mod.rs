@@ -24,6 +24,8 @@ pub(crate) mod openid;
 pub(crate) mod policies;
 pub(crate) mod users;
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use holdfast_iam::directory::{
     Directory, IdentityPolicies, Parent, SortedNames, export_import::Time,
@@ -47,6 +49,14 @@ async fn opened<T: DeserializeOwned>(
     body: &Bytes,
 ) -> AdminResult<T> {
     parsed(&admin.open(request, body.clone()).await?, BAD_JSON)
+}
+
+/// The values of a query parameter. Repeats are left out, because each one would repeat a list in
+/// the response.
+fn distinct_values<'a>(request: &'a AdminRequest<'_>, parameter: &str) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
+    let pairs = request.query.iter().filter(|(name, _)| name == parameter);
+    pairs.map(|(_, value)| &**value).filter(|value| seen.insert(*value)).collect()
 }
 
 /// The status of a user or group. Access keys use `on` and `off` instead.

@@ -6,7 +6,7 @@ use holdfast_iam::directory::Parent;
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 use serde_json::{Value, json};
 
-use super::{ResponseForm, keys};
+use super::{ResponseForm, distinct_values, keys};
 use crate::{operations::Admin, users::UserAdmin};
 
 /// The keys of the named users, of all, or of the caller. MinIO groups the users by provider
@@ -18,8 +18,7 @@ pub(crate) async fn list_keys(
 ) -> AdminResult<ResponseForm> {
     let directory = admin.users.directory().await?;
     let external = directory.external();
-    let named = request.query.iter().filter(|(name, _)| name == "users");
-    let named: Vec<&str> = named.map(|(_, user)| &**user).collect();
+    let named = distinct_values(request, "users");
     let mut parents: Vec<Parent> = if request.is_true("all") || !named.is_empty() {
         keys::check_lists_all(request).await?;
         let users = external.users().filter(|(name, _)| {

@@ -16,7 +16,7 @@ use holdfast_types::view::PolicyView;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{ResponseForm, list as names, opened, split, time};
+use super::{ResponseForm, distinct_values, list as names, opened, split, time};
 use crate::{
     operations::Admin,
     users::{
@@ -134,10 +134,7 @@ pub(crate) async fn entities(
     request: &AdminRequest<'_>,
 ) -> AdminResult<ResponseForm> {
     let directory = admin.users.directory().await?;
-    let named = |kind: &str| {
-        let pairs = request.query.iter().filter(|(name, _)| name == kind);
-        pairs.map(|(_, value)| value.to_string()).collect::<BTreeSet<String>>()
-    };
+    let named = |kind: &str| distinct_values(request, kind).into_iter().collect::<BTreeSet<_>>();
     let (users, groups, policies) = (named("user"), named("group"), named("policy"));
     let takes_all = users.is_empty() && groups.is_empty() && policies.is_empty();
     let mut answer = json!({ "timestamp": admin.now() });
@@ -159,7 +156,7 @@ pub(crate) async fn entities(
 
 /// The policies of the named users and of their groups. Without names, lists every user who has a
 /// policy.
-fn of_users(directory: &Directory, named: &BTreeSet<String>) -> Value {
+fn of_users(directory: &Directory, named: &BTreeSet<&str>) -> Value {
     let users = directory.users().into_iter();
     let users = users.filter(|(name, _)| named.is_empty() || named.contains(*name));
     let mappings = users.filter_map(|(name, user)| {
@@ -177,11 +174,11 @@ fn of_users(directory: &Directory, named: &BTreeSet<String>) -> Value {
 }
 
 /// The users and groups that have the named policies. Without names, lists every attached policy.
-fn of_policies(directory: &Directory, named: &BTreeSet<String>) -> Value {
+fn of_policies(directory: &Directory, named: &BTreeSet<&str>) -> Value {
     let policies = views::policies(directory).into_iter();
     let policies = policies.filter(|one| match named.is_empty() {
         true => !(one.users.is_empty() && one.groups.is_empty()),
-        false => named.contains(&one.policy),
+        false => named.contains(one.policy.as_str()),
     });
     let shown =
         |one: PolicyView| json!({ "policy": one.policy, "users": one.users, "groups": one.groups });
