@@ -107,8 +107,8 @@ def test_changes_and_deletes_arrive(minio, cluster, bucket, is_imported):
             command, env = minio.import_command(cluster, step, "--bucket", bucket)
             run(*command, env=env)
         add_rule(minio, cluster, bucket)
-    else:
-        wait_completed(minio, cluster, at)
+    # A new rule also sends existing versions, and MinIO may never send tags that change meanwhile.
+    wait_completed(minio, cluster, at)
     for change, options in [
         (old.put_object_tagging, {"Tagging": {"TagSet": [{"Key": "c", "Value": "d"}]}}),
         (old.delete_object_tagging, {}),
