@@ -27,7 +27,11 @@ use tokio::sync::Semaphore;
 use crate::{
     drives::cork,
     multipart::UploadLocator,
-    set::{Set, read::FoundValue, transfer::scanned_bytes},
+    set::{
+        Set,
+        read::FoundValue,
+        transfer::{ScannedDrives, scanned_bytes},
+    },
 };
 
 use super::{
@@ -67,6 +71,10 @@ struct ScannedRegister {
     is_gone: bool,
     bytes: u64,
 }
+
+/// A register that has only a failed write. It needs a tombstone, but no copy.
+const FAILED_WRITE: ScannedRegister =
+    ScannedRegister { operation: OperationId::NIL, is_gone: false, bytes: 0 };
 
 /// One register that either set shows.
 struct RegisterPair {
@@ -221,22 +229,28 @@ impl<'a> Pass<'a> {
         let (start, end) = bounds_in(space, self.range);
         let mut next = Some(start);
         let mut found = Vec::new();
+        // A failed write that is left behind may be completed later, and would then keep its pool
+        // from retiring. A read quorum may not show it.
+        let is_clearing = self.window.state == WindowState::Clearing;
+        let drives = if is_clearing { ScannedDrives::All } else { ScannedDrives::Quorum };
         while let Some(start) = next {
-            let scan = |stamp| set.scan_registers(stamp, space, start.clone(), end.clone());
+            let scan =
+                |stamp| set.scan_registers_on(drives, stamp, space, start.clone(), end.clone());
             let page = self.window_stamp.run(scan).await?;
-            for (key, candidate) in page.registers {
+            let values = page.registers.iter().map(|(key, it)| (key, it.version, shown(space, it)));
+            let failed = page.failed_writes.iter().map(|(key, it)| (key, *it, FAILED_WRITE));
+            for (key, version, register) in values.chain(failed.filter(|_| is_clearing)) {
                 // A copy, so that the page's buffer is not kept.
-                let key = RegisterKey { name: Bytes::copy_from_slice(&key.name), ..key };
+                let key = RegisterKey { name: Bytes::copy_from_slice(&key.name), ..*key };
                 let name = key.placing_name().map_err(|error| damaged(&key, &error))?;
                 let set_in = |map| self.subject.set_in(self.moves, map, (space, &name));
                 let sets = set_in(self.window.from).zip(set_in(self.window.to));
                 let Some((from, to)) = sets.filter(|(from, to)| from != to) else { continue };
-                let shown_by = |index| (set.index() == index).then(|| shown(space, &candidate));
+                let shown_by = |index| (set.index() == index).then_some(register);
                 let source = shown_by(from);
                 let target = shown_by(to);
                 if (source.is_some() || target.is_some()) && self.concerns(&name) {
-                    let pairs =
-                        vec![RegisterPair { key, version: candidate.version, source, target }];
+                    let pairs = vec![RegisterPair { key, version, source, target }];
                     found.push(KeyPairs { name, from, to, pairs });
                 }
             }
@@ -421,8 +435,8 @@ impl<'a> Pass<'a> {
             let pair = &key.pairs[at];
             let shown = if is_handed_over { pair.source } else { pair.target };
             let is_cleared = match pair.key.space {
-                // If a part reappears later, its upload is gone from this set, so the cleanup of
-                // uploads removes it.
+                // A part that appears later is never served, because its upload is gone from this
+                // set.
                 Keyspace::Part => shown.is_none_or(|shown| shown.is_gone),
                 _ => shown.is_some_and(|it| self.ledger.lock().cleared.contains(&it.operation)),
             };

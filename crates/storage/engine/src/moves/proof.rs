@@ -23,7 +23,8 @@ const NAMED_KEYS_MAX: usize = 20;
 
 impl Moves {
     /// Scans a pool that the move has emptied, and stores the result for [`Self::status`]. A write
-    /// that was never acknowledged can appear there late, and the result then names its key.
+    /// that was never acknowledged can appear there late, if its drives were offline during the
+    /// move. The result then names its key.
     ///
     /// # Errors
     /// When the pool does not exist or still has a weight, a bucket or the registry may still use

@@ -4,9 +4,12 @@ use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use holdfast_engine_api::api::DeleteKey;
 use holdfast_placement::PoolMap;
-use holdfast_register::bucket::{KeyRange, Ownership};
+use holdfast_register::{
+    Judgement,
+    bucket::{KeyRange, Ownership},
+};
 use holdfast_types::{
-    DriveId, NodeIndex, OperationId, SetIndex,
+    DriveId, EntryKind, NodeIndex, OperationId, SetIndex,
     seam::{Random, SeededRandom},
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -206,6 +209,34 @@ async fn half_a_copy_does_not_bring_a_deleted_object_back() {
     sleep(Knobs::default().tombstone_age * 2).await;
     mover.workers.work_off(NodeIndex(0)).await;
     assert!(!holds(&cluster.nodes[0]), "it is purged afterwards");
+}
+
+/// A read could otherwise complete the write in the old set, whose pool would then never be empty.
+#[tokio::test(start_paused = true)]
+async fn a_move_deletes_a_failed_write_that_only_one_drive_holds() {
+    for holder in 0..4 {
+        let pools = Pools::new(4).await;
+        let Pools { mover, gateway, cluster, .. } = &pools;
+        let objects = fill(gateway, 3).await;
+        let stamp = gateway.store.buckets.scope("b").await.unwrap();
+        let key = RegisterKey::object(stamp.id, "failed");
+        let others = || (0..4).filter(|at| *at != holder).map(|at| &cluster.nodes[at]);
+        others().for_each(|node| down(node, true));
+        put_object(gateway, "failed", Bytes::new(), None).await.unwrap_err();
+        others().for_each(|node| down(node, false));
+        pools.move_to([0, 1]).await;
+
+        let stamp = mover.store.buckets.newest("b").await.unwrap().stamp;
+        let left = mover
+            .sets()
+            .first()
+            .evaluate_version_on_all_drives(stamp, &key, VersionId::NULL)
+            .await
+            .unwrap();
+        let Judgement::Found(left) = left else { panic!("drive {holder}: {left:?}") };
+        assert_eq!(left.entry.kind, EntryKind::Tombstone);
+        check(mover, &objects).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

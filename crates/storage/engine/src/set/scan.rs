@@ -188,6 +188,30 @@ impl Scanning<'_> {
         Ok(PageMerge::of(self.pages(false, false).await?.into_full()))
     }
 
+    /// As [`Self::pages_with_tombstones`], with the pages of all other drives that reply in time.
+    pub(super) async fn pages_of_all_drives(&self) -> Result<PageMerge, StoreError> {
+        let drives = &self.set.drives;
+        let mut pages = self.pages(false, false).await?.into_full();
+        let mut others = preference::for_page(drives);
+        others.retain(|other| {
+            !drives.health.is_down(*other) && pages.iter().all(|(slot, _)| slot != other)
+        });
+        let request = |slot| (slot, self.range.request(drives, false, false));
+        let mut calls = Calls::default();
+        drives.send_slots(others.into_iter().map(request).collect(), &mut calls);
+        let wait = drives.deadline(Wait::Liveness);
+        while let Some((_, results)) = calls.next_within(wait).await {
+            for (slot, result) in results {
+                if let Ok(DriveReply::Page(page)) = result
+                    && self.range.fits(&page, false, false)
+                {
+                    pages.push((slot.into(), *page));
+                }
+            }
+        }
+        Ok(PageMerge::of(pages))
+    }
+
     /// Finds the names that one page shows and another page may have skipped. Reads each of them
     /// from the drive that may have skipped it, and adds the registers to that drive's page.
     /// Returns false if a drive does not reply, in which case the pages cannot be evaluated.

@@ -6,7 +6,7 @@ use std::{mem, sync::Arc};
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, meta::ListedMeta};
 use holdfast_register::{
-    Basis, Candidate, Judgement, Subject, judge, judge::versions_held, lock::marked_over,
+    Answer, Basis, Candidate, Judgement, Subject, judge, judge::versions_held, lock::marked_over,
 };
 use holdfast_types::{
     BucketStamp, Entry, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
@@ -24,14 +24,38 @@ pub(crate) struct RegisterPage {
     /// The value of each register, by key and version ID. Tombstones are included, open entries
     /// are not resolved, and entries have no part lists.
     pub(crate) registers: Vec<(RegisterKey, Candidate)>,
+    /// Registers without a value, for which some drives hold a failed write. A later read that
+    /// reaches other drives may still complete that write.
+    pub(crate) failed_writes: Vec<(RegisterKey, VersionId)>,
     /// Where the next page starts; `None` when the range is exhausted.
     pub(crate) next: Option<ScanPosition>,
+}
+
+/// The drives that a scan of registers queries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScannedDrives {
+    /// A read quorum, which shows every acknowledged write.
+    Quorum,
+    /// A read quorum, and all other drives that reply in time.
+    All,
 }
 
 impl Set {
     /// One page of the registers from `start` up to, not including, the name `end`.
     pub(crate) async fn scan_registers(
         &self,
+        scope: BucketStamp,
+        space: Keyspace,
+        start: ScanPosition,
+        end: Option<Bytes>,
+    ) -> Result<RegisterPage, StoreError> {
+        self.scan_registers_on(ScannedDrives::Quorum, scope, space, start, end).await
+    }
+
+    /// As [`Self::scan_registers`], on the given drives.
+    pub(crate) async fn scan_registers_on(
+        &self,
+        drives: ScannedDrives,
         scope: BucketStamp,
         space: Keyspace,
         start: ScanPosition,
@@ -47,7 +71,11 @@ impl Set {
             open: OpenEntryPolicy::Leave,
         };
         let scanning = Scanning { set: self, range };
-        let mut pages = scanning.pages_with_tombstones().await?;
+        let mut pages = match drives {
+            ScannedDrives::Quorum => scanning.pages_with_tombstones().await?,
+            ScannedDrives::All => scanning.pages_of_all_drives().await?,
+        };
+        let mut failed_writes = Vec::new();
         let mut registers = Vec::new();
         let mut said = Vec::new();
         while let Some(key) = pages.next_key(&scanning, &mut said)? {
@@ -58,6 +86,9 @@ impl Set {
             for version in versions_held(&answers).into_iter().filter(covered) {
                 match judge(Basis::Reads, self.quorum(), &answers, version) {
                     Judgement::Found(candidate) => registers.push((key.clone(), candidate)),
+                    Judgement::Absent if holds_write(&answers, version) => {
+                        failed_writes.push((key.clone(), version));
+                    }
                     Judgement::Absent => {}
                     Judgement::Unknown { have, need } => {
                         return Err(self.drives.below_quorum(need, have, &[]));
@@ -65,7 +96,7 @@ impl Set {
                 }
             }
         }
-        Ok(RegisterPage { registers, next: pages.end })
+        Ok(RegisterPage { registers, failed_writes, next: pages.end })
     }
 
     /// Writes a move's copy or tombstone to a register of a key that this set does not own. Returns
@@ -100,6 +131,15 @@ impl Set {
         };
         Ok(updating.run().await?.0)
     }
+}
+
+/// Whether some drive holds an entry of this version that is not a tombstone.
+fn holds_write(answers: &[Answer], version: VersionId) -> bool {
+    answers.iter().any(|answer| {
+        let Answer::View(view) = answer else { return false };
+        let mut entries = view.registers.get(&version).into_iter().flat_map(|it| &it.entries[..]);
+        entries.any(|held| held.entry.kind != EntryKind::Tombstone)
+    })
 }
 
 /// The body size of a scanned entry. Scans leave out part lists, so the size of a multipart object
