@@ -8,6 +8,7 @@ use std::{collections::VecDeque, io, panic::AssertUnwindSafe, sync::Arc, task::P
 
 use futures::{FutureExt as _, future::BoxFuture};
 use holdfast_blocking::Thread;
+use holdfast_types::ErrorClass;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
@@ -33,6 +34,16 @@ pub enum PoolRefusal {
     /// The drive is being closed.
     #[error("the drive is being closed")]
     Closed,
+}
+
+impl PoolRefusal {
+    /// The class of the reply. A closed drive is unavailable, so that a write goes on without it.
+    pub(crate) const fn class(self) -> ErrorClass {
+        match self {
+            Self::Full => ErrorClass::Overloaded,
+            Self::Closed => ErrorClass::Unavailable,
+        }
+    }
 }
 
 type IoWork = BoxFuture<'static, ()>;

@@ -367,6 +367,23 @@ async fn an_upload_leaves_a_drive_that_hangs() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
+/// A writer starts again without an unavailable drive, but passes an overload on to its client
+/// (seed 992714).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drive_that_closes_during_an_upload_is_unavailable() {
+    let stage = stage(limits::BATCH_REQUESTS_MAX).await;
+    let geometry = Geometry::new(1, 1, 200_000);
+    let salt = Salt { operation: OperationId(9), drive: DriveId(1), shard: ShardIndex(0) };
+    let Salt { operation, drive, shard } = salt;
+    let target = UploadTarget { drive, scope: scope(), key: key(1), operation, shard, geometry };
+    let mut upload = stage.node.node().upload(vec![target]).await.unwrap();
+    assert!(stage.node.shutdown(TIMEOUT).await);
+    let blocks = encode_body(&geometry, &vec![7; 200_000], &[salt]).remove(0);
+    let sent = upload.send(0, blocks).await;
+    let error = sent.and(upload.finish().await.remove(0)).unwrap_err();
+    assert_eq!(error.class(), ErrorClass::Unavailable, "{error}");
+}
+
 /// A drive whose device hangs reports itself as suspect, with a reason, and becomes healthy again
 /// afterwards. The other drive stays healthy and keeps replying.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -199,9 +199,9 @@ impl Chunks {
             }
         };
         let drive = self.source.reader.drive;
-        self.io.submit(Priority::Foreground, job.instrument(span)).map_err(|refusal| {
-            DriveError::failed(drive, ErrorClass::Overloaded, refusal.to_string())
-        })?;
+        self.io
+            .submit(Priority::Foreground, job.instrument(span))
+            .map_err(|refusal| DriveError::failed(drive, refusal.class(), refusal.to_string()))?;
         Ok(chunk)
     }
 }

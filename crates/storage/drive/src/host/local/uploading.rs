@@ -318,8 +318,7 @@ impl ShardQueue {
         }
         let lane = Arc::clone(self);
         self.bulk.io.submit(Priority::Foreground, lane.work()).map_err(|refusal| {
-            let class = ErrorClass::Overloaded;
-            self.fail(&DriveError::failed(self.drive, class, refusal.to_string()))
+            self.fail(&DriveError::failed(self.drive, refusal.class(), refusal.to_string()))
         })
     }
 
