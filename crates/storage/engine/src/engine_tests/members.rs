@@ -9,7 +9,7 @@ use holdfast_placement::SetLayout;
 use holdfast_types::{BucketStamp, DriveId, NodeIndex, SetEpoch, SetIndex, VersionId};
 
 use crate::{
-    Knobs, ReplacedDriveData,
+    Engine, Knobs, ReplacedDriveData,
     set::draft::Draft,
     testing::{Cluster, pattern},
 };
@@ -127,6 +127,44 @@ async fn coordinators_of_an_older_epoch_start_again() {
     assert_eq!(page.entries.len(), 1);
 }
 
+async fn decide_without_issuing(engine: &Engine, decided: &SetLayout) {
+    let draft = Draft::record(engine.sets().draw_operation(), decided.to_bytes().into());
+    let key = SetLayout::register(SET);
+    engine.sets().first().write(BucketStamp::UNFENCED, key, VersionId::NULL, draft).await.unwrap();
+}
+
+/// The deciding node stops before it issues the membership. Seed 992463 found this for the end of
+/// a rebuild, after which the other nodes never healed the rebuilt drive.
+#[tokio::test(start_paused = true)]
+async fn running_nodes_learn_a_membership_that_was_decided_but_not_issued() {
+    for ends_rebuild in [true, false] {
+        let cluster = Cluster::new(4, 1);
+        let knobs = || Knobs { background: false, ..Knobs::default() };
+        let deciding = cluster.engine(None, 1, knobs());
+        let running = cluster.engine(Some(NodeIndex(0)), 2, knobs());
+        running.rebuilds.start(NodeIndex(0));
+        if ends_rebuild {
+            let old = cluster.nodes[2].drives()[0];
+            cluster.nodes[2].wipe(old, DriveId(7));
+            deciding.membership.replace_drive(SET, old, DriveId(7)).await.unwrap();
+            deciding.membership.admit_drive(SET, DriveId(7)).await.unwrap();
+        }
+        let known = deciding.sets().first().membership();
+        let decided = match known.slot_of(DriveId(7)) {
+            Some(slot) => known.with_rebuilt(slot),
+            None => known.renewed(),
+        };
+        decide_without_issuing(&deciding, &decided).await;
+        if !ends_rebuild {
+            // A write gives the drives the new epoch, but not its membership.
+            deciding.membership.learn().await;
+            put(&deciding, "k", &pattern(1, 10)).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(running.sets().first().membership(), decided, "{ends_rebuild}");
+    }
+}
+
 /// After an unknown outcome, only the set's register may have a replacement. The next attempt is
 /// refused, and must learn which drive has the slot, so that the one after it succeeds.
 #[tokio::test(start_paused = true)]
@@ -137,9 +175,7 @@ async fn a_replacement_that_was_decided_but_not_issued_can_be_repeated() {
     let (node, old) = world.drives()[1].clone();
     let slot = set.membership().slot_of(old).unwrap();
     let decided = set.membership().with_replaced(slot, DriveId(71)).unwrap();
-    let draft = Draft::record(world.engine.sets().draw_operation(), decided.to_bytes().into());
-    let key = SetLayout::register(SET);
-    set.write(BucketStamp::UNFENCED, key, VersionId::NULL, draft).await.unwrap();
+    decide_without_issuing(&world.engine, &decided).await;
 
     node.wipe(old, DriveId(72));
     membership.replace_drive(SET, old, DriveId(72)).await.unwrap_err();

@@ -11,6 +11,8 @@
 //! | 4 rebuild | `repair::rebuild` fills the drive. | Restored shards are kept. |
 //! | 5 count | The drive counts, then the register goes to e + 2. | Its node repeats the step. |
 //!
+//! If step 5 is decided but not issued, the other nodes read it from the register.
+//!
 //! The register cannot be written with fewer than W counting drives, which happens if n <= 2 or
 //! after [`Membership::recover_set`]. A membership is then decided once all counting drives have
 //! adopted it.
@@ -199,6 +201,16 @@ impl SetMembership<'_> {
             self.learn().await;
         }
         decided
+    }
+
+    /// Reads the set's register if it may have a membership that was decided but never issued,
+    /// because the deciding node stopped. The drives do not report such a membership. If it ends a
+    /// rebuild, a node that missed it would never heal the rebuilt drive.
+    pub(crate) async fn learn_unissued(&self) {
+        let known = self.drives().members.now();
+        if known.epoch > known.set.epoch || known.set.rebuilding().next().is_some() {
+            self.learn().await;
+        }
     }
 
     /// Reads the newest membership from the set's register.

@@ -21,7 +21,7 @@ use crate::{
     set::{
         Set,
         actor::repairs::RepairJob,
-        membership::{DriveStanding, Membership},
+        membership::{DriveStanding, Membership, SetMembership},
     },
     task::{self, TaskGroup},
 };
@@ -63,7 +63,7 @@ impl RepairJob for RebuildCheck {
         REBUILD
     }
 
-    async fn pass(&mut self, _: bool) -> Result<(), StoreError> {
+    async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError> {
         let Some(rebuilds) = self.rebuilds.upgrade() else { return Ok(()) };
         let set = &rebuilds.membership.sets.every()[self.set.get()];
         rebuilds.throttle.note_local_clients();
@@ -90,6 +90,9 @@ impl RepairJob for RebuildCheck {
             self.waited_passes = 0;
             if slots.iter().any(|slot| !set.drives.slot(*slot).rebuilding) {
                 self.assist(&rebuilds, set);
+            }
+            if is_sweep {
+                SetMembership(set).learn_unissued().await;
             }
             return outcome;
         }
