@@ -287,12 +287,12 @@ def pool_status(node: Node) -> dict[str, Any]:
     return json.loads(node.adminctl("--json", "pool", "status"))
 
 
-def wait_until_equally_full(node: Node, *usable_mib: int) -> None:
+def wait_until_equally_full(node: Node, *usable_mib: int, within: float = 0.05) -> None:
     def are_even() -> bool:
         status = pool_status(node)
         stored = [pool["usable_bytes"] - pool["usable_free_bytes"] for pool in status["pools"]]
         first, second = (size / (usable * MIB) for size, usable in zip(stored, usable_mib, strict=True))
-        return not status["in_progress"] and abs(first - second) < 0.05
+        return not status["in_progress"] and abs(first - second) < within
 
     until("the pools should be equally full", are_even, 300, details=lambda: pool_status(node))
 
@@ -334,5 +334,7 @@ def test_a_rebalance_starts_by_itself_when_one_pool_fills_up(node):
             break
         keys += [key for n in range(20) if node.put(key := f"{len(keys)}-{n}", body)]
     until("a rebalance should start", lambda: pool_status(node)["command"] == "rebalance")
-    wait_until_equally_full(node, *usable_mib)
+    # The pools start about 65 points apart. The weights follow their sizes when the first is full, which leaves
+    # 3 points, and hashing 3,300 keys adds a standard deviation of 1.3.
+    wait_until_equally_full(node, *usable_mib, within=0.1)
     assert sorted(node.keys()) == sorted(keys)
