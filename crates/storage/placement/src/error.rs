@@ -42,7 +42,7 @@ pub enum PlacementError {
         range: String,
     },
     /// More drives than a cluster may have.
-    #[error("invalid volume {argument}: expands to more than {max} drives")]
+    #[error("invalid volume {argument}: with it, there are more than {max} drives")]
     TooMany {
         /// The argument.
         argument: String,

@@ -4,11 +4,15 @@
 //! Of several ranges, the leftmost varies fastest. The host comes before the path in a URL, so
 //! consecutive drives are on different hosts.
 
-use crate::error::PlacementError;
+use crate::{endpoint::PATH_BYTES_MAX, error::PlacementError};
 
 /// The most drives in a cluster, which also limits how many drives one argument expands to. Every
 /// node keeps the ID and path of every drive in memory, as part of the layout.
 pub(crate) const ENDPOINTS_MAX: usize = 16_384;
+
+/// The length limit of an argument, which is copied for each drive. It fits the longest path, with
+/// a host and ranges.
+const ARGUMENT_BYTES_MAX: usize = PATH_BYTES_MAX + 1_024;
 
 /// The numbers of one range, and their format.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,8 +102,13 @@ pub(crate) fn has_range(argument: &str) -> bool {
 /// to itself.
 ///
 /// # Errors
-/// [`PlacementError`] when the braces or a range are malformed, or there are too many results.
+/// [`PlacementError`] when the braces or a range are malformed, the argument is too long, or there
+/// are too many results.
 pub fn expand(argument: &str) -> Result<Vec<String>, PlacementError> {
+    if argument.len() > ARGUMENT_BYTES_MAX {
+        let cause = "the path is too long";
+        return Err(PlacementError::Path { argument: argument.to_owned(), cause });
+    }
     let (texts, ranges) = split(argument)?;
     let too_many = || PlacementError::TooMany { argument: argument.to_owned(), max: ENDPOINTS_MAX };
     let mut count = 1_u64;

@@ -72,15 +72,19 @@ pub fn parse_volumes(args: &[String]) -> Result<Vec<PoolSpec>, PlacementError> {
         return Err(PlacementError::NoVolumes);
     }
     let mut pools: Vec<PoolSpec> = Vec::new();
+    let mut drives = 0;
     for argument in args {
-        if has_range(argument) {
-            pools.push(parse_pattern(argument)?);
-            continue;
+        let pool = parse_argument(argument)?;
+        drives += pool.endpoints.len();
+        if drives > ENDPOINTS_MAX {
+            return Err(PlacementError::TooMany { argument: argument.clone(), max: ENDPOINTS_MAX });
         }
-        let endpoint = Endpoint::parse(argument)?;
-        match pools.iter_mut().find(|pool| pool.pattern.is_none()) {
-            Some(list) => list.endpoints.push(endpoint),
-            None => pools.push(PoolSpec { endpoints: vec![endpoint], pattern: None }),
+        if pool.pattern.is_none()
+            && let Some(list) = pools.iter_mut().find(|other| other.pattern.is_none())
+        {
+            list.endpoints.extend(pool.endpoints);
+        } else {
+            pools.push(pool);
         }
     }
     check_together(&pools)?;
@@ -100,20 +104,17 @@ pub(crate) fn check_notation(pools: &[PoolSpec]) -> Result<(), PlacementError> {
     }
 }
 
-/// Parses one argument with ranges.
-fn parse_pattern(pattern: &str) -> Result<PoolSpec, PlacementError> {
-    let endpoints: Result<_, _> = expand(pattern)?.iter().map(|a| Endpoint::parse(a)).collect();
-    Ok(PoolSpec { endpoints: endpoints?, pattern: Some(pattern.to_owned()) })
+/// Parses one argument as a pool of its own.
+fn parse_argument(argument: &str) -> Result<PoolSpec, PlacementError> {
+    let endpoints: Result<_, _> = expand(argument)?.iter().map(|a| Endpoint::parse(a)).collect();
+    let pattern = has_range(argument).then(|| argument.to_owned());
+    Ok(PoolSpec { endpoints: endpoints?, pattern })
 }
 
-/// Checks for errors that involve several arguments: too many drives, hosts for only some drives,
-/// mixed schemes, and duplicates.
+/// Checks for errors that involve several arguments: hosts for only some drives, mixed schemes, and
+/// duplicates.
 fn check_together(pools: &[PoolSpec]) -> Result<(), PlacementError> {
     let all = || pools.iter().flat_map(|pool| &pool.endpoints);
-    if all().count() > ENDPOINTS_MAX {
-        let argument = all().last().map(ToString::to_string).unwrap_or_default();
-        return Err(PlacementError::TooMany { argument, max: ENDPOINTS_MAX });
-    }
     let (urls, paths): (Vec<&Endpoint>, Vec<&Endpoint>) = all().partition(|e| e.node.is_some());
     if let (Some(url), Some(path)) = (urls.first(), paths.first()) {
         let (url, path) = (url.to_string(), path.to_string());

@@ -5,4 +5,5 @@ mod losses;
 mod placing;
 mod pools;
 mod small_objects;
+mod volume_limits;
 mod widening;
