@@ -10,7 +10,8 @@ use holdfast_iam::directory::{
     export_import::{Import, export},
     sessions::{SessionRequest, issue, open},
 };
-use holdfast_types::mutant::{CountingAllocator, fuzz_parser};
+use holdfast_types::mutant::{CountingAllocator, fuzz_parser, peak_allocated_bytes};
+use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
 const NOW: u64 = 1_700_000_000_000_000;
@@ -112,4 +113,100 @@ fn archives() {
             is_read && empty.clone().import(&import, NOW).is_ok()
         });
     }
+}
+
+/// Imports the files of an archive, and checks that this needs memory in proportion to their size.
+fn import_with_little_memory(files: &[(&str, Value)]) -> Directory {
+    let mut directory = cluster();
+    let mut import = Import::default();
+    let mut size = 0;
+    for (name, content) in files {
+        let text = content.to_string();
+        size += text.len();
+        import.files.read(&format!("iam-assets/{name}.json"), text.as_bytes()).expect("valid");
+    }
+    let peak = peak_allocated_bytes(|| drop(directory.import(&import, NOW).expect("imported")));
+    assert!(peak < 100 * size, "{peak} bytes of memory for files of {size} bytes");
+    directory
+}
+
+fn thousand(prefix: &str) -> Vec<String> {
+    (0..1000).map(|number| format!("{prefix}{number}")).collect()
+}
+
+fn users_file(names: &[String]) -> Value {
+    names.iter().map(|name| (name.clone(), json!({ "secretKey": "a secret" }))).collect()
+}
+
+#[test]
+fn an_import_does_not_copy_a_statement_for_each_action() {
+    let statement = json!({
+        "Effect": "Allow", "Action": thousand("s3:Get"), "Resource": thousand("arn:aws:s3:::b"),
+    });
+    let own = json!({ "Version": "2012-10-17", "Statement": statement });
+    // The policy is compared with the stored one, which has the same name and dialect.
+    import_with_little_memory(&[("policies", json!({ "own": own })), ("dialects", json!({}))]);
+}
+
+#[test]
+fn an_import_does_not_copy_the_denials_of_a_group_for_each_member() {
+    let members = thousand("user");
+    let policies = thousand("policy");
+    let malformed = policies.iter().map(|name| (name.clone(), json!({ "Effect": "Deny" })));
+    let directory = import_with_little_memory(&[
+        ("policies", malformed.collect()),
+        ("users", users_file(&members)),
+        ("groups", json!({ "all": { "members": members } })),
+        ("group_mappings", json!({ "all": { "policy": policies.join(",") } })),
+    ]);
+    assert!(members.iter().all(|name| directory.user(name).is_some_and(|it| !it.is_enabled)));
+}
+
+#[test]
+fn an_import_does_not_report_an_overlong_name_for_each_member() {
+    let members = thousand("user");
+    let long = "n".repeat(50_000);
+    for (group, status, policy) in [(&*long, "disabled", "deny"), ("all", "enabled", &*long)] {
+        let directory = import_with_little_memory(&[
+            ("policies", json!({ policy: { "Effect": "Deny" } })),
+            ("users", users_file(&members)),
+            ("groups", json!({ group: { "status": status, "members": members } })),
+            ("group_mappings", json!({ group: { "policy": policy } })),
+        ]);
+        assert!(directory.user("user0").is_some_and(|user| !user.is_enabled));
+    }
+}
+
+/// Imports `count` small keys of one SSO user, and the key `newest`, whose token has `claims`.
+fn import_sso_keys(count: usize, claims: &Value, mapping: &str) -> Directory {
+    let key = |claims| json!({ "parent": "hash", "secretKey": "a secret", "claims": claims });
+    let older = json!({ "sub": "sam" });
+    let mut keys: Value = (0..count).map(|number| (format!("key{number}"), key(&older))).collect();
+    keys["newest"] = key(claims);
+    let buckets = &thousand("arn:aws:s3:::bucket")[..200];
+    let statement = json!({ "Effect": "Allow", "Action": "s3:ListBucket", "Resource": buckets });
+    import_with_little_memory(&[
+        ("policies", json!({ "p": { "Version": "2012-10-17", "Statement": statement } })),
+        ("svcaccts", keys),
+        ("stsuser_mappings", json!({ "hash": { "policy": mapping } })),
+    ])
+}
+
+#[test]
+fn an_import_does_not_copy_a_policy_each_time_that_a_mapping_names_it() {
+    let claims = json!({ "iss": "https://sso", "sub": "sam" });
+    assert!(import_sso_keys(0, &claims, &"p,".repeat(1000)).key("newest").is_some());
+}
+
+#[test]
+fn an_import_does_not_copy_the_claims_of_an_sso_user_for_each_key() {
+    let claims = json!({ "iss": "https://sso", "sub": "sam", "email": "e".repeat(50_000) });
+    let owner = Parent::Federated("sso/sam".into());
+    assert_eq!(import_sso_keys(500, &claims, "p").keys_of(&owner).len(), 501);
+}
+
+#[test]
+fn an_import_withholds_the_keys_of_an_sso_user_with_an_overlong_name() {
+    let claims = json!({ "iss": "i".repeat(50_000), "sub": "sam" });
+    assert!(import_sso_keys(500, &claims, "p").key("newest").is_none());
 }

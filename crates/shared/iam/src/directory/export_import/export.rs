@@ -52,6 +52,7 @@ pub fn export(directory: &Directory) -> ExportFiles {
         federated_policies: mappings(of_ldap(&external.user_policies)),
         dialects: Some(dialects(directory)),
         ldap: SourceLdap::default(),
+        sso_owners: BTreeMap::new(),
         users: users
             .into_iter()
             .map(|(name, user)| {

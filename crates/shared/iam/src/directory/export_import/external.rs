@@ -31,9 +31,16 @@ pub(super) fn describe_owner(key: &mut ExportedKey, owner: &ExternalUser) {
     key.claims.extend((!owner.is_active).then(|| (INACTIVE.to_owned(), json!(true))));
 }
 
-/// The owner's name and record; `None` if the entry describes no external user.
-pub(super) fn owner_of(key: &ExportedKey) -> Option<(String, ExternalUser)> {
+/// The owner's name and record; `None` if the entry describes no external user. `of_sso` is the
+/// record of a key's owner who was an SSO user of MinIO.
+pub(super) fn owner_of(
+    key: &ExportedKey,
+    of_sso: Option<&ExternalUser>,
+) -> Option<(String, ExternalUser)> {
     let Some(dn) = DistinguishedName::parse(&key.parent) else {
+        if let Some(user) = of_sso {
+            return Some((key.parent.clone(), user.clone()));
+        }
         let stored = key.claims.get(OPENID).filter(|_| key.parent.contains('/'))?;
         let (policies, claims) = serde_json::from_value(stored.clone()).ok()?;
         let mut user = ExternalUser::new(true, policies, claims);

@@ -1,12 +1,15 @@
 //! The JSON files of an export.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::times::Time;
-use crate::{Dialect, directory::sealing::Secret};
+use crate::{
+    Dialect,
+    directory::{ExternalUser, sealing::Secret},
+};
 
 /// The directory of the files in the archive.
 const ARCHIVE_DIRECTORY: &str = "iam-assets/";
@@ -33,6 +36,9 @@ pub struct ExportFiles {
     pub dialects: Option<Dialects>,
     /// What is known about how the exporting cluster used LDAP. This is not stored in the archive.
     pub ldap: SourceLdap,
+    /// The owners of the keys of MinIO's SSO users, by access key. An import derives them from the
+    /// keys' claims, and they are not stored in the archive.
+    pub sso_owners: BTreeMap<String, Arc<ExternalUser>>,
 }
 
 /// How MinIO used LDAP. This decides which of the exported entries were in effect there.

@@ -20,7 +20,7 @@ use super::{
     external::owner_of,
     files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
     outcome::{EntryOutcome, ImportedEntry, ImportedKind},
-    screen::{IMPORTED_CLAIM, ScreenedFiles},
+    screen::{IMPORTED_CLAIM, ScreenedFiles, shortened},
 };
 use crate::{
     Policy,
@@ -266,14 +266,16 @@ impl<'a> Importing<'a, '_> {
         let names = mapping.names();
         // Policies that are built in are not always in the files.
         let here = names.map(|name| match self.policies.get(name) {
-            Some(here) => here.clone().ok_or_else(|| format!("policy `{name}` was not imported")),
+            Some(here) => {
+                here.clone().ok_or_else(|| format!("policy `{}` was not imported", shortened(name)))
+            }
             None => Ok(name.to_owned()),
         });
         here.collect::<std::result::Result<_, _>>().map_err(EntryOutcome::Failed)
     }
 
     fn key(&mut self, access_key: &str, key: &ExportedKey) -> Result {
-        let parent = match self.external_owner(key)? {
+        let parent = match self.external_owner(access_key, key)? {
             Some(parent) => parent,
             None => self.parent(&key.parent)?,
         };
@@ -305,9 +307,13 @@ impl<'a> Importing<'a, '_> {
     /// is newer than the archive.
     fn external_owner(
         &mut self,
+        access_key: &str,
         key: &ExportedKey,
     ) -> std::result::Result<Option<Parent>, EntryOutcome> {
-        let Some((name, mut owner)) = owner_of(key) else { return Ok(None) };
+        let of_sso = self.files.sso_owners.get(access_key);
+        let Some((name, mut owner)) = owner_of(key, of_sso.map(AsRef::as_ref)) else {
+            return Ok(None);
+        };
         let known = self.edit.directory.external().user(&name);
         if known.is_none_or(|it| self.update.is_some() && it.claim(IMPORTED_CLAIM).is_some()) {
             let named = Mapping { policy: owner.policies.join(","), ..Mapping::default() };
@@ -384,26 +390,31 @@ fn is_equivalent(policy: &str, document: &Value) -> bool {
     })
 }
 
-/// A canonical form of a document, with one normalised statement for each action.
-fn meaning(document: &Value) -> BTreeSet<String> {
-    let of_statement = |statement: &Value| {
-        let mut plain = plain(statement);
-        if let Value::Object(members) = &mut plain {
-            members.remove("Sid");
-        }
-        let of_action = |action: &Value| {
-            let mut one = plain.clone();
-            // Admin actions have no resource, but MinIO writes one for them.
-            let is_of_servers = action.as_str().is_some_and(|name| name.starts_with("admin:"));
-            if let Value::Object(members) = &mut one {
-                members.insert("Action".to_owned(), action.clone());
-                members.retain(|name, _| !is_of_servers || name != "Resource");
+/// A canonical form of a document. It maps each normalised statement, without its ID and actions,
+/// to all actions that the document has with that statement. Both are JSON text.
+fn meaning(document: &Value) -> BTreeMap<String, BTreeSet<String>> {
+    let mut rules = BTreeMap::<String, BTreeSet<String>>::new();
+    for statement in list(&document["Statement"]) {
+        let mut add = |actions: BTreeSet<String>, ignored: &[&str]| {
+            let mut rest = plain(statement);
+            if let Value::Object(members) = &mut rest {
+                members.retain(|name, _| !ignored.contains(&name.as_str()));
             }
-            one.to_string()
+            rules.entry(rest.to_string()).or_default().extend(actions);
         };
-        list(&statement["Action"]).iter().map(of_action).collect::<Vec<_>>()
-    };
-    list(&document["Statement"]).iter().flat_map(of_statement).collect()
+        // A statement without actions counts too, because it may have a `NotAction`.
+        let actions = match list(&statement["Action"]) {
+            [] => &[Value::Null],
+            actions => actions,
+        };
+        let actions = actions.iter().map(Value::to_string);
+        let (admin, others) = actions.partition(|action| action.starts_with(r#""admin:"#));
+        // Admin actions have no resource, but MinIO writes one for them.
+        add(admin, &["Sid", "Action", "Resource"]);
+        add(others, &["Sid", "Action"]);
+    }
+    rules.retain(|_, actions| !actions.is_empty());
+    rules
 }
 
 /// Sorts and deduplicates all lists, and replaces a list of one item by that item.
@@ -461,6 +472,9 @@ mod tests {
         let servers = r#"{"Effect":"Allow","Action":"admin:ServerInfo"}"#;
         let written = r#"{"Effect":"Allow","Action":["admin:ServerInfo"],"Resource":["*"]}"#;
         assert!(is_equivalent(servers, written));
+        // An empty `Action` must not hide the rest of its statement.
+        let deny = r#"{"Effect":"Deny","Action":[],"NotAction":"s3:GetObject","Resource":"*"}"#;
+        assert!(!is_equivalent(one, &format!("[{one},{deny}]")));
         let older = serde_json::from_str(&document("2008-10-17", one)).expect("JSON");
         assert!(!super::is_equivalent(&document("2012-10-17", one), &older));
     }

@@ -10,9 +10,9 @@ use serde_json::Value;
 use super::{EntryOutcome, ExportFiles, ImportedEntry, ImportedKind, meaning};
 use crate::directory::{Directory, DistinguishedName};
 
-/// MinIO's releases differ in these actions of their built-in policies.
-const VARYING_ACTIONS: [&str; 3] =
-    [r#""Action":"kms:"#, r#""Action":"sts:"#, r#""Action":"admin:CreateUser""#];
+/// MinIO's releases differ in these actions of their built-in policies. Each is the start of a
+/// JSON string.
+const VARYING_ACTIONS: [&str; 3] = [r#""kms:"#, r#""sts:"#, r#""admin:CreateUser""#];
 
 /// Returns a failure for each policy that SSO tokens name and that was renamed or not imported.
 /// Renamed copies of built-in policies are not reported. `here` maps the name of each policy in
@@ -47,7 +47,10 @@ pub(super) fn check(
 fn is_built_in(name: &str, document: &Value, directory: &Directory) -> bool {
     let stable = |document: &Value| {
         let mut rules = meaning(document);
-        rules.retain(|rule| !VARYING_ACTIONS.iter().any(|action| rule.contains(action)));
+        rules.retain(|_, actions| {
+            actions.retain(|action| !VARYING_ACTIONS.iter().any(|it| action.starts_with(it)));
+            !actions.is_empty()
+        });
         rules
     };
     let own = directory.policy(name).filter(|own| own.is_built_in);

@@ -3,11 +3,15 @@
 //!
 //! A *mapping* is the list of policies that an exported archive attaches to one user or group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    slice,
+};
 
 use serde_json::json;
 
-use super::{ImportedKind, ScreenedFiles, has_effect, is_off, withheld};
+use super::{ImportedKind, ScreenedFiles, has_effect, is_off, shortened, withheld};
 use crate::directory::{Directory, DistinguishedName};
 
 /// A policy that denies all S3, admin and KMS actions. LDAP users and groups get this policy
@@ -17,6 +21,9 @@ pub(super) const BLOCKING_POLICY: &str = "import-blocked";
 
 /// The name in this cluster of each policy in the archive; `None` if it was not imported.
 type LocalNames = BTreeMap<String, Option<String>>;
+
+/// Names of policies, of which all members of a group share one copy.
+type SharedNames = Rc<BTreeSet<String>>;
 
 impl ScreenedFiles {
     /// Checks the `result` of an import. Disables or blocks, in the files, the users and groups
@@ -35,11 +42,11 @@ impl ScreenedFiles {
         for (name, policies) in self.denials_by_user(&denying) {
             let Some(user) = result.user(&name).filter(|_| users.contains(&name)) else { continue };
             let held: BTreeSet<&str> = result.policies_of(user).iter().map(|it| it.name).collect();
-            let lost = policies.iter().find(|policy| {
+            let lost = policies.iter().flat_map(|it| it.iter()).find(|policy| {
                 let here = names.get(*policy).and_then(Option::as_deref);
                 here.is_none_or(|here| !held.contains(here))
             });
-            if let Some(policy) = lost {
+            if let Some(policy) = lost.map(|policy| shortened(policy)) {
                 self.disable_user(&name, &format!("the Deny in `{policy}` could not be attached"));
             }
         }
@@ -47,16 +54,23 @@ impl ScreenedFiles {
         self.withheld.len() > count
     }
 
-    fn denials_by_user(&self, denying: &BTreeSet<String>) -> BTreeMap<String, Vec<String>> {
+    /// For each user, the `denying` policies of their own mapping and of each enabled group's.
+    fn denials_by_user(&self, denying: &BTreeSet<String>) -> BTreeMap<String, Vec<SharedNames>> {
         let files = &self.files;
-        let of_groups = files.group_policies.iter().flat_map(|(name, mapping)| {
-            let group = files.groups.get(name).filter(|group| !is_off(&group.status));
-            group.into_iter().flat_map(|group| &group.members).map(move |user| (user, mapping))
+        let of_users = files.user_policies.iter().map(|(user, it)| (slice::from_ref(user), it));
+        let of_groups = files.group_policies.iter().filter_map(|(name, mapping)| {
+            let group = files.groups.get(name).filter(|group| !is_off(&group.status))?;
+            Some((group.members.as_slice(), mapping))
         });
-        let mut by_user = BTreeMap::<String, Vec<String>>::new();
-        for (user, mapping) in files.user_policies.iter().chain(of_groups) {
-            for policy in mapping.names().filter(|name| denying.contains(*name)) {
-                by_user.entry(user.clone()).or_default().push(policy.to_owned());
+        let mut by_user = BTreeMap::<String, Vec<SharedNames>>::new();
+        for (users, mapping) in of_users.chain(of_groups) {
+            let policies = mapping.names().filter(|name| denying.contains(*name));
+            let policies: SharedNames = Rc::new(policies.map(str::to_owned).collect());
+            if policies.is_empty() {
+                continue;
+            }
+            for user in users {
+                by_user.entry(user.clone()).or_default().push(policies.clone());
             }
         }
         by_user

@@ -17,7 +17,7 @@ use super::{
     files::ExportFiles,
     outcome::{EntryOutcome, ImportedEntry, ImportedKind},
 };
-use crate::directory::Directory;
+use crate::directory::{Directory, limits::NAME_CHARS};
 
 /// The policies that MinIO has without storing them.
 const MINIO_POLICIES: [&str; 5] =
@@ -81,6 +81,7 @@ impl ScreenedFiles {
     /// group only stops contributing its own policies.
     fn disable_members_of_disabled_groups(&mut self, original: &ExportFiles) {
         for (name, group) in original.groups.iter().filter(|(_, it)| is_off(&it.status)) {
+            let name = shortened(name);
             let why = format!("MinIO refuses all members of the disabled group `{name}`");
             for member in &group.members {
                 self.disable_user(member, &why);
@@ -113,6 +114,11 @@ impl ScreenedFiles {
 
 fn withheld(kind: ImportedKind, name: &str, why: &str) -> ImportedEntry {
     ImportedEntry { kind, name: name.to_owned(), outcome: EntryOutcome::Withheld(why.to_owned()) }
+}
+
+/// Cuts a name to the longest valid length, for a report that repeats it for every user or key.
+pub(super) fn shortened(name: &str) -> &str {
+    name.char_indices().nth(*NAME_CHARS.end()).map_or(name, |(end, _)| &name[..end])
 }
 
 fn is_off(status: &str) -> bool {

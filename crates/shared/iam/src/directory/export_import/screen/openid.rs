@@ -6,23 +6,27 @@
 //! Each key has the claims of the token with which it was created, but Holdfast has one set of
 //! claims for all keys of a user. The import takes the claims of the newest token.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde_json::Value;
 
 use super::{ImportedKind, ScreenedFiles, withheld};
 use crate::directory::{
     Directory, DistinguishedName, ExternalUser,
-    export_import::{
-        external::describe_owner,
-        files::{ExportedKey, Mapping},
-    },
+    export_import::files::{ExportedKey, Mapping},
     limits::OPENID_KEY_MICROS_MAX,
 };
 
 /// Marks a record that an import created. Repeated imports update such a record until a sign-in
 /// replaces its claims.
 pub(in crate::directory) const IMPORTED_CLAIM: &str = "holdfast:imported";
+
+/// The length limit of a user's name, which is copied for each key. It fits an issuer's URL and the
+/// longest subject of OpenID Connect, 255 characters.
+const USER_NAME_BYTES_MAX: usize = 2_048;
 
 pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, now: u64) {
     let files = &screened.files;
@@ -48,7 +52,7 @@ pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, 
             continue;
         };
         let mapping = screened.files.federated_policies.remove(&parent).unwrap_or_default();
-        let owner = record_of(newest, &mapping);
+        let owner = Arc::new(record_of(newest, &mapping));
         let signed_in = directory.external().user(&user);
         let signed_in = signed_in.filter(|known| known.claim(IMPORTED_CLAIM).is_none());
         for (name, mut key) in keys {
@@ -62,7 +66,7 @@ pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, 
                 screened.withheld.push(withheld(ImportedKind::AccessKey, &name, &why));
             }
             key.parent.clone_from(&user);
-            describe_owner(&mut key, &owner);
+            screened.files.sso_owners.insert(name.clone(), owner.clone());
             limit_lifetime(screened, &name, &mut key, directory, now);
             screened.files.keys.insert(name.clone(), key);
             if let Some(why) = doubt {
@@ -80,7 +84,8 @@ fn doubt_about(
     there: &ExternalUser,
     here: &ExternalUser,
 ) -> Option<&'static str> {
-    let documents = here.policies.iter().filter_map(|name| screened.files.policies.get(name));
+    let names: BTreeSet<&String> = here.policies.iter().collect();
+    let documents = names.into_iter().filter_map(|name| screened.files.policies.get(name));
     let text: String = documents.chain([&key.session_policy]).map(Value::to_string).collect();
     // MinIO ignores the prefix of a condition key.
     let is_tested = |claim: &str| claim.strip_prefix("jwt").is_some_and(|it| text.contains(it));
@@ -123,7 +128,8 @@ fn limit_lifetime(
 fn user_name(key: &ExportedKey) -> Option<String> {
     let issuer = claim_text(key, "iss")?;
     let provider = issuer.split_once("://").map_or(issuer.as_str(), |(_, rest)| rest);
-    Some(format!("{}/{}", provider.trim_end_matches('/'), claim_text(key, "sub")?))
+    let name = format!("{}/{}", provider.trim_end_matches('/'), claim_text(key, "sub")?);
+    (name.len() <= USER_NAME_BYTES_MAX).then_some(name)
 }
 
 /// The policies and claims by which MinIO authorizes a key.
