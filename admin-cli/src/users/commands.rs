@@ -27,7 +27,7 @@ pub(crate) enum UserCommand {
         /// Policy to attach to the user. Can be repeated.
         #[arg(long = "policy", value_name = "POLICY")]
         policies: Vec<String>,
-        /// Group to add the user to. Can be repeated.
+        /// Group to add the user to. Can be given up to 1,000 times.
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
     },

@@ -34,6 +34,9 @@ use crate::{
     },
 };
 
+/// The most groups in a request that creates a user. The user can join more later.
+const NEW_USER_GROUPS_MAX: usize = 1_000;
+
 /// The changes to make, and the credentials to return if they were generated.
 type WithSecret = (DirectoryTransaction, Option<CreatedKeyView>);
 
@@ -149,7 +152,7 @@ async fn order_of(
 ) -> AdminResult<WithSecret> {
     let change = match asked {
         UserAdminCommand::AddUser { user, secret_key, policies, groups } => {
-            check_name_length(&user)?;
+            check_new_user_size(&user, &groups)?;
             let (secret, made) = secret_of(users, &user, secret_key);
             let mut changes = vec![put_user(&user, secret)];
             if !policies.is_empty() {
@@ -213,8 +216,15 @@ async fn order_of(
 }
 
 /// A new user's name is copied for each of their groups before the request is authorized and the
-/// name is validated, so its length needs a limit first.
-fn check_name_length(user: &str) -> AdminResult<()> {
+/// name is validated, so its length and the number of groups need a limit first.
+fn check_new_user_size(user: &str, groups: &[String]) -> AdminResult<()> {
+    if groups.len() > NEW_USER_GROUPS_MAX {
+        let message = format!(
+            "a user can be created with at most {NEW_USER_GROUPS_MAX} groups; add the user to \
+             further groups with `adminctl group add`"
+        );
+        return Err(invalid("InvalidArgument", message));
+    }
     let Err(why) = limits::check_access_key_length(user) else { return Ok(()) };
     Err(refusal(ChangeError::InvalidAccessKey { access_key: user.to_owned(), why }.into()))
 }

@@ -391,6 +391,22 @@ async fn overlong_user_name_is_refused_before_it_is_copied() {
     }
 }
 
+/// Each group becomes a change with a copy of the name before the request is authorized.
+#[tokio::test(start_paused = true)]
+async fn too_many_groups_of_a_new_user_are_refused_before_authorization() {
+    let on = gateway();
+    let alice = add_user(&on, "alice", &[]).await;
+    for (count, status) in [(1000, 403), (1001, 400)] {
+        let add = UserAdminCommand::AddUser {
+            user: "bob".to_owned(),
+            secret_key: SecretText::default(),
+            policies: Vec::new(),
+            groups: (0..count).map(|number| format!("group{number}")).collect(),
+        };
+        assert_eq!(order(&on, &alice, &add).await.status, status);
+    }
+}
+
 /// A decision query explains what allows or denies a request, for users, anonymous clients and
 /// root.
 #[tokio::test(start_paused = true)]
