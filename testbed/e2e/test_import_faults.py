@@ -464,3 +464,27 @@ def test_plan_names_all_that_run_refuses_and_the_rest_is_copied(job):
     refused = problems(job.step("run", code=1))
     assert {key for key, _ in planned} == {key for key, _ in refused} == {"", "future", "large", "sizeless"}
     assert list(job.copies()) == ["a", "encoded", "z"]
+
+
+def test_endlessly_nested_pages_of_seaweedfs_are_an_error(job):
+    """Each page ends in a directory, so the import also lists the keys beside that directory."""
+    prefixes = set()
+
+    def nest(exchange):
+        exchange.headers["server"] = "SeaweedFS"
+        if "versions" in exchange.query:
+            prefix = exchange.query.get("prefix", "")
+            prefixes.add(prefix)
+            page = f"<IsTruncated>true</IsTruncated><NextKeyMarker>{prefix}a/b</NextKeyMarker>"
+            exchange.status = 200
+            exchange.body = f"<ListVersionsResult>{page}</ListVersionsResult>".encode()
+
+    job.proxy.hides_minio = True
+    job.create("kept", versioned=True)
+    job.step("run")
+    job.proxy.change = nest
+    assert re.search("nested more than 64 levels.*--prefix", job.refusal("run"))
+    assert len(prefixes) < 200
+    assert job.copies() == {"kept": b"first"}
+    job.proxy.change = None
+    job.step("finish")

@@ -4,17 +4,29 @@
 //! highest key. The walk reaches `a/b` before `a-b`, and both before `a`. A page that ends at `a/b`
 //! therefore lacks the other two, and the next page skips them because they sort before `a/b`.
 
-use holdfast_remote::s3::{CallError, ListedPage, PageMarker};
+use holdfast_remote::s3::{CallError, ListedPage, PageMarker, PagedLister as _};
 
 use super::{rows::SourceVersion, source::SourceBucket};
 
+/// How many pages may wait for the page of a longer prefix. Each level takes a directory with a
+/// full page of versions whose name extends the previous one, as in `a/`, `a-b/` and `a-b-c/`.
+const DEPTH_MAX: usize = 64;
+
 impl SourceBucket<'_> {
-    /// A page with all keys between `marker` and the marker of the next page.
+    /// A page with all keys between `marker` and the marker of the next page. `depth` is the number
+    /// of pages that wait for this one.
     pub(super) async fn complete_page(
         &self,
         prefix: &str,
         marker: &PageMarker,
+        depth: usize,
     ) -> Result<ListedPage<SourceVersion>, CallError> {
+        if depth > DEPTH_MAX {
+            return Err(CallError::Invalid(format!(
+                "the source's pages are nested more than {DEPTH_MAX} levels deep; {}",
+                Self::LOOP_ADVICE
+            )));
+        }
         let (mut rows, next) = self.page(prefix, marker.clone(), None).await?;
         let last = next.as_ref().map_or("", |next| next.0.as_str());
         let forks = last.char_indices().filter(|&(at, it)| at >= prefix.len().max(1) && it <= '/');
@@ -33,7 +45,8 @@ impl SourceBucket<'_> {
                 continue;
             }
             for sibling in (' '..'/').map(|character| format!("{stem}{character}")) {
-                let (found, rest) = Box::pin(self.complete_page(&sibling, marker)).await?;
+                let (found, rest) =
+                    Box::pin(self.complete_page(&sibling, marker, depth + 1)).await?;
                 // If the keys that start with `sibling` need more than one page, the result ends
                 // where the first of those pages ends.
                 rows.retain(|row| {

@@ -363,7 +363,7 @@ impl PagedLister for SourceBucket<'_> {
         marker: PageMarker,
     ) -> Result<ListedPage<SourceVersion>, CallError> {
         if self.server.is_seaweedfs && self.has_versions() {
-            return self.complete_page(prefix, &marker).await;
+            return self.complete_page(prefix, &marker, 0).await;
         }
         match &self.local {
             None => self.page(prefix, marker, None).await,
