@@ -17,7 +17,7 @@ use super::{
     files::ExportFiles,
     outcome::{EntryOutcome, ImportedEntry, ImportedKind},
 };
-use crate::directory::{Directory, limits::NAME_CHARS};
+use crate::directory::Directory;
 
 /// The policies that MinIO has without storing them.
 const MINIO_POLICIES: [&str; 5] =
@@ -116,9 +116,11 @@ fn withheld(kind: ImportedKind, name: &str, why: &str) -> ImportedEntry {
     ImportedEntry { kind, name: name.to_owned(), outcome: EntryOutcome::Withheld(why.to_owned()) }
 }
 
-/// Cuts a name to the longest valid length, for a report that repeats it for every user or key.
+/// Limits the length of a name that the report repeats for every user or key.
 pub(super) fn shortened(name: &str) -> &str {
-    name.char_indices().nth(*NAME_CHARS.end()).map_or(name, |(end, _)| &name[..end])
+    // MinIO accepts longer names than Holdfast, but on its drives they must fit in a file name.
+    const CHARS_MAX: usize = 255;
+    name.char_indices().nth(CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
 fn is_off(status: &str) -> bool {
