@@ -293,3 +293,31 @@ fn import_names_policies_that_change_meaning() {
     assert_eq!(failed.keys().copied().collect::<Vec<_>>(), ["odd", "odd-key"]);
     assert!(failed["odd"].contains("s3tables:namespace"), "{failed:?}");
 }
+
+/// MinIO's own import gives every unrestricted key a blank policy, which MinIO then ignores.
+#[test]
+fn only_a_blank_policy_leaves_a_key_unrestricted() {
+    use EntryOutcome::{Added, Failed, Withheld};
+    let import = |policy: &str| {
+        let keys = format!(
+            r#"{{"app-key":{{"parent":"old-root","secretKey":"secret of app",
+                "claims":{{"sa-policy":"embedded-policy"}},"sessionPolicy":{policy}}}}}"#
+        );
+        let files = files([("iam-assets/svcaccts.json", keys.as_str())]);
+        let mut directory = cluster();
+        let report = directory.import(&Import { files, roots: strings(&["old-root"]) }, NOW);
+        let outcomes: Vec<_> = report.expect("room").into_iter().map(|it| it.outcome).collect();
+        (outcomes, directory.key("app-key").map(|key| key.policy.is_some()))
+    };
+    for blank in [r#"{"Version":"","Statement":null}"#, "{}"] {
+        assert_eq!(import(blank), (vec![Added], Some(false)), "{blank}");
+    }
+    for other in [r#"{"Version":"2012-10-17","Statement":null}"#, r#"{"ID":"x"}"#, "null"] {
+        let (outcomes, is_limited) = import(other);
+        assert!(matches!((&outcomes[..], is_limited), ([Failed(_)], None)), "{other}");
+    }
+    // MinIO's releases disagree on this one, so it allows nothing and is reported.
+    let (outcomes, is_limited) = import(r#"{"Version":"","Statement":[]}"#);
+    assert!(matches!(outcomes[..], [Added, Withheld(_)]), "{outcomes:?}");
+    assert_eq!(is_limited, Some(true));
+}

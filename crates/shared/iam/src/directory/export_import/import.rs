@@ -359,6 +359,8 @@ fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOut
         Value::Object(policy) if policy.get("Statement").is_some_and(|some| !some.is_null()) => {
             Ok(Some(key.session_policy.to_string()))
         }
+        // MinIO ignores a blank policy, and its own import gives one to every unrestricted key.
+        Value::Object(policy) if policy.values().all(|it| it.is_null() || it == "") => Ok(None),
         Value::Object(_) | Value::Null if !is_embedded => Ok(None),
         _ => Err(failed("the archive does not contain the policy that limits this key")),
     }

@@ -38,6 +38,7 @@ impl ScreenedFiles {
         if files.is_of_minio() {
             screened.drop_deleted_policies();
             screened.disable_unverified_keys(files);
+            screened.report_empty_key_policies();
             screened.screen_ldap();
             screened.disable_members_of_disabled_groups(files);
             openid::convert_keys(&mut screened, directory, now);
@@ -74,6 +75,20 @@ impl ScreenedFiles {
             original.keys.iter().filter(|(_, it)| it.claims.contains_key(UNVERIFIED_CLAIM))
         {
             self.disable_key(name, why);
+        }
+    }
+
+    /// Reports the keys whose policy has no version and an empty list of statements. They arrive
+    /// without permissions, because MinIO's releases disagree on the meaning.
+    fn report_empty_key_policies(&mut self) {
+        let why = "its policy is empty and allows nothing, although older releases of MinIO ignore \
+                   it; after the import, change it with `mc admin user svcacct edit --policy`";
+        for (name, key) in &self.files.keys {
+            let policy = &key.session_policy;
+            let has_version = policy["Version"].as_str().is_some_and(|it| !it.is_empty());
+            if !has_version && policy["Statement"].as_array().is_some_and(Vec::is_empty) {
+                self.withheld.push(withheld(ImportedKind::AccessKey, name, why));
+            }
         }
     }
 
