@@ -374,6 +374,29 @@ def test_mc_administers_users(cluster, mc, tmp_path):
     run(*mc.command, "alias", "set", "anna", cluster.endpoints[1], "anna", "password-of-anna")
 
 
+def test_mc_removes_the_policy_of_a_key_with_an_empty_document(cluster, mc, tmp_path):
+    """As in MinIO, the document must have neither a version nor statements."""
+    path = tmp_path / "policy.json"
+    svcacct = ("admin", "user", "svcacct")
+
+    def is_limited():
+        return not json.loads(mc("--json", *svcacct, "info", "store", "LIMITED")).get("impliedPolicy")
+
+    allowed = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::docs/*"]}
+    path.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
+    keys = ("--access-key", "LIMITED", "--secret-key", "secret-of-limited")
+    mc(*svcacct, "add", "store", cluster.facts["access_key"], *keys, "--policy", path)
+    mc(*svcacct, "edit", "store", "LIMITED", "--name", "renamed")
+    assert is_limited()
+    path.write_text(json.dumps({"Version": "2012-10-17", "Statement": []}))
+    assert "the list is empty" in mc(*svcacct, "edit", "store", "LIMITED", "--policy", path, fails=True)
+    assert is_limited()
+    path.write_text(json.dumps({"Version": "", "Statement": []}))
+    mc(*svcacct, "edit", "store", "LIMITED", "--policy", path)
+    assert not is_limited()
+    mc(*svcacct, "remove", "store", "LIMITED")
+
+
 def test_writes_go_on_while_nodes_restart():
     """`mc admin service restart` on four nodes, of which one can be spared. The node that is asked is the last: until
     it ends, it takes every write."""

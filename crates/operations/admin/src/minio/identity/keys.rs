@@ -97,7 +97,7 @@ pub(crate) async fn update(
     let given = |text: String| Some(text).filter(|text| !text.is_empty());
     let update = KeyUpdate {
         secret: given(new.new_secret_key).map(Secret::new),
-        policy: text_of(&new.new_policy),
+        policy: policy_update(&new.new_policy),
         name: given(new.new_name),
         description: given(new.new_description),
         expires_micros: new.new_expiration.map(|time| time.0),
@@ -112,6 +112,14 @@ pub(crate) async fn update(
 /// The policy that limits a key, if there is one.
 fn text_of(policy: &Value) -> Option<String> {
     (!policy.is_null()).then(|| policy.to_string())
+}
+
+/// The value for [`KeyUpdate::policy`]. As in MinIO, a document with neither a version nor
+/// statements removes the key's policy.
+fn policy_update(policy: &Value) -> Option<String> {
+    let is_empty = |value: &Value| value.is_null() || value == "" || *value == json!([]);
+    let removes = policy.as_object().is_some_and(|members| members.values().all(is_empty));
+    if removes { Some(String::new()) } else { text_of(policy) }
 }
 
 pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
