@@ -77,7 +77,8 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
     }
     if let Some(missing) = missing(&nodes[me]) {
         return BootstrapStep::WaitForOperator(format!(
-            "no existing cluster was found, and a new one cannot be formed without drive {missing}"
+            "the usable drives have no existing cluster, and a new one cannot be formed without \
+             drive {missing}"
         ));
     }
     if let Some(away) = away(nodes) {
