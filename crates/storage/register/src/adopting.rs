@@ -186,10 +186,9 @@ impl Adopting {
         Candidate { holders, shards, verdict: Verdict::Settled, ..self.candidate.clone() }
     }
 
-    /// The adoption's ballot, if the round can no longer choose the entry because too many drives
-    /// refused it or were never asked.
-    pub(crate) fn failed_ballot(&self, quorum: Quorum) -> Option<Ballot> {
-        self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
+    /// The adoption's ballot, and the replies so far.
+    pub(crate) fn into_round(self) -> (Ballot, AcceptRound) {
+        (self.candidate.entry.ballot, self.round)
     }
 
     /// The last refusal whose reason was not a higher ballot. `None` if there was no such refusal,

@@ -11,7 +11,13 @@ use holdfast_types::{
     sabotage::{Bug, planted},
 };
 
-use crate::judge::{Answer, Basis, Candidate, Judgement, covering, judge};
+use crate::{
+    adopting::Adopting,
+    command::{Reply, Round},
+    judge::{Answer, Basis, Candidate, Judgement, covering, judge},
+    round::AcceptRound,
+    state::HolderMask,
+};
 
 /// The conclusion about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
@@ -24,25 +30,27 @@ pub(crate) enum OperationEffect {
     Unknown,
 }
 
-/// A writer's own rounds of Accept that chose nothing, because too many drives refused or were
-/// never asked. The writer records them, because the replies to a Prepare cannot prove that a round
-/// failed while a drive is offline.
+/// A writer's own rounds of Accept that it gave up after a refusal. The writer keeps their replies,
+/// because a drive that is offline or has just restarted cannot say later that it refused.
 #[derive(Clone, Default, Debug, Hash)]
 pub(crate) struct FailedRounds {
-    ballots: Vec<Ballot>,
-    /// Those of `ballots` whose entry was not chosen under a lower ballot either.
-    unchosen: Vec<Ballot>,
+    rounds: Vec<FailedRound>,
     /// The ballot of the latest Prepare for which [`is_unchosen`] held.
     unchosen_below: Option<Ballot>,
 }
 
+#[derive(Clone, Debug, Hash)]
+struct FailedRound {
+    round: Round,
+    ballot: Ballot,
+    replies: AcceptRound,
+    /// Whether the entry was not chosen under a lower ballot.
+    was_unchosen: bool,
+}
+
 impl FailedRounds {
-    pub(crate) fn note_write(&mut self, ballot: Ballot) {
-        if planted(Bug::FailedRoundsForgotten) {
-            return;
-        }
-        self.unchosen.push(ballot);
-        self.ballots.push(ballot);
+    pub(crate) fn note_write(&mut self, round: Round, ballot: Ballot, replies: AcceptRound) {
+        self.push(FailedRound { round, ballot, replies, was_unchosen: true });
     }
 
     /// Records that [`is_unchosen`] holds for the Prepare of `ballot`. The drives have promised to
@@ -51,14 +59,35 @@ impl FailedRounds {
         self.unchosen_below = Some(ballot);
     }
 
-    pub(crate) fn note_adoption(&mut self, ballot: Ballot) {
-        if planted(Bug::FailedRoundsForgotten) {
-            return;
+    pub(crate) fn note_adoption(&mut self, round: Round, adopting: Adopting) {
+        let (ballot, replies) = adopting.into_round();
+        let was_unchosen = self.unchosen_below == Some(ballot);
+        self.push(FailedRound { round, ballot, replies, was_unchosen });
+    }
+
+    fn push(&mut self, round: FailedRound) {
+        if !planted(Bug::FailedRoundsForgotten) {
+            self.rounds.push(round);
         }
-        if self.unchosen_below == Some(ballot) {
-            self.unchosen.push(ballot);
-        }
-        self.ballots.push(ballot);
+    }
+
+    /// Records a reply that arrived after its round was given up. Returns false if none was
+    /// expected.
+    pub(crate) fn note_late(&mut self, round: Round, drive: u8, reply: &Reply) -> bool {
+        let failed = self.rounds.iter_mut().find(|it| it.round == round);
+        failed.is_some_and(|it| it.replies.note(drive, reply))
+    }
+
+    /// The drives that may have accepted an entry under `ballot`.
+    fn possible_acceptors(&self, quorum: Quorum, ballot: Ballot) -> HolderMask {
+        let failed = self.rounds.iter().find(|it| it.ballot == ballot);
+        failed.map_or(HolderMask::full(quorum.n()), |it| it.replies.possible_acceptors())
+    }
+
+    /// Whether the entry of `ballot` was chosen neither under that ballot nor under a lower one.
+    fn chose_nothing(&self, quorum: Quorum, ballot: Ballot) -> bool {
+        self.rounds.iter().any(|it| it.ballot == ballot && it.was_unchosen)
+            && self.possible_acceptors(quorum, ballot).count() < quorum.write()
     }
 
     /// Whether every entry in the replies to a Prepare is either older than the writer's `own`
@@ -81,7 +110,7 @@ impl FailedRounds {
         let mut held = registers.flat_map(|it| &it.entries).map(|it| it.entry.ballot).peekable();
         covering(answers, version) >= quorum.read()
             && held.peek().is_some()
-            && held.all(|ballot| ballot < *first || self.unchosen.contains(&ballot))
+            && held.all(|ballot| ballot < *first || self.chose_nothing(quorum, ballot))
     }
 }
 
@@ -89,7 +118,8 @@ impl FailedRounds {
 ///
 /// A drive has accepted the operation under a ballot if it remembers that, or holds the entry under
 /// that ballot with its shard. A drive has certainly not accepted it if neither is true, and the
-/// drive is a counting drive with a complete memory.
+/// drive is a counting drive with a complete memory. The same holds for a drive that refused the
+/// writer's own round, or was not asked in it.
 ///
 /// Every other drive is uncertain, including a drive that only holds the entry without its shard.
 /// In that case, the operation may have had so few shards left that other coordinators did not
@@ -114,14 +144,15 @@ pub(crate) fn effect(
         answers.iter().filter(|a| !has_complete_memory(a, operation)).count() >= needed;
     for ballot in ballots {
         let yes = answers.iter().filter(|a| has_accepted(a, operation, ballot)).count();
-        let silent =
-            |a: &&Answer| !has_complete_memory(a, operation) && !has_accepted(a, operation, ballot);
-        let maybe = answers.iter().filter(silent).count();
         if yes >= needed {
             took.push(ballot);
         }
-        let has_failed = failed.ballots.contains(&ballot);
-        possible |= yes + maybe >= needed && !has_failed;
+        let may_have_accepted = |drive: &u8| {
+            let answer = &answers[usize::from(*drive)];
+            has_accepted(answer, operation, ballot) || !has_complete_memory(answer, operation)
+        };
+        let acceptors = failed.possible_acceptors(quorum, ballot);
+        possible |= acceptors.iter().filter(may_have_accepted).count() >= needed;
     }
     match (took.is_empty(), possible) {
         (false, _) => OperationEffect::Took(took),
@@ -157,7 +188,8 @@ pub(crate) fn is_unchosen(
     let has_only_failed = |answer: &Answer| {
         let Answer::View(view) = answer else { return true };
         let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
-        entries.all(|it| failed.unchosen.contains(&it.entry.ballot) || it.entry.operation == seal)
+        entries
+            .all(|it| failed.chose_nothing(quorum, it.entry.ballot) || it.entry.operation == seal)
     };
     match judge(Basis::Prepare, quorum, answers, version) {
         Judgement::Absent => true,

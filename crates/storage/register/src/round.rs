@@ -66,10 +66,9 @@ impl AcceptRound {
         true
     }
 
-    /// Whether this round can no longer choose its entry, because too many drives refused it or
-    /// were never asked.
-    pub fn has_failed(&self, quorum: Quorum) -> bool {
-        self.accepted.union(self.silent).union(self.waiting).count() < quorum.write()
+    /// The drives that were asked and have not refused.
+    pub fn possible_acceptors(&self) -> HolderMask {
+        self.accepted.union(self.silent).union(self.waiting)
     }
 
     /// How many of the drives that accepted `entry` count towards its acknowledgement. An entry

@@ -313,10 +313,9 @@ impl UnconditionalWrite {
                 self.phase = UnconditionalPhase::Writing(round);
                 return Step::Grace;
             }
-            if round.has_failed(self.drives.quorum) {
-                self.failed.note_write(self.entry.ballot);
-            }
-            return self.after_refusal(round.winner, true);
+            let winner = round.winner;
+            self.failed.note_write(self.round, self.entry.ballot, round);
+            return self.after_refusal(winner, true);
         }
         if !idle {
             self.phase = UnconditionalPhase::Writing(round);
@@ -607,9 +606,7 @@ impl UnconditionalWrite {
                 self.end(adopting.chosen(), Ok(Written { entry }))
             }
             AdoptionProgress::Refused(winner) => {
-                if let Some(ballot) = adopting.failed_ballot(self.drives.quorum) {
-                    self.failed.note_adoption(ballot);
-                }
+                self.failed.note_adoption(self.round, adopting);
                 self.after_refusal(winner, true)
             }
             AdoptionProgress::Short(TooFew { need, have }) => {
@@ -678,7 +675,7 @@ impl Machine for UnconditionalWrite {
     }
 
     fn on_reply(&mut self, round: Round, drive: u8, reply: Reply) -> Step<WriteOutcome> {
-        if round != self.round {
+        if self.failed.note_late(round, drive, &reply) || round != self.round {
             return Step::Wait;
         }
         let noted = match &mut self.phase {

@@ -226,8 +226,8 @@ fn fate(world: &World, message: &mut Message) -> Fate {
     }
 }
 
-/// Whether a reply from a drive makes a difference to its task: machines take none of a round before,
-/// nor from a drive they have given up.
+/// Whether a reply from a drive reaches its task. A reply to an earlier round, or from a drive that
+/// the task has given up, counts as lost. Only the random walks deliver late refusals to a writer.
 fn is_heard(world: &World, (id, generation, round): (u32, u32, Round), drive: u8) -> bool {
     let task = world.tasks.iter().find(|task| task.id == id);
     task.is_some_and(|task| task.generation == generation && task.calls.contains(&(round, drive)))

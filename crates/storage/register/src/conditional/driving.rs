@@ -32,7 +32,7 @@ impl Machine for Conditional {
     }
 
     fn on_reply(&mut self, round: Round, drive: u8, reply: Reply) -> Step<DecideOutcome> {
-        if round != self.round {
+        if self.failed.note_late(round, drive, &reply) || round != self.round {
             return Step::Wait;
         }
         let noted = match &mut self.phase {
@@ -104,10 +104,9 @@ impl Conditional {
         let traces = self.dirty || !round.accepted.union(round.silent).is_empty();
         if !round.refused.is_empty() && traces && round.possible() < need {
             self.dirty = true;
-            if round.has_failed(self.drives.quorum) {
-                self.failed.note_write(entry.ballot);
-            }
-            return self.ask_ballot(round.winner.max(entry.ballot));
+            let above = round.winner.max(entry.ballot);
+            self.failed.note_write(self.round, entry.ballot, round);
+            return self.ask_ballot(above);
         }
         if !idle {
             self.phase = ConditionalPhase::Writing(round);
@@ -135,9 +134,7 @@ impl Conditional {
         match adopting.progress(grace_over) {
             AdoptionProgress::Chosen => self.adopted(adopting, then),
             AdoptionProgress::Refused(winner) => {
-                if let Some(ballot) = adopting.failed_ballot(self.drives.quorum) {
-                    self.failed.note_adoption(ballot);
-                }
+                self.failed.note_adoption(self.round, adopting);
                 self.ask_ballot(winner)
             }
             AdoptionProgress::Short(short) if matches!(then, AfterAdoption::Resolved) => {

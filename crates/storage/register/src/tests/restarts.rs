@@ -191,3 +191,58 @@ fn a_sweep_repeats_a_settle_although_it_cannot_adopt_the_head() {
     assert!(matches!(step, Step::Done(Err(Failure::Short { need: 2, have: 1, .. }))));
     assert_eq!(machine.settlement().map(|it| it.holders), Some(HolderMask(0b1)));
 }
+
+/// On three drives, drive 0 accepts the write and drive 1 refuses it, so the writer gives up its
+/// round. `late` is drive 2's reply to that round. The other writer's entry then replaces the write
+/// everywhere. Returns the writer's step after its Prepare.
+fn lose_race<M: Machine>(
+    machine: &mut M,
+    round: u32,
+    restarted: u8,
+    late: Reply,
+) -> Step<M::Outcome> {
+    machine.on_reply(Round(round), 0, OK);
+    let step = machine.on_reply(Round(round), 1, promised(20));
+    assert!(matches!(step, Step::Ballot { .. }), "the writer does not wait for drive 2");
+    machine.on_ballot(ballot(30));
+    machine.on_reply(Round(round), 2, late);
+    let remembered = Remembered { operation: OperationId(1), ballot: ballot(10), at: drive().now };
+    let mut steps = (0..3).map(|drive| {
+        let mut view = KeyView { remembers: drive != restarted, ..view(&[(7, 20)]) };
+        view.memory.extend((drive == 0).then_some(remembered));
+        machine.on_reply(Round(round + 1), drive, Reply::View(view))
+    });
+    steps.find(|step| !matches!(step, Step::Wait | Step::Grace)).unwrap()
+}
+
+fn promised(tick: u64) -> Reply {
+    Reply::Refused(Refusal::Promised { promise: ballot(tick) })
+}
+
+#[test]
+fn the_loser_of_a_race_knows_that_a_restarted_drive_refused_it() {
+    for (case, restarted, late, is_known) in [
+        ("it refused in time", 1, Reply::Silent, true),
+        ("it refused late", 2, promised(20), true),
+        ("it never replied", 2, Reply::Silent, false),
+        ("it accepted late, and has restarted since", 2, OK, false),
+    ] {
+        let drives = Drives::all_up(3);
+        let own = Entry { geometry: Geometry::new(2, 3, 1), ..entry(1, Ballot::ZERO) };
+        let mut machine = UnconditionalWrite::new(drives, NULL, own.clone(), drives.up);
+        machine.start();
+        machine.on_ballot(ballot(10));
+        let step = lose_race(&mut machine, 1, restarted, late.clone());
+        assert_eq!(is_accept(&step), is_known, "{case}: {step:?}");
+
+        let mut machine = Conditional::new(drives, NULL, Subject::Register, OperationId(99));
+        machine.start();
+        machine.on_ballot(ballot(10));
+        for drive in 0..3 {
+            machine.on_reply(Round(1), drive, Reply::View(view(&[])));
+        }
+        machine.on_decision(Decision::Write { entry: own, own: drives.up, keeps_order: false });
+        let step = lose_race(&mut machine, 2, restarted, late);
+        assert_eq!(matches!(step, Step::Evaluate(Some(_))), is_known, "{case}: {step:?}");
+    }
+}
