@@ -31,7 +31,8 @@ pub(crate) enum OperationEffect {
 }
 
 /// A writer's own rounds of Accept that it gave up after a refusal. The writer keeps their replies,
-/// because a drive that is offline or has just restarted cannot say later that it refused.
+/// because a drive that is offline or has just restarted cannot say later that it refused. Such
+/// a round had too few holders to acknowledge its entry, but may still have chosen it.
 #[derive(Clone, Default, Debug, Hash)]
 pub(crate) struct FailedRounds {
     rounds: Vec<FailedRound>,
@@ -44,7 +45,7 @@ struct FailedRound {
     round: Round,
     ballot: Ballot,
     replies: AcceptRound,
-    /// Whether the entry was not chosen under a lower ballot.
+    /// Whether the entry is known not to have been chosen under a lower ballot.
     was_unchosen: bool,
 }
 
@@ -84,7 +85,8 @@ impl FailedRounds {
         failed.map_or(HolderMask::full(quorum.n()), |it| it.replies.possible_acceptors())
     }
 
-    /// Whether the entry of `ballot` was chosen neither under that ballot nor under a lower one.
+    /// Whether the entry of `ballot` is known not to have been chosen under that ballot or a lower
+    /// one.
     fn chose_nothing(&self, quorum: Quorum, ballot: Ballot) -> bool {
         self.rounds.iter().any(|it| it.ballot == ballot && it.was_unchosen)
             && self.possible_acceptors(quorum, ballot).count() < quorum.write()
@@ -118,8 +120,8 @@ impl FailedRounds {
 ///
 /// A drive has accepted the operation under a ballot if it remembers that, or holds the entry under
 /// that ballot with its shard. A drive has certainly not accepted it if neither is true, and the
-/// drive is a counting drive with a complete memory. The same holds for a drive that refused the
-/// writer's own round, or was not asked in it.
+/// drive is a counting drive with a complete memory. A drive that refused one of the writer's own
+/// rounds, or was not sent it, has not accepted the operation under that round's ballot.
 ///
 /// Every other drive is uncertain, including a drive that only holds the entry without its shard.
 /// In that case, the operation may have had so few shards left that other coordinators did not

@@ -66,7 +66,7 @@ impl AcceptRound {
         true
     }
 
-    /// The drives that were asked and have not refused.
+    /// The drives that have accepted the entry, or may still accept it.
     pub fn possible_acceptors(&self) -> HolderMask {
         self.accepted.union(self.silent).union(self.waiting)
     }
