@@ -180,8 +180,8 @@ def test_seeded_changes_behind_the_cache_cause_no_wrong_byte_or_error(nodes, sta
 
 
 def fill_disk(path):
-    with pytest.raises(OSError, match="No space"):
-        path.write_bytes(bytes(25 * MIB))
+    with path.open("ab", buffering=0) as file, pytest.raises(OSError, match="No space"):
+        file.writelines([bytes(MIB)] * 26)
 
 
 def run_seed(chance, writer, start_gateway, prefix):
@@ -221,9 +221,14 @@ def run_seed(chance, writer, start_gateway, prefix):
     assert hits > 16 * MIB
     assert errors > 0
     gateway.healthy()
-    fill_disk(filler)
+
+    def stays_full():
+        """The gateway may still be deleting files that the killed one left beyond the cache's size."""
+        fill_disk(filler)
+        return gateway.metric("disk_cache_capacity_bytes") < 16 * MIB
+
+    until("the cache should shrink", stays_full)
     gateway.wait_for_problem("the disk is too full for")
-    assert gateway.metric("disk_cache_capacity_bytes") < 16 * MIB
 
 
 def test_a_missing_or_shared_directory_is_reported_and_retried(nodes, start, folder):
