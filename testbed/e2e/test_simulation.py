@@ -168,6 +168,11 @@ def test_a_missing_guard_of_the_last_copy_is_caught_by_reading_the_objects(folde
     assert LAST_COPY_BUGS[bug] in report["violations"][0], printed
 
 
+def test_a_restored_source_fetches_a_copy_that_is_later_than_its_waiting_delete():
+    modes = "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire,full,unreadable,mistake"
+    simulate(f"--seeds 1013720 --replication {modes}")
+
+
 @pytest.mark.long("CI runs another two-way pair")
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", [800071, 800101])

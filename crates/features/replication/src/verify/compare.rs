@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_engine_api::{
     api::ListedVersion,
     attributes::{AttributeTimes, ObjectAttributes},
+    replication::VersionChange,
 };
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::VersionId;
+use holdfast_types::{HybridTime, VersionId};
 
 use super::scope::DestinationScope;
 
@@ -83,6 +84,8 @@ pub(super) struct ComparedVersion {
     pub(super) was_shared: bool,
     /// Whether the version has tags that the destination cannot store.
     pub(super) lacks_tags: bool,
+    /// For a mirror's copy of an object that the source no longer has: the order of that object.
+    pub(super) copy_order: Option<HybridTime>,
 }
 
 impl VersionSummary {
@@ -140,6 +143,7 @@ impl ComparedVersion {
             times: AttributeTimes::default(),
             was_shared: false,
             lacks_tags: false,
+            copy_order: None,
         }
     }
 
@@ -154,6 +158,16 @@ impl ComparedVersion {
     pub(super) const fn differs(&self) -> bool {
         use VersionVerdict::{Changing, Equal, Kept, OutsidePrefix, Skipped};
         !matches!(self.verdict, Equal | Skipped | OutsidePrefix | Kept | Changing)
+    }
+
+    /// Whether a waiting delete of the key explains the difference. A mirror keeps a copy that is
+    /// later than the delete, which happens if a restored source sends its old backlog again.
+    pub(super) fn is_explained_by(&self, delete: &VersionChange, is_mirror: bool) -> bool {
+        let deleted = delete.expired_order.unwrap_or(delete.order);
+        match is_mirror {
+            true => self.copy_order.is_none_or(|order| order <= deleted),
+            false => self.id() == delete.version,
+        }
     }
 
     /// Whether neither side has changed since an earlier comparison.

@@ -84,7 +84,7 @@ async fn excuse_held_deletes(
         let is_held = change.bucket == pair.bucket && change.deleted_micros().is_some();
         let Some(versions) = by_key.get_mut(&change.key[..]).filter(|_| is_held) else { return };
         for version in versions.iter_mut().filter(|it| it.differs()) {
-            if is_mirror || version.id() == change.version {
+            if version.is_explained_by(&change, is_mirror) {
                 version.verdict = VersionVerdict::Changing;
             }
         }

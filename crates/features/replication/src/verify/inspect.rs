@@ -11,6 +11,7 @@ use holdfast_engine_api::{
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{ServerRole, retrying};
 use holdfast_services::destinations::DestinationKind;
+use holdfast_types::{HybridTime, limits::CLOCK_SKEW_MICROS_MAX};
 use http::{HeaderMap, Method};
 
 use super::{
@@ -116,8 +117,9 @@ async fn check_origin(
     let Some(copy) = version.copy.as_ref().filter(|_| matters) else { return Ok(()) };
     version.was_shared = if pair.is(DestinationKind::Mirror) {
         mirrored.is_none_or(|found| {
-            let has_original = pair.mirror_source.origin(found, key.as_bytes()).order().is_some();
-            (has_original && is_as_sent(found))
+            let order = pair.mirror_source.origin(found, key.as_bytes()).order();
+            version.copy_order = unless_in_future(pair, order);
+            (order.is_some() && is_as_sent(found))
                 || is_bare_directory(found, key.as_bytes(), copy.size)
         })
     } else if copy.is_marker || pair.is(DestinationKind::Site) {
@@ -140,6 +142,12 @@ async fn check_origin(
         version.verdict = VersionVerdict::Extra;
     }
     Ok(())
+}
+
+/// An order in the future comes from a wrong clock, so a sender does not take its copy for a later
+/// one.
+fn unless_in_future(pair: &BucketPair, order: Option<HybridTime>) -> Option<HybridTime> {
+    order.filter(|it| it.micros() <= pair.context.clock.wall_micros() + CLOCK_SKEW_MICROS_MAX)
 }
 
 /// Whether a mirror's object is unaltered since it was sent. This uses only the object's headers,
@@ -290,6 +298,7 @@ impl VersionCheck<'_> {
         {
             let is_kept = scope.keeps_newer() && matches!(origin, CopyOrigin::Own(_));
             version.verdict = if is_kept { VersionVerdict::Kept } else { VersionVerdict::Later };
+            version.copy_order = unless_in_future(self.pair, origin.order());
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! No record shows whether the other side deleted or lost such a version. Copying it could restore
 //! deleted data, and removing it could destroy the last copy (INV-REPAIR-2, INV-REPAIR-3).
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use holdfast_engine_api::{
@@ -14,7 +14,6 @@ use holdfast_engine_api::{
 use holdfast_jobs::{JobError, JobRun};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{
-    VersionId,
     limits::CLOCK_SKEW_MICROS_MAX,
     sabotage::{Bug, planted},
     view::JobView,
@@ -209,11 +208,12 @@ impl<'a> UnmatchedRepair<'a> {
                 .iter()
                 .filter(|it| it.kind == ChangeKind::Removed && it.bucket == pair.bucket);
             let is_mirror = pair.is(DestinationKind::Mirror);
-            let deleted: BTreeSet<_> = deletes
-                .map(|it| (it.key.clone(), if is_mirror { VersionId::NULL } else { it.version }))
-                .collect();
-            for ComparedKey { key, versions } in &mut keys {
-                versions.retain(|version| !deleted.contains(&(key.clone().into(), version.id())));
+            let mut by_key: BTreeMap<_, _> =
+                keys.iter_mut().map(|it| (it.key.as_bytes(), &mut it.versions)).collect();
+            for delete in deletes {
+                if let Some(versions) = by_key.get_mut(&delete.key[..]) {
+                    versions.retain(|version| !version.is_explained_by(delete, is_mirror));
+                }
             }
         }
         Ok(keys)
