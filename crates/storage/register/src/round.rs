@@ -67,7 +67,7 @@ impl AcceptRound {
     }
 
     /// The drives that have accepted the entry, or may still accept it.
-    pub fn possible_acceptors(&self) -> HolderMask {
+    pub(crate) fn possible_acceptors(&self) -> HolderMask {
         self.accepted.union(self.silent).union(self.waiting)
     }
 
