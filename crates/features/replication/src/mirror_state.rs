@@ -14,12 +14,15 @@
 use std::collections::BTreeMap;
 
 use holdfast_engine_api::{
-    api::Sse, attributes::ObjectAttributes, meta::Mode, replication::LocalVersion,
+    api::Sse,
+    attributes::ObjectAttributes,
+    meta::Mode,
+    replication::{LocalVersion, VersionChange},
     settings::BucketSettings,
 };
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_sigv4::sign::sha256_hex;
-use holdfast_types::HybridTime;
+use holdfast_types::{HybridTime, limits::CLOCK_SKEW_MICROS_MAX};
 use http::{HeaderMap, header::CONTENT_LENGTH};
 
 pub(crate) const SOURCE_HEADER: &str = "x-amz-meta-holdfast-source";
@@ -55,6 +58,17 @@ impl CopyOrigin {
             Self::OtherSource | Self::Client => None,
         }
     }
+
+    /// As [`Self::order`], but `None` for an order in the future. Such an order comes from a wrong
+    /// clock, and must not keep later changes out.
+    pub(crate) fn plausible_order(self, now_micros: u64) -> Option<HybridTime> {
+        self.order().filter(|order| order.micros() <= now_micros + CLOCK_SKEW_MICROS_MAX)
+    }
+}
+
+/// Whether a copy with this order is later than `change`, which must then leave it alone.
+pub(crate) fn is_later_copy(order: HybridTime, change: &VersionChange) -> bool {
+    order > change.expired_order.unwrap_or(change.order)
 }
 
 /// The identity of a source bucket, as it is recorded in the metadata of its mirror's objects.

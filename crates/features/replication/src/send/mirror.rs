@@ -30,8 +30,8 @@ use super::{
 use crate::{
     client::first_key_call,
     mirror_state::{
-        CopyOrigin, MirrorSource, SOURCE_HEADER, is_bare_directory, is_copy_of, recorded_order,
-        source_value,
+        CopyOrigin, MirrorSource, SOURCE_HEADER, is_bare_directory, is_copy_of, is_later_copy,
+        recorded_order, source_value,
     },
 };
 
@@ -111,16 +111,15 @@ async fn may_replace(
                    if this bucket replaces that one";
         return if state.is_some() { Err(SendError::invalid(why)) } else { Ok(false) };
     }
-    // An order in the future comes from a wrong clock, and must not keep later writes out.
-    let is_deleted = |order: &HybridTime| {
-        state.is_none_or(|state| state.order < *order)
-            && order.micros() <= transfer.now_micros() + CLOCK_SKEW_MICROS_MAX
-    };
-    let Some(order) = origin.order().filter(is_deleted) else { return Ok(true) };
+    let is_deleted = |order: &HybridTime| state.is_none_or(|state| state.order < *order);
+    let order = origin.plausible_order(transfer.now_micros());
+    let Some(order) = order.filter(is_deleted) else { return Ok(true) };
     // The source no longer has the mirror's object. Leave that object alone if it is later than
     // this change. Either the source has lost the object, or its delete has a change of its own.
-    let deleted = change.expired_order.unwrap_or(change.order);
-    if transfer.keeps_deleted() || order > deleted || may_be_lost(transfer, order).await? {
+    if transfer.keeps_deleted()
+        || is_later_copy(order, change)
+        || may_be_lost(transfer, order).await?
+    {
         return Ok(false);
     }
     // The delete must wait for its earlier writes (INV-FEED-5).

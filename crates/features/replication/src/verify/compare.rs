@@ -11,6 +11,7 @@ use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{HybridTime, VersionId};
 
 use super::scope::DestinationScope;
+use crate::mirror_state::is_later_copy;
 
 /// What is compared of a version. A field that the destination does not keep is empty on both
 /// sides.
@@ -84,7 +85,7 @@ pub(super) struct ComparedVersion {
     pub(super) was_shared: bool,
     /// Whether the version has tags that the destination cannot store.
     pub(super) lacks_tags: bool,
-    /// For a mirror's copy of an object that the source no longer has: the order of that object.
+    /// For an object that only the mirror has: the order of its original.
     pub(super) copy_order: Option<HybridTime>,
 }
 
@@ -163,9 +164,8 @@ impl ComparedVersion {
     /// Whether a waiting delete of the key explains the difference. A mirror keeps a copy that is
     /// later than the delete, which happens if a restored source sends its old backlog again.
     pub(super) fn is_explained_by(&self, delete: &VersionChange, is_mirror: bool) -> bool {
-        let deleted = delete.expired_order.unwrap_or(delete.order);
         match is_mirror {
-            true => self.copy_order.is_none_or(|order| order <= deleted),
+            true => self.copy_order.is_none_or(|order| !is_later_copy(order, delete)),
             false => self.id() == delete.version,
         }
     }

@@ -11,7 +11,6 @@ use holdfast_engine_api::{
 use holdfast_jobs::JobError;
 use holdfast_remote::s3::{ServerRole, retrying};
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::{HybridTime, limits::CLOCK_SKEW_MICROS_MAX};
 use http::{HeaderMap, Method};
 
 use super::{
@@ -117,9 +116,9 @@ async fn check_origin(
     let Some(copy) = version.copy.as_ref().filter(|_| matters) else { return Ok(()) };
     version.was_shared = if pair.is(DestinationKind::Mirror) {
         mirrored.is_none_or(|found| {
-            let order = pair.mirror_source.origin(found, key.as_bytes()).order();
-            version.copy_order = unless_in_future(pair, order);
-            (order.is_some() && is_as_sent(found))
+            let origin = pair.mirror_source.origin(found, key.as_bytes());
+            version.copy_order = origin.plausible_order(pair.context.clock.wall_micros());
+            (origin.order().is_some() && is_as_sent(found))
                 || is_bare_directory(found, key.as_bytes(), copy.size)
         })
     } else if copy.is_marker || pair.is(DestinationKind::Site) {
@@ -142,12 +141,6 @@ async fn check_origin(
         version.verdict = VersionVerdict::Extra;
     }
     Ok(())
-}
-
-/// An order in the future comes from a wrong clock, so a sender does not take its copy for a later
-/// one.
-fn unless_in_future(pair: &BucketPair, order: Option<HybridTime>) -> Option<HybridTime> {
-    order.filter(|it| it.micros() <= pair.context.clock.wall_micros() + CLOCK_SKEW_MICROS_MAX)
 }
 
 /// Whether a mirror's object is unaltered since it was sent. This uses only the object's headers,
@@ -298,7 +291,7 @@ impl VersionCheck<'_> {
         {
             let is_kept = scope.keeps_newer() && matches!(origin, CopyOrigin::Own(_));
             version.verdict = if is_kept { VersionVerdict::Kept } else { VersionVerdict::Later };
-            version.copy_order = unless_in_future(self.pair, origin.order());
+            version.copy_order = origin.plausible_order(context.clock.wall_micros());
         }
         Ok(())
     }
