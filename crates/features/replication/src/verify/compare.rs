@@ -161,13 +161,16 @@ impl ComparedVersion {
         !matches!(self.verdict, Equal | Skipped | OutsidePrefix | Kept | Changing)
     }
 
-    /// Whether a waiting delete of the key explains the difference. A mirror keeps a copy that is
-    /// later than the delete, which happens if a restored source sends its old backlog again.
+    /// Whether a waiting delete of the key explains the difference. A mirror's copy or a `null`
+    /// version survives a delete that is older, such as one from a restored source's old backlog.
     pub(super) fn is_explained_by(&self, delete: &VersionChange, is_mirror: bool) -> bool {
-        match is_mirror {
-            true => self.copy_order.is_none_or(|order| !is_later_copy(order, delete)),
-            false => self.id() == delete.version,
+        if is_mirror {
+            return self.copy_order.is_none_or(|order| !is_later_copy(order, delete));
         }
+        let deleted_millis = delete.time_micros.max(delete.order.micros()) / 1000;
+        let is_later_null =
+            |copy: &VersionSummary| copy.id.is_null() && copy.modified_millis > deleted_millis;
+        self.id() == delete.version && !self.copy.as_ref().is_some_and(is_later_null)
     }
 
     /// Whether neither side has changed since an earlier comparison.
@@ -297,5 +300,20 @@ mod tests {
         assert_eq!(verdicts(&[1, 2, 3], &[4, 1, 3]), [Equal, Missing, Equal, Extra]);
         assert_eq!(verdicts(&[1, 2], &[2, 1]), [Equal, Different("order")]);
         assert_eq!(verdicts(&[1], &[1, 1]), [Different("order")]);
+    }
+
+    #[test]
+    fn a_waiting_delete_does_not_explain_a_later_null_version() {
+        let is_explained = |id, modified_millis, order_micros| {
+            let order = HybridTime::from_micros(order_micros);
+            let delete =
+                VersionChange { version: id, order, time_micros: 5_500, ..Default::default() };
+            let copy = VersionSummary { id, modified_millis, ..Default::default() };
+            ComparedVersion::new(Some(copy), Extra).is_explained_by(&delete, false)
+        };
+        assert!(!is_explained(VersionId::NULL, 6, 5_500));
+        assert!(is_explained(VersionId::NULL, 5, 1_000));
+        assert!(is_explained(VersionId::NULL, 6, 7_000), "the writer's clock was ahead");
+        assert!(is_explained(VersionId(1), 6, 5_500));
     }
 }
