@@ -37,6 +37,7 @@ async fn check(drive: &DirectDrive) -> Result<()> {
     let read = Read { scope, key, extent: KeyExtent::Front, inline: false, known: None };
     match drive.call(DriveRequest::Read(read)).await.map_err(anyhow::Error::downcast) {
         Err(Ok(DriveError::Refused { refusal: Refusal::SetOutdated { .. }, .. })) => Ok(()),
+        Err(Ok(failed @ DriveError::Failed { .. })) => Err(failed.into()),
         other => bail!("set epoch {} is adopted, and under {former} it says {other:?}", epoch.0),
     }
 }

@@ -6,6 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use holdfast_drive_api::DriveError;
+use holdfast_types::ErrorClass;
 use serde_json::Value as Json;
 
 use super::{availability::Outage, client::Shared, epochs, injector::NOTICED_WITHIN};
@@ -54,8 +56,11 @@ pub async fn after(shared: &Arc<Shared>, secret: &str, wiped: &Wiped) -> Result<
             None if identity != wiped.identity => {
                 shared.end_outage(Outage::Wiped(node, drive), NOTICED_WITHIN);
                 let host = &shared.targets[0].host;
-                let refused = epochs::former_ones_are_refused(host, secret, &drives).await;
-                return refused.map_err(|error| format!("after a wipe: {error:#}"));
+                match epochs::former_ones_are_refused(host, secret, &drives).await {
+                    // Another fault has begun since the drives were listed, so ask again.
+                    Err(error) if is_unreachable(&error) => why = format!("{error:#}"),
+                    refused => return refused.map_err(|error| format!("after a wipe: {error:#}")),
+                }
             }
             None => why = "it has its old identity".to_owned(),
             Some(cause) => why = cause,
@@ -63,7 +68,14 @@ pub async fn after(shared: &Arc<Shared>, secret: &str, wiped: &Wiped) -> Result<
         tokio::time::sleep(LOOK_AGAIN).await;
     }
     let seconds = REBUILT_WITHIN.as_secs();
-    Err(format!("wiped drive {drive} of node {node} was not rebuilt within {seconds} s: {why}"))
+    Err(format!(
+        "wiped drive {drive} of node {node} was not rebuilt and checked within {seconds} s: {why}"
+    ))
+}
+
+fn is_unreachable(error: &anyhow::Error) -> bool {
+    let class = error.downcast_ref().map(DriveError::class);
+    matches!(class, Some(ErrorClass::Unavailable | ErrorClass::TimedOut))
 }
 
 /// A drive's identity and all drives of its set, as its node reports them.
