@@ -245,7 +245,8 @@ pub enum Failure {
     /// See [`Machine::withdraw`]. Nothing was written, and a retry needs a new operation ID.
     #[error("the write was withdrawn")]
     Withdrawn,
-    /// An open version must be resolved first, and too few of its shards can be reached.
+    /// An open version must be resolved first, and too few of its shards can be reached. Nothing
+    /// was written.
     #[error("operation {operation} needs {need} shards, {have} can be reached")]
     Short {
         /// The operation whose shards are missing.

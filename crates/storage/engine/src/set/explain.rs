@@ -118,7 +118,10 @@ impl<M: Machine> QuorumCoordinator<M> {
             return StoreError::BucketChanged { current };
         }
         match failure {
-            Failure::Unavailable { .. } | Failure::Refused(_) | Failure::Contended { .. }
+            Failure::Unavailable { .. }
+            | Failure::Refused(_)
+            | Failure::Contended { .. }
+            | Failure::Short { .. }
                 if self.failures.outdated.is_some_and(|current| current > self.ballots.epoch) =>
             {
                 StoreError::SetChanged {

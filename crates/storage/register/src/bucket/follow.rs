@@ -77,16 +77,17 @@ impl<E> FollowedBucket<E> {
             Failure::Unavailable { .. }
             | Failure::Refused(_)
             | Failure::Contended { .. }
+            | Failure::Short { .. }
             | Failure::Overtaken => self.newest,
             Failure::Withdrawn => Some(self.stamp),
-            Failure::Unknown { .. } | Failure::Short { .. } => None,
+            Failure::Unknown { .. } => None,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{BucketEpoch, BucketId, BucketPhase};
+    use holdfast_types::{BucketEpoch, BucketId, BucketPhase, OperationId};
 
     use super::*;
 
@@ -131,6 +132,7 @@ mod tests {
             (Failure::Unavailable { need, have }, true),
             (Failure::Refused(outdated(2)), true),
             (Failure::Contended { attempts: 1 }, true),
+            (Failure::Short { operation: OperationId(1), need, have }, true),
             (Failure::Unknown { need, have }, false),
         ] {
             assert_eq!(bucket.explains(failure).is_some(), expected, "{failure}");
