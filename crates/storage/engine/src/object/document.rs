@@ -31,7 +31,8 @@ use crate::{
     drives::read_query::ReadQuery,
     set::{
         Set,
-        draft::{Draft, DraftDecision, FixedStamp},
+        draft::{Draft, DraftDecision},
+        registry::RegistryWriter,
     },
     task,
 };
@@ -242,7 +243,7 @@ async fn replace_in(
         let received = set.bodies.receive(scope, &key, operation, body, Some(length)).await?;
         Draft::record(operation, Bytes::new()).with_data(received.data)
     };
-    let draft = draft.of_client(Arc::new(FixedStamp));
+    let draft = draft.of_client(Arc::new(RegistryWriter));
     let decide = |current: Option<&Candidate>| {
         let there = current.filter(|found| found.entry.kind == EntryKind::Put);
         let met = there.map_or(OperationId::NIL, |found| found.entry.operation);

@@ -7,17 +7,19 @@ use holdfast_drive_api::DriveRequest;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{
-        CompleteUpload, Conditions, CopyObject, DeleteKey, EtagCondition, GetObject, PutObject,
-        Replica, Revision,
+        CompleteUpload, Conditions, CopyObject, DeleteKey, Document, EtagCondition, GetObject,
+        PutObject, Replica, Revision,
     },
     settings::{OBJECT_LOCK, QUOTA, VERSIONING},
 };
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, HybridTime, RegisterKey, VersionId};
+use holdfast_types::{BucketStamp, HybridTime, OperationId, RegisterKey, SetIndex, VersionId};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    body, multipart, pattern, quiet,
+    body,
+    moves::Pools,
+    multipart, pattern, quiet,
     settings::OpenOnly,
     versions::{KEY, delete, get, listed, put, put_if, set_versioning},
 };
@@ -173,6 +175,59 @@ async fn every_write_takes_effect_once_while_versioning_is_enabled() {
 async fn every_write_takes_effect_once_while_a_quota_is_set_and_a_node_is_offline() {
     for write in WRITES {
         split_each_round(write, (QUOTA, "1000000000"), 1, 3).await;
+    }
+}
+
+/// Lets the first `informed` nodes learn of a step of the registry's move before each round of
+/// `write` in turn. With `moves`, the registry then moves to the second pool during the write.
+async fn split_each_registry_round(informed: usize, moves: bool, write: impl AsyncFn(&Engine)) {
+    for round in 0.. {
+        println!("{informed} nodes, moves: {moves}, round {round}");
+        let pools = Pools::new(4).await;
+        let Pools { cluster, mover, gateway, .. } = &pools;
+        pools.move_to([0, 1]).await;
+        gateway.adopt_layout(&mover.membership.current_layout());
+        sleep(Duration::from_secs(15)).await;
+        let home = mover.sets().find_registry().await.unwrap();
+        mover.sets().change_registry(&home, home.ownership.clone()).await.unwrap();
+        let stamp = mover.sets().find_registry().await.unwrap().stamp();
+        cluster.nodes.iter().for_each(|node| node.set_delay(node.drives()[0], ROUND));
+        let mut writing = pin!(write(gateway));
+        if timeout(ROUND * round + ROUND / 2, &mut writing).await.is_ok() {
+            return assert!(round > 0);
+        }
+        inform(&cluster.nodes[..informed], mover, stamp);
+        let moving = async {
+            if moves {
+                mover.moves.move_registry(SetIndex(1)).await.unwrap();
+            }
+        };
+        tokio::join!(writing, moving);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_is_created_while_the_registry_moves() {
+    let create = async |engine: &Engine| {
+        engine.store.create_bucket("new", "").await.unwrap();
+        engine.store.buckets.head("new").await.unwrap();
+    };
+    for (informed, moves) in [(2, false), (3, false), (2, true), (3, true)] {
+        split_each_registry_round(informed, moves, create).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_document_is_replaced_while_the_registry_moves() {
+    let replace = async |engine: &Engine| {
+        let users = pattern(1, 100);
+        let replaced = engine.store.replace_document("users", OperationId::NIL, users.clone());
+        assert_eq!(replaced.await, Ok(true));
+        let document = engine.store.document("users", OperationId::NIL).await.unwrap();
+        assert!(matches!(document, Document::Changed(_, bytes) if bytes == users));
+    };
+    for (informed, moves) in [(2, false), (3, false), (2, true), (3, true)] {
+        split_each_registry_round(informed, moves, replace).await;
     }
 }
 

@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine_api::{StoreError, error::damaged};
+use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate,
     bucket::{BucketRequest, MoveWindow, Ownership},
@@ -23,7 +24,7 @@ use crate::task;
 
 use super::{
     Set,
-    draft::{Draft, DraftDecision, FixedStamp, ScanResult},
+    draft::{Draft, DraftDecision, ScanResult, WriteClient},
     sets::{RegistryHome, Sets},
 };
 
@@ -41,6 +42,23 @@ pub(crate) const FREEZE_POLL: Duration = Duration::from_millis(20);
 /// 2 s, and up to 32 s for a window whose earlier freezes were too short.
 pub(crate) fn freeze_limit(window: &MoveWindow) -> Duration {
     Duration::from_secs(2 << window.thaws.min(4))
+}
+
+/// Withdraws a write to the registry when the registry's move takes a step (INV-BUCKET-6). Unless
+/// the write was already chosen, it is sealed, and then retried wherever the registry is by then.
+#[derive(Debug)]
+pub(crate) struct RegistryWriter;
+
+#[dyn_async]
+impl WriteClient for RegistryWriter {
+    async fn reconsider(
+        &self,
+        changed: BucketStamp,
+        _: SetIndex,
+        _: &RegisterKey,
+    ) -> Result<BucketStamp, StoreError> {
+        Err(StoreError::BucketChanged { current: changed })
+    }
 }
 
 impl Sets {
@@ -91,22 +109,25 @@ impl Sets {
         mut decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     ) -> Result<T, StoreError> {
         let mut request = BucketRequest::default();
+        // A withdrawn write is sealed, so each retry changes the caller's operation IDs.
+        let mut salt = 0;
         loop {
             let (set, stamp) = self.registry().await?;
-            let with_fixed_stamp = |current: Option<&Candidate>| {
+            let decide = |current: Option<&Candidate>| {
                 Ok(match decide(current)? {
-                    DraftDecision::Write(draft, answer) => {
-                        DraftDecision::Write(draft.of_client(Arc::new(FixedStamp)), answer)
+                    DraftDecision::Write(mut draft, answer) => {
+                        draft.operation.0 ^= salt;
+                        DraftDecision::Write(draft.of_client(Arc::new(RegistryWriter)), answer)
                     }
                     keep => keep,
                 })
             };
-            let error =
-                match set.update(stamp, key.clone(), VersionId::NULL, with_fixed_stamp).await {
-                    Ok(done) => return Ok(done),
-                    Err(error) => error,
-                };
+            let error = match set.update(stamp, key.clone(), VersionId::NULL, decide).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
             self.before_retry(error, &mut request).await?;
+            salt = self.draw_operation().0;
         }
     }
 
