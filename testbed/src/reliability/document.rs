@@ -28,7 +28,8 @@ This [command](internals/testbed.md#reliability-report) generates the page. It n
 several hours; `--percent` shortens it.
 
 ```sh
-cargo build --workspace && target/debug/testbed reliability --document docs/reliability.md
+cargo build --release --workspace --all-features
+target/release/testbed reliability --document docs/reliability.md
 ```
 ";
 
