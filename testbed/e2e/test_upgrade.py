@@ -14,10 +14,10 @@ import model_hub
 import pytest
 from botocore.exceptions import ClientError
 from event_targets import Webhook, set_rule
-from harness import BIN, Cluster, Daemon, client, free_port, is_ready, run, until, wait_ready
+from harness import BIN, Cluster, Daemon, client, free_port, is_ready, retry_on, run, until, wait_ready
 from replication import root_keys
 from test_encryption import MODES, SETTINGS, SSE_C
-from test_pools import fill, is_formatted, operator, stored
+from test_pools import MOVE_TIMEOUT, add_user, fill, history, is_formatted, operator, stored, write_history
 
 NEW = BIN / "holdfastd"
 ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
@@ -448,6 +448,48 @@ def test_an_upgraded_cluster_takes_a_pool(old, make):
     # Node 4 belongs to the new pool, whose drives the old release has never seen.
     check_rollback_of_node_4(cluster, old)
     assert stored(cluster.s3(4)) == objects
+
+
+@pytest.mark.long("it needs the previous release; CI retires pools of new clusters")
+@pytest.mark.parametrize("upgraded", [(1, 3), (2, 4)], ids=["first-nodes", "last-nodes"])
+def test_a_decommission_finishes_during_an_upgrade(old, make, folder, upgraded):
+    """One node of each pool is upgraded. Buckets are created there until the bucket records have moved too."""
+    cluster = make(2, 2, holdfastd=old)
+    s3, admin = cluster.s3(1), operator(cluster)
+    objects = fill(s3)
+    write_history(s3)
+    before = history(s3)
+    add_user(admin, folder)
+    admin("pool", "rate", "100KiB")
+    admin("pool", "add", *cluster.start_pool(2, 2), "--yes")
+    admin("pool", "decommission", 0, "--yes")
+    until("objects should be copied", lambda: admin.status()["progress"]["bytes_moved"], details=admin.status)
+    admin("pool", "pause")
+    for node in upgraded:
+        cluster.fault("stop-node", node)
+        restart(cluster, node, NEW, stop=False)
+    cluster.wait_healthy()
+    assert admin.states() == ["draining", "filling"]
+    admin("pool", "rate", 0)
+    admin("pool", "resume")
+    s3, buckets = cluster.s3(upgraded[0]), []
+
+    def add_a_bucket_until_retired():
+        buckets.append(f"bucket-{len(buckets)}")
+        s3.create_bucket(Bucket=buckets[-1])
+        retry_on("outcome unknown", s3.put_object, Bucket=buckets[-1], Key="key", Body=b"new")
+        return admin.states() == ["retired", "active"]
+
+    until("the pool should retire", add_a_bucket_until_retired, MOVE_TIMEOUT, details=admin.status)
+    operator(cluster, 3).wait_for("retired", "active")
+    for node in (1, 2):
+        cluster.fault("kill-node", node)
+    for node in (3, 4):
+        s3 = cluster.s3(node)
+        assert (stored(s3), history(s3)) == (objects, before)
+        assert [stored(s3, bucket) for bucket in buckets] == [{"key": b"new"}] * len(buckets)
+        alice = client(cluster.endpoints[node - 1], "alice", "alice-password")
+        assert alice.get_object(Bucket="data", Key="key/1")["Body"].read() == objects["key/1"]
 
 
 @needs_a_new_level
