@@ -47,33 +47,30 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
 /// Checks whether the drives that are down are back. The published drive health includes the result
 /// when this returns.
 pub(crate) async fn probe(drives: &SetDrives) {
-    let timeout = drives.knobs.probe_every;
     let down = (0..usize::from(drives.n())).filter(|slot| drives.health.is_down(*slot));
-    // Probe concurrently, so that hung drives do not delay one that is back.
-    let ask = |slot: usize| {
-        let request = vec![(drives.slot(slot).drive, DriveRequest::Facts)];
-        let answer = tokio::time::timeout(timeout * 2, drives.node_of(slot).call(timeout, request));
-        async move { (slot, answer.await.ok().and_then(|mut results| results.pop())) }
-    };
-    let replies = futures::future::join_all(down.map(ask)).await;
-    let is_refused = replies.iter().any(|(_, reply)| {
-        matches!(reply, Some(Ok(DriveReply::Facts(it))) if it.cause == DriveCause::LostWrites)
-    });
-    drives.has_refused_drive.store(is_refused, Relaxed);
-    for (slot, facts) in replies {
-        let event = match facts {
-            // A hung drive still replies to `Facts`, so a suspect drive does not count as healthy.
-            Some(Ok(DriveReply::Facts(facts))) if facts.state == DriveState::Suspect => continue,
-            Some(Ok(DriveReply::Facts(facts))) if facts.state.serves() => {
-                drives.restarts.note_open_count(facts.drive, facts.open_count);
-                HealthEvent::ProbedHealthy
-            }
-            Some(Ok(_) | Err(DriveError::Failed { class: ErrorClass::Unavailable, .. })) => {
-                HealthEvent::ProbedAway
-            }
-            _ => continue,
-        };
-        drives.observe(slot, event);
-    }
+    // Each drive is reported on its own, so that hung drives do not delay one that is back.
+    let refused = futures::future::join_all(down.map(|slot| probe_drive(drives, slot))).await;
+    drives.has_refused_drive.store(refused.contains(&true), Relaxed);
     drives.flush_reports().await;
+}
+
+/// Probes one drive. Returns whether its node refuses to serve it because it has lost writes.
+async fn probe_drive(drives: &SetDrives, slot: usize) -> bool {
+    let timeout = drives.knobs.probe_every;
+    let request = vec![(drives.slot(slot).drive, DriveRequest::Facts)];
+    let call = tokio::time::timeout(timeout * 2, drives.node_of(slot).call(timeout, request));
+    let reply = call.await.ok().and_then(|mut results| results.pop());
+    match &reply {
+        // A hung drive still replies to `Facts`, so a suspect drive does not count as healthy.
+        Some(Ok(DriveReply::Facts(facts))) if facts.state == DriveState::Suspect => {}
+        Some(Ok(DriveReply::Facts(facts))) if facts.state.serves() => {
+            drives.restarts.note_open_count(facts.drive, facts.open_count);
+            drives.observe(slot, HealthEvent::ProbedHealthy);
+        }
+        Some(Ok(_) | Err(DriveError::Failed { class: ErrorClass::Unavailable, .. })) => {
+            drives.observe(slot, HealthEvent::ProbedAway);
+        }
+        _ => {}
+    }
+    matches!(reply, Some(Ok(DriveReply::Facts(it))) if it.cause == DriveCause::LostWrites)
 }

@@ -229,3 +229,24 @@ async fn writes_wait_for_drives_that_may_only_have_been_busy() {
         assert!(begun.elapsed() < Duration::from_millis(100), "{:?}", begun.elapsed());
     }
 }
+
+/// A paused node of the same set delays neither the probes of a drive nor their result. The range of
+/// offline times includes a membership query, which waits for the paused node.
+#[tokio::test(start_paused = true)]
+async fn a_drive_that_is_back_is_noticed_beside_a_paused_node() {
+    for offline_millis in (4_100..30_000).step_by(700) {
+        let (engine, nodes) = cluster_with(8, 1, quiet());
+        engine.store.buckets.create("b", "").await.unwrap();
+        let drives = &engine.sets().of(&RegisterKey::bucket("b")).drives;
+        all_take(&nodes[7..], PAUSED);
+        put_object(&engine, "k", pattern(1, 100), None).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        nodes[6].set_all_down(true);
+        put_object(&engine, "k", pattern(2, 100), None).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(offline_millis)).await;
+        assert_eq!(drives.health.down_count(), 2);
+        nodes[6].set_all_down(false);
+        tokio::time::sleep(2 * quiet().probe_every + Duration::from_millis(10)).await;
+        assert_eq!(drives.health.down_count(), 1, "after {offline_millis} ms");
+    }
+}

@@ -105,7 +105,10 @@ impl SetActor {
             }
             watch::probe(&drives).await;
             if queries_membership && drives.health.down_count() > 0 {
-                drives.fetch_membership().await;
+                // The query waits for silent nodes, and must not delay the next probe.
+                let runner = drives.runner.clone();
+                let query = async move { drop(drives.fetch_membership().await) };
+                task::detach(async move { drop(runner.catch_panic(SET_ACTOR, query).await) });
             }
         };
         // Catch a panic, because without further probes a drive that is down would never count as
