@@ -355,6 +355,8 @@ pub struct Pin {
     pub ttl_micros: u64,
     #[prost(bool, tag = "4")]
     pub discards_uploads: bool,
+    #[prost(message, optional, tag = "5")]
+    pub discarded_upload: ::core::option::Option<UploadHandle>,
 }
 /// Reports that a shard could not be read. The drive verifies the shard itself.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

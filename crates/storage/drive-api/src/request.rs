@@ -286,6 +286,8 @@ pub struct Pin {
     /// Also free the finished uploads of these operations that no entry names. Drives of older
     /// releases ignore this, and free them when they expire.
     pub discards_uploads: bool,
+    /// Free this upload of one of the operations, if no entry names it. Older releases ignore it.
+    pub discarded_upload: Option<UploadHandle>,
 }
 
 /// A command to one drive. The large ones are boxed: a command is moved a dozen times on its way.

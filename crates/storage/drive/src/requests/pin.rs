@@ -30,6 +30,11 @@ impl Decide for Pin {
         if self.discards_uploads {
             core.uploads.discard_operations(&self.operations);
         }
+        if let Some(handle) = self.discarded_upload
+            && core.uploads.find(handle).is_some_and(|it| self.operations.contains(&it.operation))
+        {
+            core.uploads.discard(handle);
+        }
         Ok(DriveReply::Done)
     }
 }

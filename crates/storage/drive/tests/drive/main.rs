@@ -250,6 +250,7 @@ fn dropped_bytes_are_used_again_but_not_under_a_reader() {
         lease,
         ttl_micros,
         discards_uploads: false,
+        discarded_upload: None,
     };
     rig.call(DriveRequest::Pin(pin(1_000_000))).unwrap();
     rig.put("k", 20, b"new").unwrap();
@@ -271,11 +272,41 @@ fn a_finished_upload_is_readable_until_it_is_discarded() {
     let source = rig.upload("k", 1, &shard, geometry);
     assert_eq!(rig.read_shard(1, geometry), Ok(shard));
     let operations = vec![OperationId(1)];
-    let discard = Pin { operations, lease: OperationId(1), ttl_micros: 0, discards_uploads: true };
+    let discard = Pin {
+        operations,
+        lease: OperationId(1),
+        ttl_micros: 0,
+        discards_uploads: true,
+        discarded_upload: None,
+    };
     rig.call(DriveRequest::Pin(discard)).unwrap();
     assert!(rig.read_shard(1, geometry).is_err());
     let accept = accept("k", entry(1, geometry), source);
     assert!(rig.call(DriveRequest::Accept(Box::new(accept))).is_err());
+}
+
+/// The writer's upload and a restored one have the same operation.
+#[test]
+fn discarding_one_upload_keeps_the_others() {
+    for (operation, is_discarded) in [(1, true), (2, false)] {
+        let (_, mut rig) = Rig::sim();
+        let (geometry, shard) = shard_of(1, &vec![7; 700_000]);
+        let [own, restored] = [(); 2].map(|()| rig.upload("k", 1, &shard, geometry));
+        let ShardSource::Upload(handle) = restored else { panic!("not an upload") };
+        let discard = Pin {
+            operations: vec![OperationId(operation)],
+            lease: OperationId(99),
+            ttl_micros: 0,
+            discards_uploads: false,
+            discarded_upload: Some(handle),
+        };
+        rig.call(DriveRequest::Pin(discard)).unwrap();
+        let mut store = |source| {
+            rig.call(DriveRequest::Accept(Box::new(accept("k", entry(1, geometry), source))))
+        };
+        assert_eq!(store(restored).is_err(), is_discarded);
+        store(own).unwrap();
+    }
 }
 
 /// After a restart, the promise ceiling refuses the ballots that a promise had excluded.

@@ -6,7 +6,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use holdfast_drive_api::{DriveRequest, Pin};
+use holdfast_drive_api::{DriveRequest, Pin, UploadHandle};
+use holdfast_register::HolderMask;
 use holdfast_types::{OperationId, limits};
 
 use crate::{drives::SetDrives, task};
@@ -18,7 +19,9 @@ const PIN_MICROS: u64 = 10 * limits::REQUEST_MICROS_MAX;
 /// The uploaded shards of one operation.
 pub(crate) struct UploadLease {
     drives: Arc<SetDrives>,
-    operation: OperationId,
+    pub(crate) operation: OperationId,
+    /// The slots whose drives have stored a shard.
+    pub(super) slots: HolderMask,
     is_pinned: AtomicBool,
     is_stored: AtomicBool,
     pub(super) is_spent: AtomicBool,
@@ -29,6 +32,7 @@ impl UploadLease {
         Self {
             drives,
             operation,
+            slots: HolderMask(0),
             is_pinned: AtomicBool::new(false),
             is_stored: AtomicBool::new(false),
             is_spent: AtomicBool::new(false),
@@ -42,23 +46,19 @@ impl UploadLease {
         self.send(PIN_MICROS, false);
     }
 
-    /// Records that the entry was chosen and that no drive refused it because of a higher ballot,
-    /// so no upload is left to free.
+    /// Records that every drive has accepted its shard, so no upload is left to free.
     pub(crate) fn mark_stored(&self) {
         self.is_stored.store(true, Relaxed);
     }
 
-    /// Sends a Pin request to all online drives, and does not wait for the replies. On a drive that
-    /// misses the message, pins and uploads expire by themselves.
+    /// Sends a Pin request to the drives that are online or have stored a shard. A drive may count
+    /// as down for a moment after it has replied late.
     fn send(&self, ttl_micros: u64, discards_uploads: bool) {
-        let operations = vec![self.operation];
-        let pin = Pin { operations, lease: self.operation, ttl_micros, discards_uploads };
-        let drives = self.drives.clone();
-        let up = (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot));
-        let requests = up.map(|slot| (slot, DriveRequest::Pin(pin.clone()))).collect();
-        task::detach(async move {
-            drives.ask_slots(requests).await;
-        });
+        let (operations, lease) = (vec![self.operation], self.operation);
+        let pin = Pin { operations, lease, ttl_micros, discards_uploads, discarded_upload: None };
+        let is_asked =
+            |slot: &u8| self.slots.has(*slot) || !self.drives.health.is_down((*slot).into());
+        send_pin(&self.drives, (0..self.drives.n()).filter(is_asked).map(usize::from), &pin);
     }
 }
 
@@ -75,4 +75,38 @@ impl std::fmt::Debug for UploadLease {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "UploadLease({})", self.operation)
     }
+}
+
+/// A restored shard that was uploaded to adopt an entry. Dropping this frees the shard unless its
+/// drive has accepted it. Other uploads of the operation stay, because its writer may need them.
+pub(crate) struct RestoredUpload {
+    pub(crate) drives: Arc<SetDrives>,
+    pub(crate) slot: usize,
+    pub(crate) operation: OperationId,
+    pub(crate) handle: UploadHandle,
+}
+
+impl Drop for RestoredUpload {
+    fn drop(&mut self) {
+        let pin = Pin {
+            operations: vec![self.operation],
+            // An unused ID, so that no pin ends.
+            lease: OperationId::draw(self.drives.random.as_ref()),
+            ttl_micros: 0,
+            discards_uploads: false,
+            discarded_upload: Some(self.handle),
+        };
+        if task::has_runtime() {
+            send_pin(&self.drives, [self.slot], &pin);
+        }
+    }
+}
+
+/// Does not wait for the replies. On a drive that misses the request, pins and uploads expire.
+fn send_pin(drives: &Arc<SetDrives>, slots: impl IntoIterator<Item = usize>, pin: &Pin) {
+    let requests = slots.into_iter().map(|slot| (slot, DriveRequest::Pin(pin.clone()))).collect();
+    let drives = drives.clone();
+    task::detach(async move {
+        drives.ask_slots(requests).await;
+    });
 }

@@ -161,6 +161,7 @@ impl BodyReader {
             lease: self.lease,
             ttl_micros: lease.as_micros() as u64,
             discards_uploads: false,
+            discarded_upload: None,
         };
         let slots = self.register.route.slots.iter().copied();
         let up = slots.filter(|slot| !self.drives().health.is_down(*slot));

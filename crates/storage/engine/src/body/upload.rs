@@ -214,7 +214,7 @@ impl BodyUpload {
         if size == 0 {
             self.lanes.clear();
         }
-        let lease = Arc::new(UploadLease::new(self.drives().clone(), self.operation));
+        let mut lease = UploadLease::new(self.drives().clone(), self.operation);
         let mut handles: Vec<Option<UploadHandle>> = vec![None; usize::from(self.drives().n())];
         let lanes = std::mem::take(&mut self.lanes);
         let (drives, route) = (self.drives().clone(), self.route.clone());
@@ -238,7 +238,10 @@ impl BodyUpload {
             unheard.retain(|lane| *lane != shards || results.is_empty());
             for (shard, result) in shards.into_iter().zip(results) {
                 match result {
-                    Ok(handle) => handles[usize::from(shard)] = Some(handle),
+                    Ok(handle) => {
+                        handles[usize::from(shard)] = Some(handle);
+                        lease.slots = lease.slots.with(route.slot_of(shard) as u8);
+                    }
                     Err(error) => self.lost(&[shard], &error),
                 }
             }
@@ -252,7 +255,7 @@ impl BodyUpload {
             geometry: self.geometry,
             handles,
             body: None,
-            lease,
+            lease: Arc::new(lease),
             moved: Arc::default(),
         }
     }

@@ -6,18 +6,24 @@ use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream};
 use holdfast_engine_api::{
     ObjectStore,
-    api::{DeleteKey, ListObjects},
+    api::{Conditions, DeleteKey, ListObjects, PutObject},
 };
+use holdfast_register::{Held, ResolveMode, Target};
 use holdfast_types::{
-    NodeIndex,
+    Ballot, HybridTime, NodeIndex, OperationId, RegisterKey, VersionId,
     seam::{Random, SeededRandom},
 };
 
 use super::{
+    body,
     multipart::{completion, create, part},
     pattern, put, put_object, quiet, read_whole,
+    versions::{KEY, if_absent},
 };
-use crate::{Engine, testing::Cluster};
+use crate::{
+    Engine,
+    testing::{Cluster, MemoryNode},
+};
 
 /// A 4 x 4 cluster with an engine at each node and a bucket `b`.
 async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {
@@ -105,6 +111,71 @@ async fn large_writes_of_a_hot_key_all_succeed_and_leave_no_uploads() {
         for drive in node.drives() {
             assert_eq!(node.with_drive(drive, |d| (d.upload_count(), d.pin_count())), (0, 0));
         }
+    }
+}
+
+fn promise_a_later_ballot(node: &MemoryNode) {
+    let time = HybridTime::from_micros(node.now().micros() + 9_000_000);
+    let promised = Ballot { generation: 1, time, ..Ballot::ZERO };
+    node.with_drive(node.drives()[0], |it| it.promise_all(promised));
+}
+
+/// The slow drive replies after the write is acknowledged. It still has its upload when Accept
+/// arrives, and does not keep the upload if it refuses Accept. After 2.5 s, it counts as stuck.
+#[tokio::test(start_paused = true)]
+async fn a_slow_drive_takes_its_shard_or_discards_it() {
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    let cases = [200, 2_500].into_iter().flat_map(|millis| cases.map(|case| (millis, case)));
+    for (millis, (is_conditional, refuses)) in cases {
+        let cluster = Cluster::new(8, 1);
+        let engine = cluster.engine(None, 1, quiet());
+        engine.store.buckets.create("b", "").await.unwrap();
+        let key = RegisterKey::object(engine.store.buckets.scope("b").await.unwrap().id, KEY);
+        let (slow, drive) = (&cluster.nodes[7], cluster.nodes[7].drives()[0]);
+        slow.set_delay(drive, Duration::from_millis(millis));
+        if refuses {
+            promise_a_later_ballot(slow);
+        }
+        let conditions = if is_conditional { if_absent() } else { Conditions::default() };
+        let put = PutObject { bucket: "b".to_owned(), key: KEY, conditions, ..Default::default() };
+        engine.store.put_object(put, body(pattern(1, 3 << 20))).await.unwrap();
+        let uploads = || slow.with_drive(drive, |it| it.upload_count());
+        assert_eq!(uploads(), 1, "the drive has not replied yet");
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let case = format!("{millis} ms, conditional: {is_conditional}, refuses: {refuses}");
+        assert_eq!(uploads(), 0, "{case}");
+        let is_intact = slow.with_drive(drive, |it| {
+            let state = it.state(&key);
+            state.registers.values().any(|register| register.head().is_some_and(Held::is_whole))
+        });
+        assert_eq!(is_intact, !refuses, "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_drive_takes_a_restored_shard_or_discards_it() {
+    for refuses in [false, true] {
+        let cluster = Cluster::new(8, 1);
+        let [writer, adopter] = [1, 2].map(|seed| cluster.engine(None, seed, quiet()));
+        writer.store.buckets.create("b", "").await.unwrap();
+        let (slow, drive) = (&cluster.nodes[7], cluster.nodes[7].drives()[0]);
+        slow.set_all_down(true);
+        put_object(&writer, "k", pattern(1, 3 << 20), None).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        slow.set_all_down(false);
+        slow.set_delay(drive, Duration::from_millis(200));
+        if refuses {
+            promise_a_later_ballot(slow);
+        }
+        let scope = adopter.store.buckets.scope("b").await.unwrap();
+        let key = RegisterKey::object(scope.id, KEY);
+        let set = adopter.sets().of(&key);
+        let (route, target) = (set.drives.route(&key).unwrap(), Target::Version(VersionId::NULL));
+        set.resolve(scope, &route, target, ResolveMode::Rewrite(OperationId(1))).await.unwrap();
+        let shards = || slow.with_drive(drive, |it| (it.upload_count(), it.shard_count()));
+        assert_eq!(shards(), (1, 0), "the drive has not replied yet");
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(shards(), (0, usize::from(!refuses)), "refuses: {refuses}");
     }
 }
 

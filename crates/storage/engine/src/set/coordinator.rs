@@ -45,7 +45,12 @@ use holdfast_types::{
 use tokio::time::Instant;
 
 use crate::{
-    body::{data::Data, restore::Restored, stored::RegisterLocator},
+    body::{
+        data::Data,
+        lease::{RestoredUpload, UploadLease},
+        restore::Restored,
+        stored::RegisterLocator,
+    },
     drives::{SetDrives, health::Wait, liveness, placement::Route},
     task,
 };
@@ -84,6 +89,8 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) read: ReadState,
     /// The writer's own entry and shards, for commands that refer to them.
     pub(crate) staged: Option<Arc<Staged>>,
+    /// Kept to the end, so that no shard is discarded while its Accept is in flight.
+    restored_uploads: Vec<RestoredUpload>,
     /// Set for a mover's write to a version, which gets its ballots from `copy_batch`.
     pub(super) batched: Option<Box<BatchedWrite>>,
     /// The operation whose event this coordinator has stored.
@@ -104,6 +111,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             failures: DriveFailures::default(),
             read: ReadState::default(),
             staged: None,
+            restored_uploads: Vec::new(),
             batched: None,
             event_stored: None,
             replaces: None,
@@ -450,10 +458,17 @@ impl<M: Machine> QuorumCoordinator<M> {
             restored = self.set.bodies.restore(&body, &shards) => restored,
             () = liveness::all_stuck(&self.set.drives, &slots) => Ok(Restored::default()),
         };
-        restored.unwrap_or_else(|error| {
+        let restored = restored.unwrap_or_else(|error| {
             tracing::warn!(set = %self.drives().index, operation = %entry.operation, %error, "not restored");
             Restored::default()
-        })
+        });
+        for (shard, slot) in shards.into_iter().zip(slots) {
+            if let Some(ShardSource::Upload(handle)) = restored.source(shard) {
+                let (drives, operation) = (self.drives().clone(), entry.operation);
+                self.restored_uploads.push(RestoredUpload { drives, slot, operation, handle });
+            }
+        }
+        restored
     }
 
     fn request(&self, shard: u8, command: Command, restored: &Restored) -> Option<DriveRequest> {
@@ -636,12 +651,7 @@ where
     pub(crate) fn settle_written(mut self, written: Option<&Entry>) {
         self.feed_replies();
         let chosen = self.machine.settlement();
-        if let Some(staged) = &self.staged
-            && chosen.is_some_and(|chosen| chosen.operation == staged.draft.operation)
-            && !self.failures.reasons.outbid
-        {
-            staged.mark_stored();
-        }
+        let lease = self.staged.as_ref().and_then(|staged| staged.lease());
         let is_waiting = self.machine.is_waiting() && !self.rounds.calls.is_empty();
         let lacking = self.rounds.unheard.union(self.rounds.restarted);
         let is_installable = |entry: &&Entry| {
@@ -653,6 +663,7 @@ where
         let spare = written.and_then(|(entry, staged)| SpareShards::of(staged, entry, lacking));
         if !is_waiting && spare.is_none() {
             self.note();
+            self.release_uploads(lease, HolderMask::default());
             return;
         }
         // Waiting for stragglers must not keep the body in memory. Only the shards for stragglers
@@ -663,6 +674,7 @@ where
         let Some(room) = self.set.bodies.admission.straggler(held) else {
             self.rounds.calls.cut_off();
             self.note();
+            self.release_uploads(lease, self.rounds.unheard);
             return;
         };
         task::detach(async move {
@@ -670,9 +682,23 @@ where
             self.hear_stragglers(spare).await;
             self.note();
             // Shards in flight to drives that still have not replied use memory, so keep the permit
-            // until those drives reply.
+            // until those drives reply. Those drives may also still need their uploads.
             while self.rounds.calls.next().await.is_some() {}
+            self.release_uploads(lease, HolderMask::default());
         });
+    }
+
+    /// Drops this reference to the writer's lease. The lease then discards unused uploads, unless
+    /// every drive has accepted its shard or is in `pending`, and may still do so. A drive that
+    /// refused the writer's ballot may be a holder through another writer, with an unused upload.
+    fn release_uploads(&self, lease: Option<Arc<UploadLease>>, pending: HolderMask) {
+        if let Some((lease, chosen)) = lease.zip(self.machine.settlement())
+            && chosen.operation == lease.operation
+            && chosen.holders.union(pending).count() == self.drives().n()
+            && !self.failures.reasons.outbid
+        {
+            lease.mark_stored();
+        }
     }
 
     async fn hear_stragglers(&mut self, mut spare: Option<SpareShards>) {

@@ -5,16 +5,11 @@
 //! the other shards. If a node stops in that second, too few shards may be left, and the object is
 //! unreadable until the node is back.
 
-use std::sync::Arc;
-
 use holdfast_drive_api::{DriveRequest, Install, Scope, ShardSource};
 use holdfast_register::{HolderMask, Settlement};
 use holdfast_types::{Entry, RegisterKey, ShardIndex};
 
-use crate::{
-    body::{data::Data, lease::UploadLease},
-    drives::messages::ShardRequests,
-};
+use crate::drives::messages::ShardRequests;
 
 use super::staged::Staged;
 
@@ -23,9 +18,6 @@ use super::staged::Staged;
 pub(super) struct SpareShards {
     entry: Entry,
     sources: Vec<(u8, ShardSource)>,
-    /// Keeps the uploaded shards on their drives. Dropping the lease would discard those that no
-    /// drive has accepted.
-    _lease: Option<Arc<UploadLease>>,
 }
 
 impl SpareShards {
@@ -35,11 +27,7 @@ impl SpareShards {
             return None;
         }
         let sources = staged.own(drives).iter().map(|shard| (shard, staged.source(shard)));
-        let lease = match &staged.draft.data {
-            Data::Uploaded(uploaded) => Some(uploaded.lease.clone()),
-            Data::None | Data::Inline(_) => None,
-        };
-        Some(Self { entry: entry.clone(), sources: sources.collect(), _lease: lease })
+        Some(Self { entry: entry.clone(), sources: sources.collect() })
     }
 
     /// Takes out the shards of `drives`, as Install requests.

@@ -4,6 +4,8 @@
 //! A body's *shape* is its geometry. The number of data shards depends on how many drives are up.
 //! An operation has only one shape, so a body in a new shape needs a new operation ID.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_drive_api::ShardSource;
 use holdfast_engine_api::StoreError;
@@ -12,7 +14,7 @@ use holdfast_register::HolderMask;
 use holdfast_types::{Ballot, BucketStamp, Entry, Geometry, OperationId};
 
 use crate::{
-    body::{Bodies, data::Data, is_inline_geometry, reupload::Uploader},
+    body::{Bodies, data::Data, is_inline_geometry, lease::UploadLease, reupload::Uploader},
     drives::placement::Route,
 };
 
@@ -111,12 +113,10 @@ impl Staged {
         uploaded.holders().intersection(up)
     }
 
-    /// Records that the entry was chosen and that no drive refused it because of a higher ballot.
-    /// The drives then have no unused uploaded shards to discard.
-    pub(crate) fn mark_stored(&self) {
-        if let Data::Uploaded(uploaded) = &self.draft.data {
-            uploaded.lease.mark_stored();
-        }
+    /// The claim that keeps the uploaded shards on their drives, if the body was uploaded.
+    pub(crate) fn lease(&self) -> Option<Arc<UploadLease>> {
+        let Data::Uploaded(uploaded) = &self.draft.data else { return None };
+        Some(uploaded.lease.clone())
     }
 
     /// The size of each inline shard, or 0 if there are none.

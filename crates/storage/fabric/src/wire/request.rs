@@ -206,6 +206,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             lease: value::id(pin.lease.to_bytes()),
             ttl_micros: pin.ttl_micros,
             discards_uploads: pin.discards_uploads,
+            discarded_upload: pin.discarded_upload.map(super::handle),
         }),
         DriveRequest::Facts | DriveRequest::Usage(_) => Kind::Facts(true),
         DriveRequest::Verify(verify) => Kind::Verify(v1::Verify {
@@ -485,6 +486,7 @@ fn read_pin(message: &v1::Pin) -> Result<Pin, WireError> {
         lease: operation(&message.lease)?,
         ttl_micros: message.ttl_micros,
         discards_uploads: message.discards_uploads,
+        discarded_upload: message.discarded_upload.map(super::read_handle),
     })
 }
 

@@ -143,6 +143,7 @@ pub fn requests() -> Vec<DriveRequest> {
             lease: OperationId(2),
             ttl_micros: 0,
             discards_uploads: true,
+            discarded_upload: Some(UploadHandle { open: 3, upload: 4 }),
         }),
         DriveRequest::Facts,
         DriveRequest::Verify(Verify {

@@ -305,6 +305,7 @@ impl NarrowVersion<'_> {
             lease: self.reencoder.uploads.sets.draw_operation(),
             ttl_micros: drives.knobs.pin_lease.as_micros() as u64,
             discards_uploads: false,
+            discarded_upload: None,
         });
         let requests = (0..drives.n().into()).map(|slot| (slot, pin.clone())).collect();
         let replies = drives.ask_slots(requests).await;
