@@ -54,7 +54,8 @@ impl UploadLease {
     /// Sends a Pin request to the drives that are online or have stored a shard. A drive may count
     /// as down for a moment after it has replied late.
     fn send(&self, ttl_micros: u64, discards_uploads: bool) {
-        let (operations, lease) = (vec![self.operation], self.operation);
+        let operations = vec![self.operation];
+        let lease = self.operation;
         let pin = Pin { operations, lease, ttl_micros, discards_uploads, discarded_upload: None };
         let is_asked =
             |slot: &u8| self.slots.has(*slot) || !self.drives.health.is_down((*slot).into());

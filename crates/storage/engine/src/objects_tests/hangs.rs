@@ -230,8 +230,8 @@ async fn writes_wait_for_drives_that_may_only_have_been_busy() {
     }
 }
 
-/// A paused node of the same set delays neither the probes of a drive nor their result. The range of
-/// offline times includes a membership query, which waits for the paused node.
+/// A paused node of the same set delays neither the probes of a drive nor their result. The range
+/// of offline times includes a membership query, which waits for the paused node.
 #[tokio::test(start_paused = true)]
 async fn a_drive_that_is_back_is_noticed_beside_a_paused_node() {
     for offline_millis in (4_100..30_000).step_by(700) {

@@ -131,7 +131,8 @@ async fn a_slow_drive_takes_its_shard_or_discards_it() {
         let engine = cluster.engine(None, 1, quiet());
         engine.store.buckets.create("b", "").await.unwrap();
         let key = RegisterKey::object(engine.store.buckets.scope("b").await.unwrap().id, KEY);
-        let (slow, drive) = (&cluster.nodes[7], cluster.nodes[7].drives()[0]);
+        let slow = &cluster.nodes[7];
+        let drive = slow.drives()[0];
         slow.set_delay(drive, Duration::from_millis(millis));
         if refuses {
             promise_a_later_ballot(slow);
@@ -158,7 +159,8 @@ async fn a_slow_drive_takes_a_restored_shard_or_discards_it() {
         let cluster = Cluster::new(8, 1);
         let [writer, adopter] = [1, 2].map(|seed| cluster.engine(None, seed, quiet()));
         writer.store.buckets.create("b", "").await.unwrap();
-        let (slow, drive) = (&cluster.nodes[7], cluster.nodes[7].drives()[0]);
+        let slow = &cluster.nodes[7];
+        let drive = slow.drives()[0];
         slow.set_all_down(true);
         put_object(&writer, "k", pattern(1, 3 << 20), None).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -170,7 +172,8 @@ async fn a_slow_drive_takes_a_restored_shard_or_discards_it() {
         let scope = adopter.store.buckets.scope("b").await.unwrap();
         let key = RegisterKey::object(scope.id, KEY);
         let set = adopter.sets().of(&key);
-        let (route, target) = (set.drives.route(&key).unwrap(), Target::Version(VersionId::NULL));
+        let route = set.drives.route(&key).unwrap();
+        let target = Target::Version(VersionId::NULL);
         set.resolve(scope, &route, target, ResolveMode::Rewrite(OperationId(1))).await.unwrap();
         let shards = || slow.with_drive(drive, |it| (it.upload_count(), it.shard_count()));
         assert_eq!(shards(), (1, 0), "the drive has not replied yet");

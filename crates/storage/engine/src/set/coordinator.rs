@@ -464,7 +464,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         });
         for (shard, slot) in shards.into_iter().zip(slots) {
             if let Some(ShardSource::Upload(handle)) = restored.source(shard) {
-                let (drives, operation) = (self.drives().clone(), entry.operation);
+                let drives = self.drives().clone();
+                let operation = entry.operation;
                 self.restored_uploads.push(RestoredUpload { drives, slot, operation, handle });
             }
         }
