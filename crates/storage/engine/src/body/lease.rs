@@ -3,7 +3,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU16, Ordering::Relaxed},
 };
 
 use holdfast_drive_api::{DriveRequest, Pin, UploadHandle};
@@ -23,7 +23,8 @@ pub(crate) struct UploadLease {
     /// The slots whose drives have stored a shard.
     pub(super) slots: HolderMask,
     is_pinned: AtomicBool,
-    is_stored: AtomicBool,
+    /// The slots that get no request to discard, as a [`HolderMask`].
+    kept: AtomicU16,
     pub(super) is_spent: AtomicBool,
 }
 
@@ -34,7 +35,7 @@ impl UploadLease {
             operation,
             slots: HolderMask(0),
             is_pinned: AtomicBool::new(false),
-            is_stored: AtomicBool::new(false),
+            kept: AtomicU16::new(0),
             is_spent: AtomicBool::new(false),
         }
     }
@@ -43,31 +44,40 @@ impl UploadLease {
     /// The writer may have to upload the body again, and has no other copy.
     pub(super) fn pin(&self) {
         self.is_pinned.store(true, Relaxed);
-        self.send(PIN_MICROS, false);
+        self.send(PIN_MICROS, HolderMask::full(self.drives.n()), false);
     }
 
-    /// Records that every drive has accepted its shard, so no upload is left to free.
-    pub(crate) fn mark_stored(&self) {
-        self.is_stored.store(true, Relaxed);
+    /// Limits the discard to those of `slots` that have stored a shard. Another drive may be
+    /// receiving the same operation's shard from a healer.
+    pub(crate) fn discard_only(&self, slots: HolderMask) {
+        self.kept.store(!slots.intersection(self.slots).0, Relaxed);
     }
 
-    /// Sends a Pin request to the drives that are online or have stored a shard. A drive may count
-    /// as down for a moment after it has replied late.
-    fn send(&self, ttl_micros: u64, discards_uploads: bool) {
+    /// Sends a Pin request to those of `slots` that are online or have stored a shard. A drive may
+    /// count as down for a moment after it has replied late.
+    fn send(&self, ttl_micros: u64, slots: HolderMask, discards_uploads: bool) {
+        if slots.is_empty() {
+            return;
+        }
         let operations = vec![self.operation];
         let lease = self.operation;
         let pin = Pin { operations, lease, ttl_micros, discards_uploads, discarded_upload: None };
         let is_asked =
             |slot: &u8| self.slots.has(*slot) || !self.drives.health.is_down((*slot).into());
-        send_pin(&self.drives, (0..self.drives.n()).filter(is_asked).map(usize::from), &pin);
+        send_pin(&self.drives, slots.iter().filter(is_asked).map(usize::from), &pin);
     }
 }
 
 impl Drop for UploadLease {
     fn drop(&mut self) {
-        let is_stored = *self.is_stored.get_mut();
-        if (*self.is_pinned.get_mut() || !is_stored) && task::has_runtime() {
-            self.send(0, !is_stored);
+        if !task::has_runtime() {
+            return;
+        }
+        let all = HolderMask::full(self.drives.n());
+        let kept = *self.kept.get_mut();
+        self.send(0, all.intersection(HolderMask(!kept)), true);
+        if *self.is_pinned.get_mut() {
+            self.send(0, all.intersection(HolderMask(kept)), false);
         }
     }
 }

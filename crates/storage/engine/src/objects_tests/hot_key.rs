@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     Engine,
+    body::stored::RegisterLocator,
     testing::{Cluster, MemoryNode},
 };
 
@@ -180,6 +181,37 @@ async fn a_slow_drive_takes_a_restored_shard_or_discards_it() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert_eq!(shards(), (0, usize::from(!refuses)), "refuses: {refuses}");
     }
+}
+
+/// A drive that missed a write is healed while the writer still waits for a slow drive.
+#[tokio::test(start_paused = true)]
+async fn a_writer_does_not_discard_the_upload_of_a_healer() {
+    let cluster = Cluster::new(8, 1);
+    let [writer, healer] = [1, 2].map(|seed| cluster.engine(None, seed, quiet()));
+    writer.store.buckets.create("b", "").await.unwrap();
+    let scope = healer.store.buckets.scope("b").await.unwrap();
+    let absent = &cluster.nodes[6];
+    let slow = &cluster.nodes[7];
+    absent.set_all_down(true);
+    slow.set_delay(slow.drives()[0], Duration::from_secs(8));
+    put_object(&writer, "k", pattern(1, 3 << 20), None).await.unwrap();
+    absent.set_all_down(false);
+
+    let key = RegisterKey::object(scope.id, KEY);
+    let set = healer.sets().of(&key);
+    let drives = set.drives.clone();
+    let route = drives.route(&key).unwrap();
+    let state = cluster.nodes[0].with_drive(cluster.nodes[0].drives()[0], |it| it.state(&key));
+    let entry = &state.registers[&VersionId::NULL].head().unwrap().entry;
+    let drive = absent.drives()[0];
+    let shard = (0..8).find(|shard| drives.slot(route.slot_of(*shard)).drive == drive).unwrap();
+    let body = RegisterLocator { drives, route, scope, version: VersionId::NULL }.own(entry);
+    set.bodies.restore(&body, &[shard]).await.unwrap();
+    let uploads = || absent.with_drive(drive, |it| it.upload_count());
+    assert_eq!(uploads(), 1);
+    assert_eq!(writer.stragglers().writes, 1, "the writer still waits");
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(uploads(), 1);
 }
 
 /// A page of 40 common prefixes takes many scans, and the settings change several times meanwhile.

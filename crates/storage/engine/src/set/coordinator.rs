@@ -89,7 +89,7 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) read: ReadState,
     /// The writer's own entry and shards, for commands that refer to them.
     pub(crate) staged: Option<Arc<Staged>>,
-    /// Kept to the end, so that no shard is discarded while its Accept is in flight.
+    /// Kept to the end, so that no shard is discarded while this waits for its Accept.
     restored_uploads: Vec<RestoredUpload>,
     /// Set for a mover's write to a version, which gets its ballots from `copy_batch`.
     pub(super) batched: Option<Box<BatchedWrite>>,
@@ -689,16 +689,19 @@ where
         });
     }
 
-    /// Drops this reference to the writer's lease. The lease then discards unused uploads, unless
-    /// every drive has accepted its shard or is in `pending`, and may still do so. A drive that
-    /// refused the writer's ballot may be a holder through another writer, with an unused upload.
+    /// Drops this reference to the writer's lease. The lease then discards the uploads of drives
+    /// that have not accepted their shards, except those in `pending`, which may still do so. A
+    /// drive that refused the writer's ballot may be a holder through another writer, with an
+    /// unused upload.
     fn release_uploads(&self, lease: Option<Arc<UploadLease>>, pending: HolderMask) {
         if let Some((lease, chosen)) = lease.zip(self.machine.settlement())
             && chosen.operation == lease.operation
-            && chosen.holders.union(pending).count() == self.drives().n()
-            && !self.failures.reasons.outbid
         {
-            lease.mark_stored();
+            let used =
+                if self.failures.reasons.outbid { pending } else { pending.union(chosen.holders) };
+            let unused = (0..self.drives().n()).filter(|shard| !used.has(*shard));
+            let slots = unused.map(|shard| self.slot(shard) as u8);
+            lease.discard_only(slots.fold(HolderMask::default(), HolderMask::with));
         }
     }
 
