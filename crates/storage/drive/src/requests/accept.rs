@@ -26,7 +26,10 @@ use crate::{
 };
 
 use super::{
-    Decide, DecideKey, checks::check_entry, incoming::IncomingShard, prepared::DerivedFields,
+    Decide, DecideKey,
+    checks::check_entry,
+    incoming::{IncomingShard, has_corrupt_part},
+    prepared::DerivedFields,
 };
 
 impl DecideKey for Accept {
@@ -151,7 +154,10 @@ fn install_entry(
     let register = found.state.registers.get(&version);
     let incoming =
         IncomingShard::of(core, entry, install.shard, &install.source, derived.verified_for)?;
-    let incoming = incoming.with_parts(core, register, entry)?;
+    let mut incoming = incoming.with_parts(core, register, entry)?;
+    if has_corrupt_part(core, entry)? {
+        incoming.status = ShardStatus::Missing;
+    }
     let view = core.view(&install.scope);
     let view = core.rechecks.context(view, encoded, entry.ballot, install.recheck);
     let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
@@ -225,6 +231,17 @@ fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Reje
     let set_size = quorum.n();
     let (record, _) = core.table.register(&item.register)?;
     let Some(note) = record.note_of(operation) else { return Ok(()) };
+    if let Some(held) = record.state.of_operation(operation)
+        && !held.settled
+        && has_corrupt_part(core, &held.entry)?
+    {
+        // An unsettled entry is not marked as lacking a part. One record settles and marks it, so
+        // that a crash cannot leave it settled without a repair record.
+        let held = Held { shard: ShardStatus::Missing, settled: true, holders, ..held.clone() };
+        let register = item.register.clone();
+        core.record(&Record::Accept { register, held, note: *note, shard: NewShard::None }, true)?;
+        return settle(core, quorum, item);
+    }
     let drop_below = match decide_settle(Some(&record.state), quorum, operation, holders) {
         SettleVerdict::Mark { drop_below } => drop_below,
         SettleVerdict::Ignore if note.set_size == set_size => return Ok(()),

@@ -6,6 +6,7 @@ use holdfast_types::{ClusterLevel, DriveId, Entry, ShardIndex};
 
 use crate::{
     log::record::{NewShard, Record},
+    lsm::layers::{BaseError, Missing},
     state::{
         core::Core,
         decision::{BasisBatch, Rejection},
@@ -132,4 +133,21 @@ impl IncomingShard {
         }
         Ok(self.status)
     }
+}
+
+/// Whether the drive has found the shard of one of the entry's parts corrupt, and has no new copy.
+pub(super) fn has_corrupt_part(core: &Core, entry: &Entry) -> Result<bool, Rejection> {
+    let mut unloaded = Vec::new();
+    for part in entry.parts.iter().filter(|part| part.geometry.has_data()) {
+        match core.table.location(part.operation) {
+            Ok((record, _)) if record.corrupt => return Ok(true),
+            // A location in a corrupt range is left to `maintenance::unlocated`.
+            Ok(_) | Err(BaseError::Corrupt(_)) => {}
+            Err(BaseError::Waits(_)) => {
+                unloaded.push(LocationRecord::key(part.operation).to_vec().into());
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if unloaded.is_empty() { Ok(false) } else { Err(Rejection::Waits(Missing::Keys(unloaded))) }
 }

@@ -247,7 +247,7 @@ fn claims_shard(held: &Held, operation: OperationId) -> bool {
 
 /// Whether this entry gets the status `Missing` if the shard of the part `operation` is lost. Only
 /// a settled entry does, because an unsettled entry with that status might never get as many
-/// holders as it needs. The next reader of an unsettled entry reports the loss again.
+/// holders as it needs. Such an entry gets the status when its Settle arrives.
 fn lacks_by_part(held: &Held, operation: OperationId) -> bool {
     held.settled
         && held.shard == ShardStatus::NoData

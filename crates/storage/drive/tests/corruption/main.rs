@@ -418,7 +418,7 @@ fn made_of(n: u64, parts: &[Object]) -> Object {
 /// all its lost parts are restored, and not by an Install alone.
 ///
 /// One part is inline and one is in a volume. The first is reported before the object is settled,
-/// which takes effect only when it is reported again afterwards.
+/// which takes effect when the Settle arrives.
 #[test]
 fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let mut rig = Rig::new();
@@ -434,8 +434,8 @@ fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     assert_eq!(rig.verify_of(&whole, one), missing);
     assert_eq!(rig.shown(&whole).0, ShardStatus::NoData, "an open entry stays as it is");
     rig.settle(&whole);
-    assert_eq!(rig.verify_of(&whole, one), missing);
     let repair = (whole.entry.operation, HolderMask::default().with(SHARD.0));
+    assert_eq!(rig.repairs(), [repair], "the loss need not be reported again");
     for part in [two, one] {
         assert_eq!(rig.verify_of(&whole, part), missing);
         assert_eq!(rig.shown(&whole).0, ShardStatus::Missing);
@@ -459,6 +459,36 @@ fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
         rig.drive.audit().unwrap();
         rig.drive.audit_blocks().unwrap();
         rig.reopen();
+    }
+}
+
+/// A part is found corrupt before the drive knows of its object. The object is listed for repair
+/// whether a Settle or an Install settles it, also if the locations have to be loaded first.
+#[test]
+fn an_object_with_a_part_known_to_be_corrupt_is_listed_for_repair() {
+    let missing = Ok(DriveReply::Accepted(ShardStatus::Missing));
+    for is_installed in [false, true] {
+        let mut rig = Rig::new();
+        let parts = [object(1, 9_000), object(2, 700_000)];
+        parts.iter().for_each(|part| rig.put(part));
+        assert!(rig.corrupt_shard(&parts[1], parts[1].shard.len() - 30));
+        assert_eq!(rig.verify(&parts[1]), missing);
+        let whole = made_of(3, &parts);
+        if !is_installed {
+            rig.accept(&whole);
+        }
+        rig.checkpoint_twice();
+        rig.reopen();
+        if is_installed {
+            assert_eq!(rig.install(&whole, ShardSource::NoData), missing);
+        } else {
+            rig.settle(&whole);
+        }
+        for _ in 0..2 {
+            assert!(rig.repairs().iter().any(|it| it.0 == whole.entry.operation));
+            rig.drive.audit().unwrap();
+            rig.reopen();
+        }
     }
 }
 
