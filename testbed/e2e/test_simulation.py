@@ -173,12 +173,13 @@ def test_a_restored_source_fetches_a_copy_that_is_later_than_its_waiting_delete(
     simulate(f"--seeds 1013720 --replication {modes}")
 
 
-@pytest.mark.parametrize("seed", [1013507, 1014882, 1014436, 1017011, 1018588])
+@pytest.mark.parametrize("seed", [1013507, 1014882, 1014436, 1017011, 1018588, 1020126])
 def test_seeds_that_once_failed_pass(seed):
     """In the first, CreateBucket met a step of the registry's move. In the second, a PUT found an open version
     while half of the drives refused its bucket epoch. In the third, the power failed during the check after a wipe.
     In the fourth, a silent node delayed the probes of a drive that was back. In the fifth, the scrub found a
-    corrupt shard of a version whose legal hold was not settled on that drive."""
+    corrupt shard of a version whose legal hold was not settled on that drive. In the sixth, a listing resolved the
+    same delete again and again, because the delete's event was not stored."""
     simulate(f"--seeds {seed}")
 
 

@@ -374,6 +374,45 @@ async fn a_revision_stores_the_event_of_the_entry_that_it_replaces() {
     assert_eq!(names(&targets.fresh().await), ["Created", "Tags"]);
 }
 
+/// The writers of two deletes die before their events are stored, so a reader sends no Settle for
+/// them. The drives reply too far apart to show that the tombstones are chosen.
+#[tokio::test(start_paused = true)]
+async fn a_reader_resolves_each_delete_once_although_its_event_is_not_stored() {
+    let cluster = Cluster::new(4, 4);
+    let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
+    engine.store.buckets.create("b", "").await.unwrap();
+    set(&engine, NOTIFICATION, "hook").await;
+    set_versioning(&engine, "Enabled").await.unwrap();
+    let targets = Targets::of(&engine);
+    let mut versions = Vec::new();
+    for _ in 0..3 {
+        versions.push(upload(&engine, "k", 5).await.unwrap().version);
+    }
+    assert_eq!(targets.fresh().await.len(), 3);
+    for (seed, version) in [(8, versions[1]), (9, versions[2])] {
+        let writer = cluster.engine(None, seed, quiet());
+        writer.store.buckets.scope("b").await.unwrap();
+        // A Prepare and an Accept for each of the 16 drives.
+        let fuse = Fuse::new(32, 0, false);
+        cluster.nodes.iter().for_each(|node| node.set_fuse(Some(fuse.clone())));
+        let delete = deletion("k", Some(version));
+        let error = client(&writer).delete_object("b", delete).await.unwrap_err();
+        assert!(error.to_string().contains("its event is not stored"), "{error}");
+        drop(writer);
+        sleep(Duration::from_secs(30)).await;
+        cluster.nodes.iter().for_each(|node| node.set_fuse(None));
+    }
+    for (node, millis) in cluster.nodes.iter().zip([0, 70, 170, 310]) {
+        let delay = Duration::from_millis(millis);
+        node.drives().into_iter().for_each(|drive| node.set_delay(drive, delay));
+    }
+    let get = GetObject { bucket: "b".into(), key: "k".into(), ..GetObject::default() };
+    let head = tokio::time::timeout(Duration::from_secs(3), engine.store.head_object(get)).await;
+    assert_eq!(head.expect("the read ends").unwrap().info.version, versions[0]);
+    work_off(&engine).await;
+    assert_eq!(names(&targets.take(SWEPT).await), ["Removed", "Removed"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn events_outlast_the_replacement_of_every_drive() {
     let (cluster, engine) = notifying("hook").await;

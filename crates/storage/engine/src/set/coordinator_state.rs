@@ -6,10 +6,13 @@
 //!
 //! Drives are identified by shard index, except in [`DriveFailures::messages`].
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use holdfast_drive_api::{DriveError, InlineShard, Scope};
-use holdfast_register::{Command, HolderMask, KeyView, Refusal, Reply, Round};
+use holdfast_register::{Command, HolderMask, KeyView, Refusal, Reply, Round, entries_mut};
 use holdfast_types::{
     Ballot, BucketPhase, BucketStamp, Drawn, Entry, ErrorClass, HybridTime, OperationId, SetEpoch,
 };
@@ -209,6 +212,9 @@ pub(super) struct ReadState {
     /// An entry that the reader already has. Drives confirm it in their replies to a Read, instead
     /// of sending it again.
     pub(super) known: Option<Box<Entry>>,
+    /// Tombstones that the reader has resolved. They count as settled in all replies, because no
+    /// drive flags one whose event is not stored yet (INV-FEED-1).
+    pub(super) resolved_tombstones: BTreeSet<OperationId>,
     /// A reply that takes longer than this counts as silence, as long as the machine can still
     /// query other drives.
     pub(super) timeout: Option<Duration>,
@@ -217,10 +223,15 @@ pub(super) struct ReadState {
 }
 
 impl ReadState {
-    /// Keeps the inline shards of a drive's reply, and completes its view with the known entry.
+    /// Keeps the inline shards of a drive's reply, and adds what the reader knows to its view.
     pub(super) fn reply_of(&mut self, mut view: KeyView, inline: Vec<InlineShard>) -> Reply {
         if let Some(known) = &self.known {
             view.restore_known(known);
+        }
+        if !self.resolved_tombstones.is_empty() {
+            for held in entries_mut(&mut view.registers) {
+                held.settled |= self.resolved_tombstones.contains(&held.entry.operation);
+            }
         }
         self.inline.extend(inline);
         Reply::View(view)

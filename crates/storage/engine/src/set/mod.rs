@@ -63,7 +63,7 @@ mod update;
 pub(crate) mod version_scan;
 mod write;
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use actix::Addr;
 use bytes::Bytes;
@@ -284,7 +284,6 @@ impl Set {
     ///
     /// The open register of a part stays as it is if the part's upload allows no changes (see
     /// [`Route`]). The healer and rebuilds may still rewrite a part that was chosen.
-    #[tracing::instrument(name = "set.resolve", target = "holdfast_trace", skip_all, fields(set = %self.index(), key = ?route.key))]
     pub(crate) async fn resolve(
         &self,
         scope: BucketStamp,
@@ -292,7 +291,8 @@ impl Set {
         target: Target,
         reach: ResolveMode,
     ) -> Result<Option<Candidate>, StoreError> {
-        Resolving { set: self, scope, route, target, reach }.run().await
+        let resolved_tombstones = &BTreeSet::new();
+        Resolving { set: self, scope, route, target, reach, resolved_tombstones }.run().await
     }
 
     /// Settles a register that has so many unsettled entries that the drives refuse to add another.

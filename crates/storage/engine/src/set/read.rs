@@ -9,12 +9,12 @@
 //!  resolve --> return
 //! ```
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use holdfast_drive_api::InlineShard;
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, ReadResult, ResolveMode};
-use holdfast_types::{Entry, EntryKind, Keyspace};
+use holdfast_types::{Entry, EntryKind, Keyspace, OperationId};
 
 use crate::{
     body::is_inline_geometry,
@@ -28,6 +28,7 @@ use crate::{
 use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
+    resolve::Resolving,
 };
 
 /// The pauses between attempts to resolve an entry double up to this length, and add up to about
@@ -63,7 +64,7 @@ pub(super) struct KeyLookup<'a> {
 
 impl KeyLookup<'_> {
     pub(super) async fn run(self) -> Result<Option<FoundValue>, StoreError> {
-        match self.ask(ReadThoroughness::Quick).await {
+        match self.ask(ReadThoroughness::Quick, &BTreeSet::new()).await {
             Ok((ReadResult::Found(found), inline)) => {
                 return Ok(found.map(|c| with_inline(c, inline)));
             }
@@ -82,8 +83,9 @@ impl KeyLookup<'_> {
         let drives = &self.set.drives;
         let mut pause = drives.knobs.young_writer;
         let mut tombstones = 0;
+        let mut resolved = BTreeSet::new();
         loop {
-            let (open, inline) = match self.ask(ReadThoroughness::Thorough).await? {
+            let (open, inline) = match self.ask(ReadThoroughness::Thorough, &resolved).await? {
                 (ReadResult::Found(found), inline) => {
                     return Ok(found.map(|c| with_inline(c, inline)));
                 }
@@ -92,7 +94,15 @@ impl KeyLookup<'_> {
             let ReadQuery { scope, route, .. } = self.query;
             let operation = open.entry.operation;
             tracing::debug!(set = %self.set.index(), %operation, "resolving");
-            match self.set.resolve(*scope, route, self.query.target(), ResolveMode::Open).await {
+            let resolving = Resolving {
+                set: self.set,
+                scope: *scope,
+                route,
+                target: self.query.target(),
+                reach: ResolveMode::Open,
+                resolved_tombstones: &resolved,
+            };
+            match resolving.run().await {
                 Err(
                     StoreError::BelowQuorum { .. }
                     | StoreError::Overloaded { .. }
@@ -111,13 +121,14 @@ impl KeyLookup<'_> {
                 Ok(Some(found))
                     if found.entry.kind == EntryKind::Tombstone && self.is_about_versions() =>
                 {
+                    resolved.insert(found.entry.operation);
                     tombstones += 1;
                     if tombstones > TOMBSTONES_MAX {
                         let message = "the key's versions are deleted faster than they are read";
                         return Err(StoreError::Overloaded { message: message.to_owned() });
                     }
                 }
-                resolved => return Ok(resolved?.map(|found| with_inline(found, Vec::new()))),
+                value => return Ok(value?.map(|found| with_inline(found, Vec::new()))),
             }
         }
     }
@@ -129,6 +140,7 @@ impl KeyLookup<'_> {
     async fn ask(
         &self,
         manner: ReadThoroughness,
+        resolved_tombstones: &BTreeSet<OperationId>,
     ) -> Result<(ReadResult, Vec<InlineShard>), StoreError> {
         let ReadQuery { scope, route, inline, .. } = self.query;
         let drives = &self.set.drives;
@@ -148,6 +160,7 @@ impl KeyLookup<'_> {
         coordinator.read.wants_inline = *inline;
         coordinator.read.timeout = Some(timeout);
         coordinator.read.known = self.known.cloned().map(Box::new);
+        coordinator.read.resolved_tombstones.clone_from(resolved_tombstones);
         let is_get =
             *inline && manner == ReadThoroughness::Quick && route.key.space == Keyspace::Object;
         let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();

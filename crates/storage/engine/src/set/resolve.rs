@@ -1,8 +1,10 @@
 //! Resolves a register that a writer left open, by adoption (`docs/internals/protocol.md`).
 
+use std::collections::BTreeSet;
+
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Judgement, Machine, Resolve, ResolveMode, Target, Verdict};
-use holdfast_types::{BucketStamp, VersionId};
+use holdfast_types::{BucketStamp, OperationId, VersionId};
 
 use crate::drives::{members::SET_CHANGES_MAX, placement::Route, read_query::ReadQuery};
 
@@ -19,9 +21,17 @@ pub(super) struct Resolving<'a> {
     pub(super) route: &'a Route,
     pub(super) target: Target,
     pub(super) reach: ResolveMode,
+    /// The tombstones that the same read has resolved before.
+    pub(super) resolved_tombstones: &'a BTreeSet<OperationId>,
 }
 
 impl Resolving<'_> {
+    #[tracing::instrument(
+        name = "set.resolve",
+        target = "holdfast_trace",
+        skip_all,
+        fields(set = %self.set.index(), key = ?self.route.key)
+    )]
     pub(super) async fn run(self) -> Result<Option<Candidate>, StoreError> {
         let mut changes = 0;
         loop {
@@ -39,6 +49,7 @@ impl Resolving<'_> {
         let route = self.allowed_route().await?;
         let machine = Resolve::new(self.set.drives.seen(&route), self.target, self.reach);
         let mut coordinator = QuorumCoordinator::new(self.set, self.scope, &route, machine);
+        coordinator.read.resolved_tombstones.clone_from(self.resolved_tombstones);
         if self.reach == ResolveMode::Open {
             coordinator = coordinator.skipping_stuck_drives();
         }
