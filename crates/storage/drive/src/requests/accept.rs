@@ -167,7 +167,9 @@ fn install_entry(
     }
     core.check_write_backlog()?;
     core.check_space(SpaceClass::of(install.key.space, entry, register.is_some()).repaired())?;
-    let set_size = entry.geometry.total_shards;
+    // Without the set's size, a repair record would name no other drive that lacks the entry.
+    let of_parts = entry.parts.iter().map(|part| part.geometry.total_shards);
+    let set_size = of_parts.fold(entry.geometry.total_shards, u8::max);
     let note = EntryLocalData { shard: install.shard, set_size, at: view.now.micros() };
     let held = Held {
         entry: entry.clone(),
@@ -238,8 +240,9 @@ fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Reje
         // An unsettled entry is not marked as lacking a part. One record settles and marks it, so
         // that a crash cannot leave it settled without a repair record.
         let held = Held { shard: ShardStatus::Missing, settled: true, holders, ..held.clone() };
+        let note = EntryLocalData { set_size, ..*note };
         let register = item.register.clone();
-        core.record(&Record::Accept { register, held, note: *note, shard: NewShard::None }, true)?;
+        core.record(&Record::Accept { register, held, note, shard: NewShard::None }, true)?;
         return settle(core, quorum, item);
     }
     let drop_below = match decide_settle(Some(&record.state), quorum, operation, holders) {

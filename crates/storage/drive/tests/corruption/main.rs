@@ -479,13 +479,19 @@ fn an_object_with_a_part_known_to_be_corrupt_is_listed_for_repair() {
         }
         rig.checkpoint_twice();
         rig.reopen();
+        // The drive of shard 0 has missed the object, and the repair record must name it too.
+        let holders = HolderMask::full(SET_SIZE).without(0);
         if is_installed {
-            assert_eq!(rig.install(&whole, ShardSource::NoData), missing);
+            let mut request = install(&whole, ShardSource::NoData);
+            let DriveRequest::Install(install) = &mut request else { unreachable!() };
+            install.holders = holders;
+            assert_eq!(rig.call(request), missing);
         } else {
-            rig.settle(&whole);
+            assert_eq!(rig.call(settle(&whole, holders)), Ok(DriveReply::Done));
         }
+        let repair = (whole.entry.operation, HolderMask::default().with(0).with(SHARD.0));
         for _ in 0..2 {
-            assert!(rig.repairs().iter().any(|it| it.0 == whole.entry.operation));
+            assert!(rig.repairs().contains(&repair));
             rig.drive.audit().unwrap();
             rig.reopen();
         }
