@@ -411,7 +411,7 @@ fn made_of(n: u64, parts: &[Object]) -> Object {
     };
     let parts = parts.iter().enumerate().map(part).collect();
     let bare = object(n, 0);
-    Object { entry: Entry { parts, ..bare.entry }, ..bare }
+    Object { entry: Entry { parts, geometry: Geometry::EMPTY, ..bare.entry }, ..bare }
 }
 
 /// An object with a corrupt part is listed for repair, also after a restart. It is healed only when
