@@ -511,7 +511,8 @@ def test_versions_keep_their_ids_and_order_while_a_pool_is_added(minio, bucket):
     old.create_bucket(Bucket=bucket)
     for status in ("Suspended", "Enabled"):
         set_versioning(old, bucket, status)
-        for key in (f"{half}{number}" for half in "ab" for number in range(8)):
+        # Each key moves with a chance of one half, and at least one of the first half must.
+        for key in (f"{half}{number}" for half in "ab" for number in range(20)):
             old.put_object(Bucket=bucket, Key=key, Body=os.urandom(200_000))
     with shared(1, 2) as cluster:
         import_step(minio, cluster, "run", "--bucket", bucket, "--prefix", "a")
@@ -523,7 +524,7 @@ def test_versions_keep_their_ids_and_order_while_a_pool_is_added(minio, bucket):
             return not status["in_progress"] and [pool["state"] for pool in status["pools"]] == ["active", "active"]
 
         until("the move should end", has_moved)
-        assert cluster.ask("pool", "status")["progress"]["bytes_moved"] > 0
+        until("the moved bytes should be counted", lambda: cluster.ask("pool", "status")["progress"]["bytes_moved"] > 0)
         import_step(minio, cluster, "verify", "--bucket", bucket, "--content")
         assert contents(cluster.s3(), bucket, reads=False) == contents(old, bucket, reads=False)
 
