@@ -524,7 +524,7 @@ def test_versions_keep_their_ids_and_order_while_a_pool_is_added(minio, bucket):
             return not status["in_progress"] and [pool["state"] for pool in status["pools"]] == ["active", "active"]
 
         until("the move should end", has_moved)
-        until("the moved bytes should be counted", lambda: cluster.ask("pool", "status")["progress"]["bytes_moved"] > 0)
+        assert cluster.ask("pool", "status")["progress"]["bytes_moved"] > 0
         import_step(minio, cluster, "verify", "--bucket", bucket, "--content")
         assert contents(cluster.s3(), bucket, reads=False) == contents(old, bucket, reads=False)
 
