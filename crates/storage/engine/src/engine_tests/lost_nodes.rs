@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine_api::StoreError;
 use holdfast_types::{DriveId, NodeIndex, SetIndex, view::QuarantineRow};
 
 use super::{World, register, thin::interrupt_put};
@@ -67,6 +68,54 @@ async fn blank_drives_join_together_although_an_object_is_lost() {
     assert_eq!(keys, ["one-bad-shard"]);
     world.nodes[1].set_all_down(true);
     assert!(world.get("intact").await.unwrap() == pattern(1, 1 << 20));
+}
+
+/// INV-MEMBER-6. One drive has missed a delete, and the healer cannot read the key because of an
+/// interrupted write. Only the rebuild can give that write up, so the delete must not prevent it.
+#[tokio::test(start_paused = true)]
+async fn a_delete_that_cannot_be_healed_does_not_prevent_a_replacement() {
+    let world = World::new(3, 1);
+    world.put("k", &pattern(1, SIZE)).await.unwrap();
+    world.settle().await;
+    world.nodes[1].set_all_down(true);
+    world.delete("k").await.unwrap();
+    world.settle().await;
+    world.nodes[1].set_all_down(false);
+    world.settle().await;
+    interrupt_put(&world, &pattern(2, SIZE), 1).await;
+    let ((node, old), fresh) = (&world.drives()[2], DriveId(0xf5e1));
+    node.wipe(*old, fresh);
+    world.engine.workers.work_off(NodeIndex(0)).await;
+    assert!(matches!(world.get("k").await, Err(StoreError::BelowQuorum { .. })));
+
+    let membership = &world.engine.membership;
+    membership.check_restorable(SET).await.unwrap();
+    membership.check_replaceable(SET, *old, ReplacedDriveData::Unread).await.unwrap();
+    membership.assign_slot(SET, *old, fresh, ReplacedDriveData::Lost).await.unwrap();
+    membership.admit_drive(SET, fresh).await.unwrap();
+    world.engine.rebuilds.rebuild_drive(SET, fresh).await.unwrap();
+    assert!(matches!(world.get("k").await, Err(StoreError::NoSuchKey { .. })));
+}
+
+/// INV-MEMBER-6. An object that was written with four drives down has 8 data shards and 4 more.
+#[tokio::test(start_paused = true)]
+async fn a_narrow_version_prevents_a_replacement_only_with_too_few_shards() {
+    for (corrupt, is_restorable) in [(0, true), (1, false)] {
+        let world = World::new(4, 4);
+        world.nodes[0].set_all_down(true);
+        world.put("k", &pattern(1, 1 << 20)).await.unwrap();
+        world.settle().await;
+        let operation = world.operation("k").await;
+        for (node, drive) in &world.drives()[4..][..corrupt] {
+            assert!(node.rot(*drive, operation));
+        }
+        world.nodes[3].set_all_down(true);
+        assert_eq!(world.get("k").await.is_ok(), is_restorable);
+        world.settle().await;
+        world.nodes[0].set_all_down(false);
+        world.settle().await;
+        assert_eq!(world.engine.membership.check_restorable(SET).await.is_ok(), is_restorable);
+    }
 }
 
 /// A set of 8 x 2 in which a write of `k` has reached `nodes` nodes that remain, and may have

@@ -1,14 +1,19 @@
 //! Reads the repair records of a set's drives to find drives that lack shards. The checks before a
 //! drive is replaced use this.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
+use holdfast_types::BucketStamp;
 
-use crate::drives::SetDrives;
+use crate::drives::{SetDrives, read_query::ReadQuery};
 
 /// The number of repair records in one request.
 const PAGE: u32 = 1000;
+
+/// The most entries that one check reads. If more of them lack too many shards for a version of
+/// full width, the check fails until the healer has caught up.
+const READS_MAX: usize = 1000;
 
 /// Returns the slot of a drive that lacks a shard of some version, apart from the drive in slot
 /// `gone`, which is to be replaced. Versions that lack only the shard of `gone` are ignored,
@@ -28,6 +33,10 @@ pub(super) async fn other_lacking_slot(
 /// Finds a version that more than `spare` of the drives in `slots` lack, and returns the slot of
 /// one of those drives.
 ///
+/// `spare` is for a version with k data shards. One with fewer, such as a delete, may lack that
+/// many more. Its repair can wait for an interrupted write of the same key, which only the rebuild
+/// can give up (INV-MEMBER-8), so it must not hold up the rebuild without need.
+///
 /// # Errors
 /// The slot of a drive that does not list its repair records.
 pub(super) async fn among(
@@ -35,6 +44,7 @@ pub(super) async fn among(
     slots: &[usize],
     spare: usize,
 ) -> Result<Option<usize>, usize> {
+    let mut cleared = BTreeSet::new();
     for &slot in slots {
         let mut after = None;
         loop {
@@ -44,8 +54,21 @@ pub(super) async fn among(
             let Some((_, Ok(DriveReply::Pending(page)))) = answers.into_iter().next() else {
                 return Err(slot);
             };
-            if let Some(other) = page.iter().find_map(|item| excess(drives, item, slots, spare)) {
-                return Ok(Some(other));
+            for item in &page {
+                let Some(other) = excess(drives, item, slots, spare) else { continue };
+                let record = (item.key.clone(), item.operation, item.missing.0);
+                if !cleared.insert(record) {
+                    continue;
+                }
+                if cleared.len() > READS_MAX {
+                    return Ok(Some(other));
+                }
+                let full = drives.quorum.data();
+                let needed = shards_needed(drives, slot, item).await.unwrap_or(full);
+                let spare = spare + usize::from(full.saturating_sub(needed));
+                if excess(drives, item, slots, spare).is_some() {
+                    return Ok(Some(other));
+                }
             }
             match page.last() {
                 Some(last) if page.len() == PAGE as usize => after = Some(last.cursor.clone()),
@@ -60,4 +83,15 @@ pub(super) async fn among(
 fn excess(drives: &SetDrives, item: &PendingItem, slots: &[usize], spare: usize) -> Option<usize> {
     let route = drives.route(&item.key).ok()?;
     slots.iter().copied().filter(|slot| item.missing.has(route.shard_of(*slot))).nth(spare)
+}
+
+/// The shards that restore the item's entry, according to the drive in `slot`.
+async fn shards_needed(drives: &Arc<SetDrives>, slot: usize, item: &PendingItem) -> Option<u8> {
+    let route = drives.route(&item.key).ok()?;
+    let version = Some(item.version);
+    let query = ReadQuery { scope: BucketStamp::UNFENCED, route, version, inline: false };
+    let (_, reply) = drives.ask_slots(vec![(slot, query.request(drives))]).await.pop()?;
+    let Ok(DriveReply::View { view, .. }) = reply else { return None };
+    let mut entries = view.registers.get(&item.version)?.entries.iter().map(|held| &held.entry);
+    Some(entries.find(|entry| entry.operation == item.operation)?.body_shards())
 }
