@@ -168,18 +168,22 @@ def test_a_missing_guard_of_the_last_copy_is_caught_by_reading_the_objects(folde
     assert LAST_COPY_BUGS[bug] in report["violations"][0], printed
 
 
-def test_a_restored_source_fetches_a_copy_that_is_later_than_its_waiting_delete():
+@pytest.mark.parametrize("seed", [1013720, 1021810])
+def test_seeds_of_incidents_that_once_failed_pass(seed):
+    """In the first, a restored source had to fetch a copy that was later than its waiting delete. In the second, a
+    due object still fitted into a full standby, and then expired at both sites."""
     modes = "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire,full,unreadable,mistake"
-    simulate(f"--seeds 1013720 --replication {modes}")
+    simulate(f"--seeds {seed} --replication {modes}")
 
 
-@pytest.mark.parametrize("seed", [1013507, 1014882, 1014436, 1017011, 1018588, 1020126])
+@pytest.mark.parametrize("seed", [1013507, 1014882, 1014436, 1017011, 1018588, 1020126, 1021512])
 def test_seeds_that_once_failed_pass(seed):
     """In the first, CreateBucket met a step of the registry's move. In the second, a PUT found an open version
     while half of the drives refused its bucket epoch. In the third, the power failed during the check after a wipe.
     In the fourth, a silent node delayed the probes of a drive that was back. In the fifth, the scrub found a
     corrupt shard of a version whose legal hold was not settled on that drive. In the sixth, a listing resolved the
-    same delete again and again, because the delete's event was not stored."""
+    same delete again and again, because the delete's event was not stored. In the seventh, a delete that could not be
+    healed prevented the rebuild of a drive that was rolled back."""
     simulate(f"--seeds {seed}")
 
 

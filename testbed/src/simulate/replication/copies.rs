@@ -99,11 +99,17 @@ impl<'a> TrackedObjects<'a> {
     /// is read first, because it may delete an object once the destination has it.
     pub(super) async fn check_last_copies(&self) -> Result<[SideCopies; 2]> {
         let sides = [self.read(0).await?, self.read(1).await?];
+        self.check_copies(&sides)?;
+        Ok(sides)
+    }
+
+    /// Checks that each object is among the copies that were read.
+    pub(super) fn check_copies(&self, sides: &[SideCopies; 2]) -> Result<()> {
         let found = &sides[0].anywhere | &sides[1].anywhere;
         let gone = self.describe(self.paths.keys().filter(|size| !found.contains(*size)));
         ensure!(gone.is_empty(), "the last copy is gone of {gone}");
         self.pair.count("last copy checked", self.paths.len());
-        Ok(sides)
+        Ok(())
     }
 
     /// Also checks that each side has these objects in place.
@@ -118,7 +124,7 @@ impl<'a> TrackedObjects<'a> {
         Ok(())
     }
 
-    async fn read(&self, side: usize) -> Result<SideCopies> {
+    pub(super) async fn read(&self, side: usize) -> Result<SideCopies> {
         wait_for("the objects of a side", async || {
             let listing = get(&mut self.pair.client(side, ""), "", &[], &[]).await?;
             let mut copies = SideCopies::default();

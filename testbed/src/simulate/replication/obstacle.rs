@@ -50,9 +50,15 @@ pub(super) async fn run_full(pair: &Pair) -> Result<()> {
     send(pair, Method::DELETE, &plain("moving"), &[], None).await?;
     objects.paths.insert(moved, plain("moved"));
     sleep(CUT_DAYS * DAY).await;
-    let copies = objects.check_last_copies().await?;
+    let copies = [objects.read(0).await?, objects.read(1).await?];
+    pair.count("waited for space", (&copies[0].anywhere & &(&due - &copies[1].anywhere)).len());
+    if pair.is_site() {
+        // A due object may still have fitted. It then expires, and a standby follows that.
+        let has_arrived = |path: &ObjectPath| pair.wan.has_confirmed(path.bucket, &path.key);
+        objects.paths.retain(|size, path| !(due.contains(size) && has_arrived(path)));
+    }
+    objects.check_copies(&copies)?;
     ensure!(copies[1].anywhere.contains(&moved), "the renamed object has lost both its names");
-    pair.count("waited for space", (&due - &copies[1].anywhere).len());
     for path in &old {
         objects.delete(path).await?;
     }

@@ -4,6 +4,7 @@
 //! sender has closed the connection. A proxy that buffers requests can, as real ones do.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
@@ -63,6 +64,8 @@ struct WanState {
     kept: Vec<(Target, Buffered)>,
     /// When the last request for a bucket arrived or will arrive, and its request line.
     last_request: (Instant, String),
+    /// The paths for which a sender has received a successful reply to a PUT or a HEAD.
+    confirmed: BTreeSet<String>,
 }
 
 impl Wan {
@@ -73,6 +76,7 @@ impl Wan {
             isolated: None,
             kept: Vec::new(),
             last_request: (Instant::now(), String::new()),
+            confirmed: BTreeSet::new(),
         })))
     }
 
@@ -122,6 +126,11 @@ impl Wan {
         (arrival + time > Instant::now()).then_some(line)
     }
 
+    /// Whether one side has told the other that it has an object under this key.
+    pub(super) fn has_confirmed(&self, bucket: &str, key: &str) -> bool {
+        self.state().confirmed.contains(&format!("/{bucket}/{key}"))
+    }
+
     pub(super) fn has_kept(&self) -> bool {
         !self.state().kept.is_empty()
     }
@@ -155,7 +164,13 @@ impl Wan {
         match fate {
             Fate::Forwarded(delay) => {
                 sleep(delay).await;
-                return forward(&node, request).await;
+                let confirms = [Method::PUT, Method::HEAD].contains(request.method());
+                let path = request.uri().path().to_owned();
+                let response = forward(&node, request).await?;
+                if confirms && response.status().is_success() {
+                    self.state().confirmed.insert(path);
+                }
+                return Ok(response);
             }
             Fate::Lost => {}
             Fate::ResponseLost => drop(forward(&node, request).await),
