@@ -23,19 +23,19 @@ pub(crate) struct UploadLease {
     /// The slots whose drives have stored a shard.
     pub(super) slots: HolderMask,
     is_pinned: AtomicBool,
-    /// The slots that get no request to discard, as a [`HolderMask`].
-    kept: AtomicU16,
+    /// The slots that are asked to discard their shards, as a [`HolderMask`].
+    to_discard: AtomicU16,
     pub(super) is_spent: AtomicBool,
 }
 
 impl UploadLease {
-    pub(super) const fn new(drives: Arc<SetDrives>, operation: OperationId) -> Self {
+    pub(super) fn new(drives: Arc<SetDrives>, operation: OperationId) -> Self {
         Self {
+            to_discard: AtomicU16::new(HolderMask::full(drives.n()).0),
             drives,
             operation,
             slots: HolderMask(0),
             is_pinned: AtomicBool::new(false),
-            kept: AtomicU16::new(0),
             is_spent: AtomicBool::new(false),
         }
     }
@@ -50,7 +50,7 @@ impl UploadLease {
     /// Limits the discard to those of `slots` that have stored a shard. Another drive may be
     /// receiving the same operation's shard from a healer.
     pub(crate) fn discard_only(&self, slots: HolderMask) {
-        self.kept.store(!slots.intersection(self.slots).0, Relaxed);
+        self.to_discard.store(slots.intersection(self.slots).0, Relaxed);
     }
 
     /// Sends a Pin request to those of `slots` that are online or have stored a shard. A drive may
@@ -73,11 +73,12 @@ impl Drop for UploadLease {
         if !task::has_runtime() {
             return;
         }
-        let all = HolderMask::full(self.drives.n());
-        let kept = *self.kept.get_mut();
-        self.send(0, all.intersection(HolderMask(!kept)), true);
+        let to_discard = HolderMask(*self.to_discard.get_mut());
+        self.send(0, to_discard, true);
         if *self.is_pinned.get_mut() {
-            self.send(0, all.intersection(HolderMask(kept)), false);
+            let others =
+                to_discard.iter().fold(HolderMask::full(self.drives.n()), HolderMask::without);
+            self.send(0, others, false);
         }
     }
 }
