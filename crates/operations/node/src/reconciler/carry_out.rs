@@ -31,7 +31,8 @@ const UNLISTED_WAIT: Duration = Duration::from_secs(5);
 
 /// The status of a drive with bad sectors that may have the only copy of something.
 const UNREAD_KEPT: &str = "bad sectors keep it from opening; it is replaced once all other drives \
-    of its set are healthy (`adminctl drive list`)";
+    of its set are healthy (`adminctl drive list`), or at once by `adminctl drive replace`, which \
+    gives its shards up";
 
 /// Separates the cause from the advice in the status of an amnesic drive.
 const UNTOUCHED: &str = "; its files are left untouched";

@@ -1,8 +1,9 @@
 //! Reads the repair records of a set's drives to find drives that lack shards. The checks before a
 //! drive is replaced use this.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::join_all;
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_types::BucketStamp;
 
@@ -15,10 +16,12 @@ const PAGE: u32 = 1000;
 /// full width, the check fails until the healer has caught up.
 const READS_MAX: usize = 1000;
 
+const READS_AT_ONCE: usize = 32;
+
 /// Returns the slot of a drive that lacks a shard of some version, apart from the drive in slot
 /// `gone`, which is to be replaced. Versions that lack only the shard of `gone` are ignored,
-/// because all their other shards exist. The result comes from the repair records of the other
-/// drives.
+/// because all their other shards exist. So are narrower versions with as many spare shards as
+/// those. The result comes from the repair records of the other drives.
 ///
 /// # Errors
 /// The slot of a drive that does not list its repair records.
@@ -44,7 +47,7 @@ pub(super) async fn among(
     slots: &[usize],
     spare: usize,
 ) -> Result<Option<usize>, usize> {
-    let mut cleared = BTreeSet::new();
+    let mut suspects = BTreeMap::new();
     for &slot in slots {
         let mut after = None;
         loop {
@@ -57,22 +60,24 @@ pub(super) async fn among(
             for item in &page {
                 let Some(other) = excess(drives, item, slots, spare) else { continue };
                 let record = (item.key.clone(), item.operation, item.missing.0);
-                if !cleared.insert(record) {
-                    continue;
-                }
-                if cleared.len() > READS_MAX {
-                    return Ok(Some(other));
-                }
-                let full = drives.quorum.data();
-                let needed = shards_needed(drives, slot, item).await.unwrap_or(full);
-                let spare = spare + usize::from(full.saturating_sub(needed));
-                if excess(drives, item, slots, spare).is_some() {
+                suspects.entry(record).or_insert_with(|| (slot, item.clone()));
+                if suspects.len() > READS_MAX {
                     return Ok(Some(other));
                 }
             }
             match page.last() {
                 Some(last) if page.len() == PAGE as usize => after = Some(last.cursor.clone()),
                 _ => break,
+            }
+        }
+    }
+    let full = drives.quorum.data();
+    for batch in Vec::from_iter(suspects.into_values()).chunks(READS_AT_ONCE) {
+        let reads = batch.iter().map(|(slot, item)| shards_needed(drives, *slot, item));
+        for ((_, item), needed) in batch.iter().zip(join_all(reads).await) {
+            let spare = spare + usize::from(full.saturating_sub(needed.unwrap_or(full)));
+            if let Some(other) = excess(drives, item, slots, spare) {
+                return Ok(Some(other));
             }
         }
     }
