@@ -83,7 +83,8 @@ async fn a_delete_that_cannot_be_healed_does_not_prevent_a_replacement() {
     world.nodes[1].set_all_down(false);
     world.settle().await;
     interrupt_put(&world, &pattern(2, SIZE), 1).await;
-    let ((node, old), fresh) = (&world.drives()[2], DriveId(0xf5e1));
+    let (node, old) = &world.drives()[2];
+    let fresh = DriveId(0xf5e1);
     node.wipe(*old, fresh);
     world.engine.workers.work_off(NodeIndex(0)).await;
     assert!(matches!(world.get("k").await, Err(StoreError::BelowQuorum { .. })));
