@@ -386,7 +386,9 @@ def test_a_lost_range_shows_no_older_values_and_takes_writes_again(form, drives,
     nodes.stop()
     for drive in range(damaged):
         runs = nodes.data(0).glob(f"{drive}/runs/*.run")
-        damage_first([max(it for it in runs if b"-of-100" in it.read_bytes())], b"-of-100")
+        newest = max(it for it in runs if b"-of-100" in it.read_bytes())
+        # Only the register's block. An unsettled write is also named in a block with the shard locations of other keys.
+        flip(newest, newest.read_bytes().index(b"-of-100"))
     nodes.start()
     assert_command_is_named(nodes)
     assert "may be lost with a key range" in nodes.admin("drive", "accept", "--dry-run").stdout
