@@ -43,7 +43,14 @@ def test_intact_objects_move_first_and_losses_are_accepted_with_a_drive_offline(
         until("only unreadable objects should be left", is_blocked, MOVE_TIMEOUT, details=admin.status)
         assert cluster.ask("pool", "lost-versions") == []
         listed = {loss["key"] for loss in cluster.ask("pool", "accept-loss", "--dry-run")["keys"]}
-        assert str(cluster.drive(1, 4)) in admin("pool", "accept-loss", "--yes").stdout
+
+        def accept_loss():
+            """The command is refused until the drives have checked the shards that the move reported as corrupt."""
+            done = admin("pool", "accept-loss", "--yes", check=False)
+            assert done.returncode == 0 or "the drives confirm no lost version" in done.stderr, done.stderr
+            return done.returncode == 0 and done.stdout
+
+        assert str(cluster.drive(1, 4)) in until("the drives should confirm the loss", accept_loss, 10)
         admin.wait_for("retired", "active")
 
         lost = {version["key"] for version in cluster.ask("pool", "lost-versions", node=2)}
