@@ -207,7 +207,8 @@ def test_old_files_make_space_for_the_rebuild_unless_an_object_needs_them(crowde
     run("cp", "-a", f"{stale}.old/.", stale)
     corrupt_shard(store.paths[:2], store.bodies.pop("large7"))
     store.start(2)
-    store.until("the new drive should fill up", lambda: "it is full" in store.column("detail")[2])
+    # That is the reserve and less than one volume. A drive with a few free blocks may not report that it is full.
+    store.until("the new drive should fill up", lambda: shutil.disk_usage(stale).free < 8 * MIB)
 
     def is_named():
         return "cannot read large7" in store.adminctl("--json", "status", "workers").stdout
