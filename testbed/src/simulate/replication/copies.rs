@@ -95,12 +95,16 @@ impl<'a> TrackedObjects<'a> {
         send(self.pair, Method::DELETE, path, &[], None).await
     }
 
-    /// Checks that each object has an intact copy, and returns the copies of both sides. The source
-    /// is read first, because it may delete an object once the destination has it.
+    /// Checks that each object has an intact copy, and returns the copies of both sides.
     pub(super) async fn check_last_copies(&self) -> Result<[SideCopies; 2]> {
-        let sides = [self.read(0).await?, self.read(1).await?];
+        let sides = self.read_sides().await?;
         self.check_copies(&sides)?;
         Ok(sides)
+    }
+
+    /// Reads the source first, because it may delete an object once the destination has it.
+    pub(super) async fn read_sides(&self) -> Result<[SideCopies; 2]> {
+        Ok([self.read(0).await?, self.read(1).await?])
     }
 
     /// Checks that each object is among the copies that were read.
@@ -124,7 +128,7 @@ impl<'a> TrackedObjects<'a> {
         Ok(())
     }
 
-    pub(super) async fn read(&self, side: usize) -> Result<SideCopies> {
+    async fn read(&self, side: usize) -> Result<SideCopies> {
         wait_for("the objects of a side", async || {
             let listing = get(&mut self.pair.client(side, ""), "", &[], &[]).await?;
             let mut copies = SideCopies::default();

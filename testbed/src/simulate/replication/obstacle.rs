@@ -50,7 +50,7 @@ pub(super) async fn run_full(pair: &Pair) -> Result<()> {
     send(pair, Method::DELETE, &plain("moving"), &[], None).await?;
     objects.paths.insert(moved, plain("moved"));
     sleep(CUT_DAYS * DAY).await;
-    let copies = [objects.read(0).await?, objects.read(1).await?];
+    let copies = objects.read_sides().await?;
     pair.count("waited for space", (&copies[0].anywhere & &(&due - &copies[1].anywhere)).len());
     if pair.is_site() {
         // A due object may still have fitted. It then expires, and a standby follows that.

@@ -97,6 +97,5 @@ async fn shards_needed(drives: &Arc<SetDrives>, slot: usize, item: &PendingItem)
     let query = ReadQuery { scope: BucketStamp::UNFENCED, route, version, inline: false };
     let (_, reply) = drives.ask_slots(vec![(slot, query.request(drives))]).await.pop()?;
     let Ok(DriveReply::View { view, .. }) = reply else { return None };
-    let mut entries = view.registers.get(&item.version)?.entries.iter().map(|held| &held.entry);
-    Some(entries.find(|entry| entry.operation == item.operation)?.body_shards())
+    Some(view.registers.get(&item.version)?.of_operation(item.operation)?.entry.body_shards())
 }
