@@ -18,7 +18,7 @@ from pathlib import Path
 from boto3.s3.transfer import TransferConfig
 from harness import Cluster
 from objects import Writers, digest, listed
-from test_cluster import KEYS
+from support.awkward_keys import KEYS
 
 arguments = argparse.ArgumentParser()
 arguments.add_argument("--small", type=int, default=20_000)

@@ -11,7 +11,7 @@ import pytest
 import resume
 import strict
 from harness import Cluster, Daemon, shared
-from replication import Pair, two_clusters
+from support.replication import Pair, two_clusters
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:

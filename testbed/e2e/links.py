@@ -21,7 +21,7 @@ from typing import Any
 
 from boto3.s3.transfer import TransferConfig
 from harness import BIN, Cluster, Daemon, run, shared, until
-from test_metrics import samples, scrape
+from support.metrics import samples, scrape
 
 MIB = 1 << 20
 NODES = range(1, 5)

@@ -7,7 +7,7 @@
 // 2. Build nodes with dom.js, and change things in dialogs (dialogs.js). Send S3 and admin requests
 //    with api.js, and offer a control only if `may` allows its action.
 // 3. Add a line to PAGES below, and the file to FILES in ../src/assets.rs.
-// 4. Visit it in testbed/e2e/test_console_pages.py, which runs axe-core on every page.
+// 4. Visit it in testbed/e2e/web_console/test_console_pages.py, which runs axe-core on every page.
 
 import { encodeQuery } from "./api.js";
 import { errorBox } from "./dialogs.js";

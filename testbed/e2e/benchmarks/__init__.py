@@ -1,0 +1,1 @@
+"""Benchmarks, which are run by hand. docs/benchmarks.md has their results."""

@@ -1,0 +1,303 @@
+r"""Measures how several GPU nodes load one model at the same time with the Run:ai Model Streamer. Needs root.
+
+    PYTHONPATH=testbed/e2e python -m benchmarks.bench_cold_start --python PATH \
+        [--holdfastd PATH] [--baseline PATH] [--minio PATH]
+
+`--python` is an interpreter that has `runai-model-streamer[s3]`, for which PyTorch needs no CUDA. Each store is 4 nodes
+with 4 drives and TLS. Each GPU node is a network namespace with a loader and its own gateways. The baseline's gateway
+serves TLS, the measured one plain HTTP, and MinIO is read directly. Every load is compared with the generated tensors.
+"""
+
+import argparse
+import contextlib
+import hashlib
+import io
+import itertools
+import json
+import math
+import os
+import random
+import shutil
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Sequence
+from dataclasses import astuple, dataclass
+from pathlib import Path
+from typing import Any
+
+from harness import BIN, Daemon, client, run, until
+from links import KEYS, MIB, NODES, network, on
+
+from benchmarks.bench_rebuild import MINIO_ENV, client_network, port_bytes
+from benchmarks.bench_shared_move import limit_link
+
+BUCKET = "models"
+KEY = "model.safetensors"
+DRIVES = range(4)
+# The weights of a transformer layer with 1,024 dimensions. The small ones shift the others off any block boundary.
+LAYER_SHAPES = {"norm": [1024], "qkv": [3072, 1024], "out": [1024, 1024], "up": [5632, 1024], "down": [1024, 2816]}
+F16_BYTES = 2
+COLUMNS = ["Load", "Seconds", "Loader CPU s/GB", "Gateway CPU s/GB", "Storage CPU s/GB", "Bytes over the link"]
+PORTS = itertools.count(9000, 10)
+
+
+@dataclass
+class Model:
+    body: bytes
+    digests: dict[str, str]
+
+
+@dataclass
+class Store:
+    program: Path
+    endpoints: list[str]
+    daemons: list[Daemon]
+
+
+@dataclass
+class Route:
+    """How the loaders reach a store: an endpoint for each, and the gateways behind them, if any."""
+
+    store: Store
+    endpoints: list[str]
+    gateways: list[Daemon]
+
+
+@dataclass
+class Loaded:
+    """One load on all GPU nodes. CPU is in seconds per loaded GB."""
+
+    seconds: float
+    loader_cpu: float
+    gateway_cpu: float
+    storage_cpu: float
+    link_share: float
+
+
+def generate_model(size: int) -> Model:
+    """A safetensors file with random tensors of at least `size` bytes together."""
+    chance = random.Random(1)
+    header: dict[str, Any] = {}
+    tensors: dict[str, bytes] = {}
+    offset = 0
+    for number, (kind, shape) in enumerate(itertools.cycle(LAYER_SHAPES.items())):
+        if offset >= size:
+            break
+        name = f"layers.{number // len(LAYER_SHAPES)}.{kind}"
+        tensors[name] = chance.randbytes(F16_BYTES * math.prod(shape))
+        header[name] = {"dtype": "F16", "shape": shape, "data_offsets": [offset, offset + len(tensors[name])]}
+        offset += len(tensors[name])
+    text = json.dumps(header).encode()
+    text += b" " * (-len(text) % 8)
+    body = b"".join([len(text).to_bytes(8, "little"), text, *tensors.values()])
+    return Model(body, {name: hashlib.sha256(data).hexdigest() for name, data in tensors.items()})
+
+
+def cpu_seconds(daemons: Sequence[Daemon]) -> float:
+    """Reads the clocks that clock_getcpuclockid(3) names, which are finer than /proc."""
+    return sum(time.clock_gettime(~daemon.process.pid << 3 | 2) for daemon in daemons)
+
+
+class Site:
+    """The processes of one benchmark, which all end with `stack`."""
+
+    def __init__(self, stack: contextlib.ExitStack, options: argparse.Namespace) -> None:
+        self.stack = stack
+        self.hosts = range(NODES.stop, NODES.stop + options.gateways)
+        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-cold-start-")))
+        stack.enter_context(network([*NODES, *self.hosts]))
+        stack.enter_context(client_network())
+        self.certs = self.directory / "certs"
+        names = [f"--host=10.78.0.{node}" for node in NODES]
+        self.ca = run(BIN / "testbed", "certs", "--dir", self.certs, *names).stdout.strip()
+        shutil.copytree(self.certs / "CAs", self.directory / "ca-only/CAs")
+        self.loaders = [self.start_loader(host, options.python) for host in self.hosts]
+        self.model = generate_model(options.mib * MIB)
+
+    def start_loader(self, host: int, python: Path) -> subprocess.Popen[str]:
+        env = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self.directory),
+            "AWS_ACCESS_KEY_ID": KEYS["HOLDFAST_ROOT_USER"],
+            "AWS_SECRET_ACCESS_KEY": KEYS["HOLDFAST_ROOT_PASSWORD"],
+            "AWS_REGION": "us-east-1",
+            "AWS_CA_BUNDLE": self.ca,
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING": "0",
+            # On a narrow link or a busy machine, single connections stall for seconds.
+            "RUNAI_STREAMER_S3_REQUEST_TIMEOUT_MS": "60000",
+            "RUNAI_STREAMER_LOG_LEVEL": "WARNING",
+            "RUNAI_STREAMER_LOG_TO_STDERR": "1",
+        }
+        command = [*on(host), str(python), str(Path(__file__).with_name("streamer_loader.py"))]
+        loader = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.stack.enter_context(loader)
+        self.stack.callback(loader.kill)
+        return loader
+
+    def start(self, host: int, program: Path, args: Sequence[object], env: dict[str, str]) -> Daemon:
+        daemon = Daemon(self.directory, *args, env=env, before=on(host), binary=program.resolve())
+        self.stack.callback(daemon.stop, signal.SIGKILL)
+        return daemon
+
+    def wait_for(self, host: int, url: str, daemon: Daemon) -> None:
+        check = [*on(host), "curl", "--noproxy", "*", "--cacert", self.ca, "-fsm", "5", url]
+        until(f"{url} should respond", lambda: run(*check, check=False).returncode == 0, details=daemon.output)
+
+    def start_store(self, program: Path, is_minio: bool = False) -> Store:
+        """Starts 4 x 4, and uploads the model in parts of 8 MiB, as the AWS CLI does."""
+        port = next(PORTS)
+        endpoints = [f"https://10.78.0.{node}:{port}" for node in NODES]
+        volumes = []
+        for drive, (node, endpoint) in itertools.product(DRIVES, zip(NODES, endpoints, strict=True)):
+            path = self.directory / f"store{port}/node{node}/drive{drive}"
+            path.mkdir(parents=True)
+            volumes.append(f"{endpoint}{path}")
+        flag = "--quiet" if is_minio else "--allow-root-disk"
+        args = ["server", flag, "--address", f"0.0.0.0:{port}", "--certs-dir", self.certs, *volumes]
+        env = MINIO_ENV | {"HOME": str(self.directory)} if is_minio else KEYS | {"HOLDFAST_MEMORY": "2GiB"}
+        daemons = [self.start(node, program, args, env) for node in NODES]
+        for endpoint, daemon in zip(endpoints, daemons, strict=True):
+            self.wait_for(0, f"{endpoint}/minio/health/cluster", daemon)
+        keys = KEYS["HOLDFAST_ROOT_USER"], KEYS["HOLDFAST_ROOT_PASSWORD"]
+        # MinIO refuses requests for a while after it has reported ready.
+        s3 = client(endpoints[0], *keys, attempts=9 if is_minio else 1, ca=self.ca, proxies={})
+        s3.create_bucket(Bucket=BUCKET)
+        s3.upload_fileobj(io.BytesIO(self.model.body), BUCKET, KEY)
+        return Store(program, endpoints, daemons)
+
+    def start_gateways(self, store: Store, read_cache: str, tls: bool = False, disk: str | None = None) -> Route:
+        """Starts a gateway on each GPU node. `disk` names the directories of their disk caches."""
+        address = f"127.0.0.1:{next(PORTS)}"
+        endpoint = f"{'https' if tls else 'http'}://{address}"
+        certs = self.certs if tls else self.directory / "ca-only"
+        args = ["gateway", "--address", address, "--certs-dir", certs, "--nodes", *store.endpoints]
+        gateways = []
+        for host in self.hosts:
+            env = KEYS | {
+                "HOLDFAST_MEMORY": str(max(8 << 30, 8 * len(self.model.body))),
+                "HOLDFAST_READ_CACHE": read_cache,
+            }
+            if disk:
+                env["HOLDFAST_CACHE_DIR"] = str(self.directory / f"{disk}{host}")
+                env["HOLDFAST_CACHE_SIZE"] = str(2 * len(self.model.body))
+            gateways.append(self.start(host, store.program, args, env))
+        for host, gateway in zip(self.hosts, gateways, strict=True):
+            self.wait_for(host, f"{endpoint}/_health/ready", gateway)
+        return Route(store, [endpoint] * len(gateways), gateways)
+
+    def direct(self, store: Store) -> Route:
+        """Gives the loaders different storage nodes, as a load balancer would."""
+        return Route(store, list(itertools.islice(itertools.cycle(store.endpoints), len(self.hosts))), [])
+
+    def command(self, lines: Sequence[str]) -> list[Any]:
+        """Sends a line to each loader, and waits for all replies."""
+        for loader, line in zip(self.loaders, lines, strict=True):
+            print(line, file=loader.stdin, flush=True)
+        replies = [loader.stdout.readline() for loader in self.loaders if loader.stdout]
+        assert all(replies), "a loader failed; see its message above"
+        return [json.loads(reply) for reply in replies]
+
+    def load(self, route: Route, then_kill: bool = False) -> Loaded:
+        def counters() -> list[float]:
+            return [cpu_seconds(route.gateways), cpu_seconds(route.store.daemons), sum(map(port_bytes, self.hosts))]
+
+        before = counters()
+        loads = self.command([f"load {endpoint} s3://{BUCKET}/{KEY}" for endpoint in route.endpoints])
+        gateway_cpu, storage_cpu, link_bytes = (now - then for now, then in zip(counters(), before, strict=True))
+        if then_kill:
+            kill(route)
+        for digests in self.command(["digest"] * len(self.loaders)):
+            assert digests == self.model.digests, "the loaded tensors differ from the model"
+        size = len(self.model.body) * len(self.loaders)
+        cpu = (sum(load["cpu_seconds"] for load in loads), gateway_cpu, storage_cpu)
+        loader_cpu, gateway_cpu, storage_cpu = (seconds / size * 1e9 for seconds in cpu)
+        return Loaded(max(load["seconds"] for load in loads), loader_cpu, gateway_cpu, storage_cpu, link_bytes / size)
+
+
+def kill(route: Route) -> None:
+    for gateway in route.gateways:
+        gateway.stop(signal.SIGKILL)
+
+
+def report(name: str, loads: Sequence[Loaded]) -> None:
+    """Prints the median of each column."""
+    *figures, share = map(statistics.median, zip(*map(astuple, loads), strict=True))
+    print(f"| {name} | {' | '.join(f'{figure:.2f}' for figure in figures)} | {100 * share:.2f} % |", flush=True)
+
+
+def compare(site: Site, kind: str, routes: dict[str, Route], rounds: int) -> list[str]:
+    """Loads through the routes in turn, after a warm-up of two loads. Returns the ratio to the baseline as a line."""
+    loads: dict[str, list[Loaded]] = {name: [] for name in routes}
+    for number in range(-2, rounds):
+        for name in list(routes)[:: 1 if number % 2 else -1]:
+            loaded = site.load(routes[name])
+            loads[name] += [loaded] if number >= 0 else []
+    for name, route in routes.items():
+        report(f"{name}, {kind}", loads[name])
+        kill(route)
+    if "Baseline" not in routes:
+        return []
+    pairs = zip(loads["Holdfast"], loads["Baseline"], strict=True)
+    ratios = [(new.loader_cpu + new.gateway_cpu) / (old.loader_cpu + old.gateway_cpu) for new, old in pairs]
+    spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+    return [f"CPU of gateway and loader against the baseline, {kind}: {spread}"]
+
+
+def restart(site: Site, store: Store, link: str) -> Loaded:
+    """Loads into empty disk caches, kills the gateways at once, and loads again. Memory holds 1/8 of the model."""
+    read_cache = str(len(site.model.body) // 8)
+    disk = f"cache{next(PORTS)}-"
+    report(f"Holdfast, empty disk cache, {link}", [site.load(site.start_gateways(store, read_cache, disk=disk), True)])
+    loaded = site.load(site.start_gateways(store, read_cache, disk=disk), then_kill=True)
+    report(f"Holdfast, disk cache after kill -9, {link}", [loaded])
+    return loaded
+
+
+def measure(site: Site, options: argparse.Namespace) -> None:
+    holdfast = site.start_store(options.holdfastd)
+    baseline = site.start_store(options.baseline) if options.baseline else None
+    minio = site.direct(site.start_store(options.minio, is_minio=True)) if options.minio else None
+    print(f"| {' | '.join(COLUMNS)} |\n{'|---' * len(COLUMNS)}|")
+    lines = []
+    for kind, read_cache in (("from memory", str(2 * len(site.model.body))), ("uncached", "off")):
+        routes = {"Holdfast": site.start_gateways(holdfast, read_cache)}
+        if baseline:
+            routes["Baseline"] = site.start_gateways(baseline, read_cache, tls=True)
+        if minio and read_cache == "off":
+            routes["MinIO"] = minio
+        lines += compare(site, kind, routes, options.rounds)
+    restart(site, holdfast, "no limit")
+    for host in site.hosts:
+        limit_link(host, options.mbit)
+    link = f"{options.mbit} Mbit/s"
+    cached = restart(site, holdfast, link)
+    if minio:
+        direct = site.load(minio)
+        report(f"MinIO, {link}", [direct])
+        lines.append(f"Speedup over MinIO after kill -9 at {link}: {direct.seconds / cached.seconds:.1f}")
+    print(
+        f"\nThe model has {len(site.model.body) / MIB:.0f} MiB in {len(site.model.digests)} tensors.", *lines, sep="\n"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--python", type=Path, required=True, help="the interpreter for the loaders")
+    parser.add_argument("--holdfastd", type=Path, default=BIN / "holdfastd", help="the daemon to measure")
+    parser.add_argument("--baseline", type=Path, help="an older holdfastd to compare with")
+    parser.add_argument("--minio", type=Path, help="a MinIO server to compare with")
+    parser.add_argument("--gateways", type=int, default=2, help="GPU nodes")
+    parser.add_argument("--mib", type=int, default=512, help="the model's size")
+    parser.add_argument("--rounds", type=int, default=5, help="measured loads for each row without a disk cache")
+    parser.add_argument("--mbit", type=int, default=200, help="Mbit/s of each GPU node's link in the last rows")
+    options = parser.parse_args()
+    with contextlib.ExitStack() as stack:
+        measure(Site(stack, options), options)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,78 @@
+"""packaging/build ships the profile-guided server. The compiler is replaced, the load is real."""
+
+import os
+import shutil
+import tarfile
+
+import pytest
+from harness import BIN, ROOT, run
+from support.packages import NATIVE, PAGES
+
+# Each "build" is a copy of the debug program, with the compiler's flags in a section of its own.
+CARGO = """#!/bin/bash
+set -eu
+[ "$1" = build ] || exec "$REAL_CARGO" "$@"
+directory=$CARGO_TARGET_DIR triple= programs=()
+while shift && [ $# -gt 0 ]; do
+    case $1 in
+        --target-dir) directory=$2 ;;
+        --target) triple=$2 ;;
+        --bin) programs+=("$2") ;;
+    esac
+done
+mkdir -p "$directory/$triple/dist"
+echo "built with ${RUSTFLAGS:-}" >"$directory/flags"
+for name in "${programs[@]}"; do
+    objcopy --add-section .flags="$directory/flags" "$BIN/$name" "$directory/$triple/dist/$name"
+done
+"""
+
+
+@pytest.fixture
+def env(folder):
+    (folder / "cargo").write_text(CARGO)
+    (folder / "cargo").chmod(0o755)
+    return os.environ | {
+        "PATH": f"{folder}:{os.environ['PATH']}",
+        "REAL_CARGO": shutil.which("cargo"),
+        "LLVM_PROFDATA": shutil.which("true"),
+        "CARGO_TARGET_DIR": str(folder / "target"),
+        "BIN": str(BIN),
+        "PAGES": str(PAGES),
+        "OUT": str(folder / "out"),
+        "ONLY": "tar",
+        "GZIP_LEVEL": "1",
+    }
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_default_package_has_the_server_that_was_built_with_the_profile(folder, env):
+    output = run(ROOT / "packaging/build", env=env, timeout=1700).stdout
+    assert output.count("model:40") == output.count("range:40") == 2, output
+    [package] = folder.glob("out/*.tar.gz")
+    with tarfile.open(package) as archive:
+        [name] = [name for name in archive.getnames() if name.endswith("usr/bin/holdfastd")]
+        assert archive.extractfile(name).read().count(b"built with -Cprofile-use=") == 1
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.skipif(NATIVE != "amd64", reason="arm64 needs no emulator here")
+def test_a_server_for_arm_is_trained_under_an_emulator(folder, env):
+    """The emulator is replaced too, because an emulated debug build cannot carry the load."""
+    emulator = folder / "qemu-aarch64-static"
+    emulator.write_text(f'#!/bin/bash\necho "${{@:1:5}}" >>{folder}/emulated\nexec "${{@:5}}"\n')
+    emulator.chmod(0o755)
+    env |= {"TESTBED": str(BIN / "testbed")}
+    run(ROOT / "packaging/build-trained", "aarch64-linux-gnu", env=env, timeout=1700)
+    server = folder / "target/trained/aarch64-unknown-linux-gnu/dist/holdfastd"
+    started = (folder / "emulated").read_text().splitlines()
+    assert started == [f"-cpu neoverse-n1 -L /usr/aarch64-linux-gnu {server}"] * 6
+    assert b"built with -Cprofile-use=" in (folder / "target/trained/holdfastd").read_bytes()
+
+
+def test_unknown_architecture_is_refused_before_anything_is_built(folder, env):
+    done = run(ROOT / "packaging/build", NATIVE, "aarch64", env=env, check=False)
+    assert done.returncode == 1 and "aarch64: write amd64 or arm64" in done.stderr
+    assert not (folder / "target").exists()

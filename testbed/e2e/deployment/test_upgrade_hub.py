@@ -1,0 +1,177 @@
+"""The steps of docs/upgrade.md for a cluster with a pull-through hub, a gateway and a standby."""
+
+import itertools
+import json
+import os
+import random
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+from harness import free_port, shared, until, wait_ready
+from support.hub_upstream import pull_upstream
+from support.model_hub import HubClient, hub_client
+from support.releases import LEVEL, NEW, RELEASED_LEVEL, Load, marks, restart
+from support.releases import old as old
+from support.replication import create_versioned, root_keys, two_clusters, wait_equal, with_keys
+from support.s3_calls import read
+from support.sites import wait_caught_up
+
+NODES = (1, 2, 3, 4)
+GATEWAY = len(NODES) + 1
+# The largest file is fetched in two parts.
+WEIGHT_SIZES = (9 << 20, *[5_000, 200_000, 1_200_000] * 4)
+
+
+def check_model(url, token, model):
+    def get(path):
+        reply = HubClient(url, token).get(path)
+        assert reply.status == 200, (url, path, reply.body)
+        return reply.body
+
+    assert json.loads(get(f"api/models/{model.name}"))["sha"] == model.commit
+    for path, content in model.files.items():
+        is_intact = get(f"{model.name}/resolve/{model.commit}/{path}") == content
+        assert is_intact, (url, model.name, path)
+
+
+class PrimaryLoad(Load):
+    """Each step also fetches a new model at two endpoints at once. Every second step uses the gateway."""
+
+    STEPS_PER_PHASE = 2
+    PAUSE_SECONDS = 0.5
+
+    def __init__(self, cluster, gateway_url, upstream):
+        self.upstream = upstream
+        self.token = hub_client(cluster).token
+        self.numbers = itertools.count()
+        self.models = []
+        super().__init__(cluster, [gateway_url])
+
+    def step(self, writer, reader):
+        gateway = self.clients[GATEWAY - 1]
+        if self.steps % 2 and self.avoided != GATEWAY and reader is not gateway:
+            writer = gateway
+        super().step(writer, reader)
+        self.fetch_new_model(writer, reader)
+        check_model(reader.meta.endpoint_url, self.token, random.choice(self.models))
+
+    def fetch_new_model(self, *clients):
+        number = next(self.numbers)
+        files = {"config.json": b"{}", "w.bin": os.urandom(WEIGHT_SIZES[number % len(WEIGHT_SIZES)])}
+        model = self.upstream.add(f"o/model-{number}", files)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda s3: check_model(s3.meta.endpoint_url, self.token, model), clients))
+        self.models.append(model)
+
+    def fetch_at_each_endpoint(self):
+        with self.busy:
+            for s3 in self.clients:
+                self.fetch_new_model(s3)
+
+
+class StandbyLoad(Load):
+    """Reads the objects and models that the primary had when this load began."""
+
+    STEPS_PER_PHASE = 2
+    PAUSE_SECONDS = 0.5
+
+    def __init__(self, primary, standby, written):
+        self.token = hub_client(standby).token
+        with written.busy:
+            self.replicas = list(written.objects.items())
+            self.models = list(written.models)
+            wait_caught_up(primary)
+        super().__init__(standby)
+
+    def step(self, one, other):
+        key, body = random.choice(self.replicas)
+        assert read(one, "data", key) == body, key
+        check_model(other.meta.endpoint_url, self.token, random.choice(self.models))
+
+
+@pytest.mark.long("it needs the previous release")
+@pytest.mark.timeout(1800)
+def test_a_hub_with_a_gateway_and_a_standby_is_upgraded_without_a_failed_request(old, start):
+    """No client retries. A process gets no client requests while it restarts, as behind a load balancer."""
+    with ExitStack() as running:
+        upstream = running.enter_context(pull_upstream())
+        primary, standby = running.enter_context(two_clusters(len(NODES), holdfastd=old, env=upstream.settings()))
+        create_versioned(primary.s3(), "data")
+        primary.s3().create_bucket(Bucket="hub")
+        own_urls = [f"--primary-url={url}" for url in primary.endpoints]
+        with_keys(primary, root_keys(standby), "site", "add", *standby.endpoints, *own_urls)
+        wait_caught_up(primary)
+        port = free_port()
+
+        def start_gateway(binary):
+            options = ["--address", f"127.0.0.1:{port}", "--nodes", *primary.endpoints]
+            daemon = start("gateway", *options, env=primary.facts["env"], binary=binary)
+            wait_ready(daemon, port)
+            return daemon
+
+        gateway = start_gateway(old)
+        writes = PrimaryLoad(primary, f"http://127.0.0.1:{port}", upstream)
+        running.callback(writes.stop)
+        writes.avoid(None)
+        reads = StandbyLoad(primary, standby, writes)
+        running.callback(reads.stop)
+        loads = {standby: reads, primary: writes}
+
+        for site, load in loads.items():
+            for node in NODES:
+                load.avoid(node)
+                restart(site, node, NEW)
+                if site is primary:
+                    writes.fetch_at_each_endpoint()
+            load.avoid(None)
+        writes.avoid(GATEWAY)
+        gateway.stop()
+        start_gateway(NEW)
+        writes.avoid(None)
+        for site, load in loads.items():
+            assert set(marks(site)) == {RELEASED_LEVEL}
+            site.adminctl("level", "raise", "--yes")
+            assert set(marks(site)) == {LEVEL}
+            load.avoid(None)
+        writes.fetch_at_each_endpoint()
+        for load in loads.values():
+            load.stop()
+            assert load.failures == []
+        print(f"{len(writes.objects)} objects, {len(writes.models)} models, {reads.steps} steps at the standby")
+
+        upstream.models.clear()
+        wait_caught_up(primary)
+        for bucket in ("data", "hub"):
+            wait_equal(primary.s3(), standby.s3(), bucket)
+        primary.adminctl("replicate", "verify", "--content")
+        for load in loads.values():
+            for key, body in writes.objects.items():
+                assert read(random.choice(load.clients), "data", key) == body, key
+            for model in writes.models:
+                check_model(random.choice(load.clients).meta.endpoint_url, load.token, model)
+
+
+@pytest.mark.long("it needs the previous release")
+def test_nodes_of_both_releases_finish_the_same_fetch_at_once(old):
+    with pull_upstream() as upstream, shared(3, 1, holdfastd=old, env=upstream.settings()) as cluster:
+        restart(cluster, 1, NEW)
+        cluster.wait_healthy()
+        # The two old nodes race for each fetch with conditional writes. For 10 s after a restart, the
+        # code of 0.3.0 may not find out that it has lost, and then fails the download with 503.
+        time.sleep(11)
+        token = hub_client(cluster).token
+        for number in range(12):
+            model = upstream.add(f"o/raced-{number}", {"w.bin": os.urandom(WEIGHT_SIZES[number % 4])})
+            model.stall_at = 0
+            blobs = f"{model.name}/blobs/"
+            with ThreadPoolExecutor() as pool:
+                loads = [pool.submit(check_model, url, token, model) for url in cluster.endpoints]
+                try:
+                    until("both downloads should begin", lambda blobs=blobs: upstream.count(blobs) > 1)
+                finally:
+                    model.stall_at = sys.maxsize
+                for load in loads:
+                    load.result()

@@ -1,0 +1,1 @@
+"""Servers, clients and fixtures that several tests share. Each module has one job."""
