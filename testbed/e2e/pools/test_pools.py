@@ -49,7 +49,8 @@ def load(s3):
         try:
             while not stop.wait(0.05):
                 key, body = str(random.randrange(20)), os.urandom(1000)
-                # The key may change its set after some drives have accepted the write (docs/internals/protocol.md).
+                # The key may change its set after some drives have accepted the write
+                # (docs/internals/protocol/moves.md).
                 retry_on("outcome unknown", s3.put_object, Bucket="load", Key=key, Body=body)
                 latest[key] = body
                 assert s3.get_object(Bucket="load", Key=key)["Body"].read() == body

@@ -1,4 +1,7 @@
-"""The receiver's rules (docs/internals/protocol.md, "Replica writes"). The tests act as a late or repeating sender."""
+"""The receiver's rules (docs/internals/protocol/replication.md, "Replica writes").
+
+The tests act as a late or repeating sender.
+"""
 
 import base64
 import hashlib

@@ -60,7 +60,7 @@ def test_both_nodes_agree_on_concurrent_versions(cluster, bucket):
     bodies = [bytes([n]) * (300_000 if n % 5 == 0 else 10) for n in range(20)]
 
     def add_version(n):
-        # See "Overtaken writes" in docs/internals/protocol.md.
+        # See "Overtaken writes" in docs/internals/protocol/writes.md.
         return retry_on("outcome unknown", write, s3=nodes[n % 2], bucket=bucket, key="k", body=bodies[n]), bodies[n]
 
     with ThreadPoolExecutor(4) as pool:

@@ -206,7 +206,7 @@ fn cited_pages_exist() {
 #[test]
 fn the_checks_see_faults() {
     let pages = pages();
-    let broken = |text: &str| broken_links("docs/internals/protocol.md", text, &pages);
+    let broken = |text: &str| broken_links("docs/internals/reads.md", text, &pages);
     assert_eq!(broken("[a](drive.md#checksums) [b](../s3.md) [c](https://x.org/y)"), [""; 0]);
     assert_eq!(broken("[a](drives.md) [b](drive.md#sums)"), ["drives.md", "drive.md#sums"]);
     assert_eq!(

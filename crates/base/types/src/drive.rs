@@ -109,8 +109,8 @@ impl DriveState {
         matches!(self, Self::Healthy | Self::Suspect | Self::Reindexing | Self::Rebuilding)
     }
 
-    /// Whether its answers count for reads, promises and memory (docs/internals/protocol.md,
-    /// "Membership").
+    /// Whether its answers count for reads, promises and memory
+    /// (docs/internals/protocol/healing.md, "Membership").
     #[must_use]
     pub const fn counts(self) -> bool {
         matches!(self, Self::Healthy | Self::Suspect | Self::Reindexing)

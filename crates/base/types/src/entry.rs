@@ -28,8 +28,8 @@ pub enum EntryKind {
     Put = 1,
     /// S3's delete marker: a version of its own that hides the ones below it.
     DeleteMarker = 2,
-    /// The version is gone. Kept until no older write can come back (docs/internals/protocol.md,
-    /// "Reading").
+    /// The version is gone. Kept until no older write can come back
+    /// (docs/internals/protocol/healing.md, "Settling and cleaning up").
     Tombstone = 3,
 }
 

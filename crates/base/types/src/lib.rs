@@ -19,7 +19,7 @@
 //! | [`note`] | the event note in an entry's metadata |
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
-//! | [`quorum`] | the quorum table of docs/internals/protocol.md, "Quorums" |
+//! | [`quorum`] | the quorum table of docs/internals/protocol/registers.md, "Quorums" |
 //! | [`replica`] | the headers of a replica write |
 //! | [`bucket`] | bucket states and the stamp every request carries |
 //! | [`drive`] | drive states and facts that operators see |

@@ -61,7 +61,7 @@ pub const INLINE_SHARD_BYTES_MAX: u64 = 64 << 10;
 /// Clocks of a cluster may differ by this much; a ballot further ahead is refused.
 pub const CLOCK_SKEW_MICROS_MAX: u64 = 10_000_000;
 
-/// How long a drive remembers which operations it accepted (docs/internals/protocol.md,
+/// How long a drive remembers which operations it accepted (docs/internals/protocol/registers.md,
 /// "Registers"). Longer than any request lives: `MEMORY_MICROS > REQUEST_MICROS_MAX`.
 pub const MEMORY_MICROS: u64 = 300_000_000;
 
@@ -91,7 +91,7 @@ pub const SET_SILENCE_MIN: Duration = Duration::from_secs(5);
 pub const READER_IDLE: Duration = Duration::from_secs(600);
 
 /// After the write quorum is there the answer waits this long for the other drives, so that an
-/// acknowledged write is normally at full width (docs/internals/protocol.md, "Quorums").
+/// acknowledged write is normally at full width (docs/internals/protocol/registers.md, "Quorums").
 pub const ACK_GRACE_MICROS: u64 = 10_000;
 
 /// Settle messages leave within this time of the choice, in batches.

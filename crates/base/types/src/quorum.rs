@@ -1,4 +1,4 @@
-//! The quorum table (docs/internals/protocol.md, "Quorums").
+//! The quorum table (docs/internals/protocol/registers.md, "Quorums").
 //!
 //! | name | meaning |
 //! |---|---|
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_table_of_the_protocol() {
-        // n, m, k, f, W, R, as in the table of docs/internals/protocol.md.
+        // n, m, k, f, W, R, as in the table of docs/internals/protocol/registers.md.
         let rows = [
             (1, 0, 1, 0, 1, 1),
             (2, 1, 1, 0, 2, 1),

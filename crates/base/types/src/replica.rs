@@ -1,6 +1,6 @@
 //! The headers and error codes of a *replica write*, which stores a copy of another store's version
-//! with its original ID and times (`docs/internals/protocol.md`). Names that start with `x-minio-`
-//! are those of MinIO's replication.
+//! with its original ID and times (`docs/internals/protocol/replication.md`). Names that start with
+//! `x-minio-` are those of MinIO's replication.
 
 /// `true` makes a request a replica write.
 pub const REQUEST: &str = "x-minio-source-replication-request";

@@ -53,7 +53,8 @@ pub enum ShardSource {
 }
 
 /// A condition on another register of the same drive: its head's metadata must begin with `prefix`.
-/// Parts and completions are tied to their upload's phase by it (docs/internals/protocol.md).
+/// Parts and completions are tied to their upload's phase by it
+/// (docs/internals/protocol/objects.md).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Guard {
     /// The register (version null) looked at.
@@ -62,7 +63,7 @@ pub struct Guard {
     pub prefix: Bytes,
 }
 
-/// Accept an entry (docs/internals/protocol.md).
+/// Accept an entry (docs/internals/protocol/registers.md).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Accept {
     /// Bucket and set.

@@ -1,6 +1,6 @@
 //! [`ObjectStore`]: the engine's operations on buckets, objects, uploads and cluster documents.
 //!
-//! The store gives these guarantees (`docs/internals/protocol.md`):
+//! The store gives these guarantees (`docs/internals/protocol/README.md`):
 //!
 //! - A successful write is durable on a write quorum.
 //! - The operations on one key are linearizable, whichever nodes they are sent to.

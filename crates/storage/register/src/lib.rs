@@ -1,6 +1,6 @@
-//! The register protocol (`docs/internals/protocol.md`): ballots, entries, transitions, judging.
-//! Pure and synchronous: used unchanged by drives, coordinators, the simulator and the model
-//! checker.
+//! The register protocol (`docs/internals/protocol/README.md`): ballots, entries, transitions,
+//! judging. Pure and synchronous: used unchanged by drives, coordinators, the simulator and the
+//! model checker.
 //!
 //! Owns what a drive may answer and what a coordinator may conclude. Does no I/O, keeps no time and
 //! draws no randomness: all of that comes in as values.

@@ -98,7 +98,7 @@ fn answers(views: &[&[(u128, u64)]]) -> Vec<Answer> {
     views.iter().map(|entries| Answer::View(view(entries))).collect()
 }
 
-/// A drive accepts exactly the entries that `docs/internals/protocol.md` allows.
+/// A drive accepts exactly the entries that `docs/internals/protocol/registers.md` allows.
 #[test]
 fn accept_follows_each_rule() {
     let mut state = key(&[(1, 10)]);
@@ -236,7 +236,8 @@ fn verdict(views: &[Answer]) -> Option<(u128, Verdict)> {
     }
 }
 
-/// The verdicts are those of `docs/internals/protocol.md`, here for n = 4, W = 3 and R = 2.
+/// The verdicts are those of `docs/internals/protocol/registers.md`, here for
+/// n = 4, W = 3 and R = 2.
 #[test]
 fn judging_counts_one_ballot_and_every_unknown() {
     let same: &[(u128, u64)] = &[(1, 10)];
@@ -324,7 +325,7 @@ fn blind(replies: &[Reply]) -> (UnconditionalWrite, Step<WriteOutcome>) {
 }
 
 /// Each combination of accepts, refusals and missing replies leads to the step that
-/// `docs/internals/protocol.md` prescribes.
+/// `docs/internals/protocol/writes.md` prescribes.
 #[test]
 fn a_blind_write_follows_each_mix() {
     let (machine, step) = blind(&[OK, OK, OK, OK]);

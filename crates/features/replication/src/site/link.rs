@@ -1,5 +1,5 @@
-//! The messages between two sites (`docs/internals/protocol.md`, "Sites"). Requests and replies are
-//! JSON, encrypted with the link key, and each states its sender's role and term.
+//! The messages between two sites (`docs/internals/protocol/replication.md`, "Sites"). Requests and
+//! replies are JSON, encrypted with the link key, and each states its sender's role and term.
 //!
 //! A *term* numbers the period in which one site is the primary. The *link key* is the access key
 //! with which the two sites call each other. Here, a *revision* is the ID of the last change of a

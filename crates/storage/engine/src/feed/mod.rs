@@ -1,5 +1,5 @@
-//! The feed: events that are stored until their target has them (`docs/internals/protocol.md`, "The
-//! feed").
+//! The feed: events that are stored until their target has them
+//! (`docs/internals/protocol/feed.md`).
 //!
 //! A *target* is the receiver of notifications, such as a webhook, or one queue of a replication
 //! destination. A *record* is a register that holds a batch of events for one target.

@@ -1,4 +1,5 @@
-//! Gives up erasure sets that are permanently lost (`docs/internals/protocol.md`, "Lost sets").
+//! Gives up erasure sets that are permanently lost
+//! (`docs/internals/protocol/moves.md`, "Lost sets").
 //!
 //! A *window* is a range of keys that a node, its *mover*, is copying to another pool.
 //!

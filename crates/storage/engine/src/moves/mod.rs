@@ -1,5 +1,5 @@
 //! Moves between pools: every bucket is brought to the layout's newest map, the *goal*
-//! (`docs/internals/protocol.md`, "Moves between pools").
+//! (`docs/internals/protocol/moves.md`).
 //!
 //! A bucket's *mover* is the node that holds its lease. It works on one *window*, a range of keys,
 //! at a time. It *opens* the window by storing it in the bucket's record, and copies it from the

@@ -1,4 +1,4 @@
-//! How all nodes copy one window (`docs/internals/protocol.md`, "Shared copying").
+//! How all nodes copy one window (`docs/internals/protocol/moves.md`, "Shared copying").
 //!
 //! A *window* is the range of keys that is being moved, and the *mover* is the node that holds the
 //! lease on its bucket. The mover splits the window's objects into tasks. Idle nodes, the

@@ -3,7 +3,7 @@
 //! The state machine [`UploadChange`] decides each step. A completion *freezes* the upload, so that
 //! drives accept no more parts (INV-UPLOAD-1). It then determines the parts, writes the object
 //! (INV-UPLOAD-2) and records the upload as completed. These are steps 1 to 4 under "Multipart
-//! uploads" in `docs/internals/protocol.md`.
+//! uploads" in `docs/internals/protocol/objects.md`.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Changes of a set's membership (`docs/internals/protocol.md`, INV-MEMBER-1).
+//! Changes of a set's membership (`docs/internals/protocol/healing.md`, INV-MEMBER-1).
 //!
 //! To *issue* a membership is to have the drives adopt its epoch, after which they refuse requests
 //! with an older one. A new drive joins in five steps:

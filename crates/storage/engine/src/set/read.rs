@@ -1,5 +1,5 @@
-//! Linearizable reads of a key (`docs/internals/protocol.md`). A read queries as few drives as
-//! possible, local ones first, and more only if their replies are not conclusive.
+//! Linearizable reads of a key (`docs/internals/protocol/registers.md`). A read queries as few
+//! drives as possible, local ones first, and more only if their replies are not conclusive.
 //!
 //! ```text
 //!  query R drives, and others if one is late --conclusive--> return

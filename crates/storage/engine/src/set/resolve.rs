@@ -1,4 +1,5 @@
-//! Resolves a register that a writer left open, by adoption (`docs/internals/protocol.md`).
+//! Resolves a register that a writer left open, by adoption
+//! (`docs/internals/protocol/registers.md`).
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Sends a chosen write's shards to restarted drives that refused its ballot
-//! (`docs/internals/protocol.md`).
+//! (`docs/internals/protocol/writes.md`).
 //!
 //! Otherwise these shards would be missing for about a second, until the healer restores them from
 //! the other shards. If a node stops in that second, too few shards may be left, and the object is

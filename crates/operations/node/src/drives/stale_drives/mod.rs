@@ -1,5 +1,5 @@
 //! Detects *stale* drives, which were rolled back to a copy or snapshot (INV-MEMBER-3; "Stale
-//! drives" in docs/internals/protocol.md).
+//! drives" in docs/internals/protocol/healing.md).
 //!
 //! Every few seconds a node publishes a progress mark (*mark* for short) for each of its drives
 //! that has been opened or has written since its last mark. All nodes store the marks, and send

@@ -1,5 +1,6 @@
-//! The changes that wait for replication destinations (`docs/internals/protocol.md`, "Changes for
-//! replication"). They are stored like events, but all nodes send them at once, record by record.
+//! The changes that wait for replication destinations (`docs/internals/protocol/replication.md`,
+//! "Changes for replication"). They are stored like events, but all nodes send them at once, record
+//! by record.
 //!
 //! In this module, a *repair* is the replication job that compares a bucket with its destination
 //! and queues a change for each difference. A destination has three *queues*, for deletes, small

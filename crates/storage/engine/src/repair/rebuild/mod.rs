@@ -1,4 +1,4 @@
-//! Rebuilds new drives (`docs/internals/protocol.md`, "Rebuilding").
+//! Rebuilds new drives (`docs/internals/protocol/healing.md`, "Rebuilding").
 //!
 //! A node's new drives in one set are rebuilt together, in three passes over the indexes
 //! (`RebuildPass`). The last pass is the *proof*. The drives count towards read quorums once the

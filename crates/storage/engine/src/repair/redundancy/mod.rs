@@ -1,5 +1,5 @@
 //! Measures and restores redundancy by comparing the drives of each set, without relying on their
-//! repair records (`docs/internals/protocol.md`).
+//! repair records (`docs/internals/protocol/healing.md`).
 //!
 //! | module | holds |
 //! |---|---|

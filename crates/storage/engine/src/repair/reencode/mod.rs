@@ -1,5 +1,5 @@
 //! Re-encodes the versions that were stored with fewer data shards while drives were offline
-//! (`docs/internals/protocol.md`, "Re-encoding").
+//! (`docs/internals/protocol/healing.md`, "Re-encoding").
 //!
 //! Each drive keeps a count of these *narrow* versions, so a node that has nothing to re-encode
 //! only has to read the counts of its own drives. In a *round*, a node goes over its share of a
