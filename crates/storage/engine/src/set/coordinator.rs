@@ -1,5 +1,5 @@
 //! [`QuorumCoordinator`]: runs one state machine (*machine*) of `holdfast-register` against the
-//! drives of a set (`docs/internals/protocol.md`).
+//! drives of a set (`docs/internals/protocol/README.md`).
 //!
 //! The machine does no I/O, and only returns the next [`Step`]. The coordinator carries it out,
 //! enforces the deadlines, and settles the chosen entry. A *straggler* is a drive that has not

@@ -1,5 +1,5 @@
 //! Conditional writes: send Prepare, evaluate the replies, let the caller decide, and send Accept
-//! under the promise (`docs/internals/protocol.md`).
+//! under the promise (`docs/internals/protocol/writes.md`).
 
 use std::{mem, sync::Arc};
 

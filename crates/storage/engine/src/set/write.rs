@@ -1,4 +1,5 @@
-//! Unconditional (*blind*) writes, which normally take one round (`docs/internals/protocol.md`).
+//! Unconditional (*blind*) writes, which normally take one round
+//! (`docs/internals/protocol/writes.md`).
 //!
 //! ```text
 //! encode --> one round --> written
