@@ -65,7 +65,8 @@ pub const CLOCK_SKEW_MICROS_MAX: u64 = 10_000_000;
 /// "Registers"). Longer than any request lives: `MEMORY_MICROS > REQUEST_MICROS_MAX`.
 pub const MEMORY_MICROS: u64 = 300_000_000;
 
-/// No S3 request's metadata phase outlives this.
+/// The time within which a request's metadata phase normally ends. A slower request stays correct,
+/// but drives may no longer be able to tell whether its write took effect.
 pub const REQUEST_MICROS_MAX: u64 = 60_000_000;
 
 /// Deadline of one control call to a node. `CALL_MICROS * 4 < REQUEST_MICROS_MAX`, so a request can
