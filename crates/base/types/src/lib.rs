@@ -7,6 +7,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`amount`] | amounts of bytes as people write them |
+//! | [`backoff`] | [`Backoff`], the pause between attempts |
 //! | [`id`] | 128-bit identifiers and small indexes, each its own type |
 //! | [`ballot`] | hybrid logical time, [`Ballot`] and the clock that draws ballots |
 //! | [`key`] | keyspaces, register keys and their order-preserving encoding |
@@ -36,6 +37,7 @@
 //! | [`view`] | the cluster as adminctl shows it |
 
 pub mod amount;
+pub mod backoff;
 pub mod ballot;
 pub mod bucket;
 pub mod codec;
@@ -65,6 +67,7 @@ pub mod usage;
 pub mod version;
 pub mod view;
 
+pub use backoff::Backoff;
 pub use ballot::{Ballot, BallotClock, Drawn, HybridTime};
 pub use bucket::{BucketEpoch, BucketPhase, BucketStamp};
 pub use drive::{DriveCause, DriveIo, DriveState, Lsn, ScrubOrder, SetEpoch};
