@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import botocore.exceptions
 import pytest
 from harness import TIMEOUT, client, free_port, shared, until, wait_ready
-from support.s3_calls import refused
+from support.s3_calls import error_of
 from support.users import add_key, add_user, adminctl
 
 
@@ -155,5 +155,5 @@ def test_what_reaches_too_few_drives_is_told(cluster):
     until("the policy can go", lambda: answer(root.delete_bucket_policy, Bucket="public") is None)
     adminctl(cluster, "user", "disable", "stayer")
     for at in cluster.endpoints:
-        assert refused(client(at, *keys).list_buckets) == "InvalidAccessKeyId"
-        assert refused(strangers(at).list_objects_v2, Bucket="public") == "AccessDenied"
+        assert error_of(client(at, *keys).list_buckets) == "InvalidAccessKeyId"
+        assert error_of(strangers(at).list_objects_v2, Bucket="public") == "AccessDenied"

@@ -10,7 +10,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.httpsession import URLLib3Session
 from harness import client, shared
-from support.s3_calls import refused
+from support.s3_calls import error_of
 from support.users import add_key, add_user, adminctl
 
 ALL_OF_PHOTOS = {
@@ -42,10 +42,10 @@ def test_rights_hold_at_every_node_when_the_order_is_answered(cluster):
     started = time.monotonic()
     assert "disabled" in adminctl(cluster, "user", "disable", "alice")
     assert time.monotonic() - started > 3
-    assert {refused(s3.list_objects_v2, Bucket="photos") for s3 in clients} == {"InvalidAccessKeyId"}
+    assert {error_of(s3.list_objects_v2, Bucket="photos") for s3 in clients} == {"InvalidAccessKeyId"}
     adminctl(cluster, "user", "enable", "alice")
     adminctl(cluster, "user", "set-password", "alice", "--password-file", "-", text="a-new-password")
-    assert refused(clients[0].list_objects_v2, Bucket="photos") == "SignatureDoesNotMatch"
+    assert error_of(clients[0].list_objects_v2, Bucket="photos") == "SignatureDoesNotMatch"
     client(cluster.endpoints[1], "alice", "a-new-password").list_objects_v2(Bucket="photos")
     assert not any(secret in cluster.log(node) for secret in (keys[1], "a-new-password") for node in (1, 2))
 
@@ -65,7 +65,7 @@ def test_new_rights_in_buckets_hold_at_once(cluster):
         return send(AWSRequest("OPTIONS", f"{here}/shared/k", headers=question))
 
     for s3 in (nobody, user):
-        assert refused(s3.put_object, Bucket="shared", Key="k") == "AccessDenied"
+        assert error_of(s3.put_object, Bucket="shared", Key="k") == "AccessDenied"
         root.put_bucket_policy(Bucket="shared", Policy=json.dumps(ALL_OF_PHOTOS | {"Statement": everybody}))
         s3.put_object(Bucket="shared", Key="k")
         root.delete_bucket_policy(Bucket="shared")
@@ -85,7 +85,7 @@ def test_copies_bring_no_tags_that_may_not_be_read(cluster):
     denied = {"Effect": "Deny", "Principal": {"AWS": ["henry"]}, "Action": "s3:GetObjectTagging"}
     policy = ALL_OF_PHOTOS | {"Statement": denied | {"Resource": "arn:aws:s3:::tagged/*"}}
     root.put_bucket_policy(Bucket="tagged", Policy=json.dumps(policy))
-    assert refused(s3.copy_object, **copy) == "AccessDenied"
+    assert error_of(s3.copy_object, **copy) == "AccessDenied"
 
 
 def test_groups_and_policies(cluster, tmp_path):
@@ -108,7 +108,7 @@ def test_groups_and_policies(cluster, tmp_path):
     assert "the bucket's policy denies it" in adminctl(cluster, *question)
     cluster.s3(1).delete_bucket_policy(Bucket="photos")
     adminctl(cluster, "group", "remove", "staff", "bob")
-    assert refused(s3.get_object, Bucket="photos", Key="a.jpg") == "AccessDenied"
+    assert error_of(s3.get_object, Bucket="photos", Key="a.jpg") == "AccessDenied"
     adminctl(cluster, "group", "remove", "staff")
     adminctl(cluster, "policy", "remove", "photos")
 
@@ -132,8 +132,8 @@ def test_a_recreated_user_cannot_create_the_old_users_bucket(cluster):
         old.create_bucket(Bucket="of-rita")
     adminctl(cluster, "user", "remove", "rita")
     new = client(cluster.endpoints[0], *add_user(cluster, "rita", "ownbuckets"))
-    assert refused(new.put_object, Bucket="of-rita", Key="k") == "AccessDenied"
-    assert refused(new.create_bucket, Bucket="of-rita") == "BucketAlreadyExists"
+    assert error_of(new.put_object, Bucket="of-rita", Key="k") == "AccessDenied"
+    assert error_of(new.create_bucket, Bucket="of-rita") == "BucketAlreadyExists"
     cluster.s3(1).delete_bucket(Bucket="of-rita")
     adminctl(cluster, "user", "remove", "rita")
 
@@ -145,8 +145,8 @@ def test_tenants_do_not_see_each_other(cluster):
     carl.put_object(Bucket="of-carl", Key="k", Body=b"1")
     assert [bucket["Name"] for bucket in carl.list_buckets()["Buckets"]] == ["of-carl"]
     assert dora.list_buckets()["Buckets"] == []
-    assert refused(dora.get_object, Bucket="of-carl", Key="k") == "AccessDenied"
-    assert refused(dora.put_object, Bucket="photos", Key="k") == "AccessDenied"
+    assert error_of(dora.get_object, Bucket="of-carl", Key="k") == "AccessDenied"
+    assert error_of(dora.put_object, Bucket="photos", Key="k") == "AccessDenied"
     carl.delete_object(Bucket="of-carl", Key="k")
     carl.delete_bucket(Bucket="of-carl")
 
@@ -160,13 +160,13 @@ def test_users_make_keys_for_their_applications(cluster, tmp_path):
     key = made["access_key"], made["secret_key"]
     s3 = client(cluster.endpoints[1], *key)
     assert s3.get_object(Bucket="photos", Key="a.jpg")["Body"].read() == b"a"
-    assert refused(s3.put_object, Bucket="photos", Key="b.jpg") == "AccessDenied"
+    assert error_of(s3.put_object, Bucket="photos", Key="b.jpg") == "AccessDenied"
     assert "restricted" in adminctl(cluster, "accesskey", "create", login=key, fails=True)
     assert "admin:CreateUser" in adminctl(cluster, "user", "add", "mallory", login=login, fails=True)
     shown = adminctl(cluster, "accesskey", "list", login=login)
     assert "viewer" in shown and key[1] not in shown
     adminctl(cluster, "accesskey", "remove", key[0], login=login)
-    assert refused(s3.get_object, Bucket="photos", Key="a.jpg") == "InvalidAccessKeyId"
+    assert error_of(s3.get_object, Bucket="photos", Key="a.jpg") == "InvalidAccessKeyId"
 
 
 def test_addresses_are_those_of_connections(cluster):
@@ -219,7 +219,7 @@ def test_users_outlast_root():
         for endpoint in made.endpoints:
             for keys in (*stay, root.values()):
                 client(endpoint, *keys).list_objects_v2(Bucket="photos")
-            assert refused(client(endpoint, *former).list_buckets) == "InvalidAccessKeyId"
+            assert error_of(client(endpoint, *former).list_buckets) == "InvalidAccessKeyId"
         (alice,) = json.loads(adminctl(made, "--json", "user", "list"))
         assert (alice["user"], alice["access_keys"]) == ("alice", 1)
 

@@ -5,7 +5,8 @@ from typing import Any
 
 from objects import digest
 
-MIB = 1 << 20
+from support.units import MIB
+
 HEADERS = {"ContentType": "text/plain", "CacheControl": "max-age=1", "Metadata": {"color": "dark  red"}}
 ODD_KEY = "odd/a b+c%20&?é=#"
 

@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from typing import Any
 
-import botocore.exceptions
 import pytest
 from botocore.exceptions import ClientError
 
@@ -12,13 +11,6 @@ def status_of(request: Callable[[], object]) -> int:
     with pytest.raises(ClientError) as raised:
         request()
     return int(raised.value.response["ResponseMetadata"]["HTTPStatusCode"])
-
-
-def refused(call: Callable[..., object], **kwargs: Any) -> str:
-    """The code with which a call is refused."""
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        call(**kwargs)
-    return str(error.value.response["Error"]["Code"])
 
 
 def write(s3: Any, bucket: str, key: str, body: bytes) -> str:
@@ -35,6 +27,7 @@ def ids(s3: Any, bucket: str, kind: str = "Versions", page_size: int = 1000) -> 
 
 
 def error_of(call: Callable[..., object], **kwargs: Any) -> str:
+    """The code with which a call is refused."""
     with pytest.raises(ClientError) as caught:
         call(**kwargs)
     return str(caught.value.response["Error"]["Code"])

@@ -1,4 +1,5 @@
-//! Reads drives that real MinIO servers wrote (`testbed/e2e/support/minio_drives.py`), intact and damaged.
+//! Reads drives that real MinIO servers wrote (`testbed/e2e/support/minio_drives.py`), intact
+//! and damaged.
 
 use std::{
     fs::{self, File},
