@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
+use holdfast_types::Backoff;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::queue::AuditQueue;
 
-/// The first and the longest pause after a failure. The pause doubles with each failure.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// The pause between rounds while there is nothing to do. Such rounds only show that the worker is
 /// still running.
@@ -53,8 +53,8 @@ pub(super) struct AuditDelivery {
     /// The number of rejected records that no notice has reported yet, and the reason for the last
     /// rejection.
     rejected: Option<(u64, String)>,
-    /// The pause before the next attempt, while the receiver is failing.
-    retry_after: Option<Duration>,
+    /// The number of failed attempts in a row.
+    failures: u32,
     is_closed: bool,
     _running: TaskTrackerToken,
 }
@@ -71,7 +71,7 @@ impl AuditDelivery {
             batches: Vec::new(),
             has_accepted: false,
             rejected: None,
-            retry_after: None,
+            failures: 0,
             is_closed: false,
             _running: running,
         }
@@ -81,7 +81,7 @@ impl AuditDelivery {
     /// no part of the last batch from the queue.
     async fn send_batches(&mut self) -> Result<(), String> {
         while let Some(batch) = self.batches.last() {
-            let rejection = send(&mut *self.receiver, batch, &mut self.retry_after).await?;
+            let rejection = send(&mut *self.receiver, batch, &mut self.failures).await?;
             let mut batch = self.batches.pop().expect("a batch was just sent");
             match rejection {
                 None => self.has_accepted = true,
@@ -100,7 +100,7 @@ impl AuditDelivery {
             return Err(why.clone());
         }
         // If the receiver rejects the notice too, the count appears only in the warning below.
-        send(&mut *self.receiver, &[self.queue.gap_notice(*count)], &mut self.retry_after).await?;
+        send(&mut *self.receiver, &[self.queue.gap_notice(*count)], &mut self.failures).await?;
         let place = self.receiver.place();
         tracing::warn!("{place} accepts the audit log again; it rejected {count} entries: {why}");
         self.rejected = None;
@@ -115,11 +115,11 @@ impl Worker for AuditDelivery {
     }
 
     fn pause(&self) -> Duration {
-        self.retry_after.unwrap_or(IDLE_PAUSE)
+        if self.failures > 0 { BACKOFF.pause(self.failures) } else { IDLE_PAUSE }
     }
 
     async fn wait_for_trigger(&mut self) {
-        if self.retry_after.is_some() {
+        if self.failures > 0 {
             return std::future::pending().await;
         }
         if self.batches.is_empty() {
@@ -146,14 +146,14 @@ impl Worker for AuditDelivery {
 async fn send(
     receiver: &mut dyn Receiver,
     batch: &[Bytes],
-    retry_after: &mut Option<Duration>,
+    failures: &mut u32,
 ) -> Result<Option<String>, String> {
-    let last_pause = retry_after.take();
+    let earlier = std::mem::take(failures);
     match receiver.deliver(batch).await {
         Ok(()) => Ok(None),
         Err(Undelivered { why, is_final: true }) => Ok(Some(why)),
         Err(Undelivered { why, .. }) => {
-            *retry_after = Some(last_pause.map_or(PAUSE_MIN, |pause| (2 * pause).min(PAUSE_MAX)));
+            *failures = earlier.saturating_add(1);
             Err(why)
         }
     }

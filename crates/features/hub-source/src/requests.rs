@@ -9,11 +9,12 @@ use holdfast_remote::{
     s3::{CallError, ServerRole},
     within,
 };
+use holdfast_types::Backoff;
 use http::{HeaderMap, Request, StatusCode, header};
 use url::Url;
 
-/// Limits the pause that a server can ask for.
-const PAUSE_SECONDS_MAX: u64 = 600;
+/// The pause before a retry. Its maximum also limits the pause that a server can ask for.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 /// The longest pause if `is_patient` is false.
 const SHORT_PAUSE_SECONDS: u64 = 4;
@@ -159,7 +160,8 @@ impl UpstreamHub {
         problem: UpstreamError,
         seconds: Option<u64>,
     ) -> Result<(), UpstreamError> {
-        let seconds = seconds.unwrap_or(1 << *failures).min(PAUSE_SECONDS_MAX);
+        let seconds = seconds.unwrap_or(BACKOFF.pause(*failures + 1).as_secs());
+        let seconds = seconds.min(BACKOFF.max.as_secs());
         if *failures == self.retries_max || (seconds > SHORT_PAUSE_SECONDS && !self.is_patient) {
             return Err(problem);
         }
@@ -204,7 +206,7 @@ impl UpstreamHub {
             code: code.to_owned(),
             message,
             headers: names.map(|name| (name.to_owned(), text(name).to_owned())).collect(),
-            wait_seconds: wait_seconds.map(|seconds| seconds.min(PAUSE_SECONDS_MAX)),
+            wait_seconds: wait_seconds.map(|seconds| seconds.min(BACKOFF.max.as_secs())),
         }
     }
 

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use holdfast_types::limits;
+use holdfast_types::{Backoff, limits};
 
 /// The number of exchanges with one peer, each on its own connection. The last one carries large
 /// calls and large replies, so that they do not delay the small ones on the others.
@@ -99,13 +99,11 @@ pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// most twice as long.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first pause before an unreachable peer is tried again. It doubles up to [`BACK_OFF_MAX`].
-pub(crate) const BACK_OFF_MIN: Duration = Duration::from_millis(100);
-
-/// The longest pause before an unreachable peer is tried again. A peer that comes back is noticed
-/// within this time. A restarted node reports ready after a second, and its peers must have
+/// The pause before an unreachable peer is tried again. A peer that comes back is noticed within
+/// the longest pause. A restarted node reports ready after a second, and its peers must have
 /// reconnected and probed its drives by then.
-pub(crate) const BACK_OFF_MAX: Duration = Duration::from_millis(400);
+pub(crate) const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_millis(400));
 
 /// The pause between two probes of a session, which notice a lost peer even without traffic.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -6,12 +6,13 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{ListObjects, ListVersions, VersionPage},
 };
-use holdfast_types::{ErrorClass, limits::PAGE_KEYS_MAX};
+use holdfast_types::{Backoff, ErrorClass, limits::PAGE_KEYS_MAX};
 
 use crate::run::JobRun;
 
 /// The pauses before retries. Together they outlast the restart of a node.
-const RETRY_PAUSES_SECONDS: [u64; 4] = [1, 2, 4, 8];
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
+const RETRIES_MAX: u32 = 4;
 
 /// The names of all buckets.
 ///
@@ -39,12 +40,12 @@ pub async fn retry_outages<T, F: Future<Output = Result<T, StoreError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, StoreError> {
     let outages = [ErrorClass::Unavailable, ErrorClass::Overloaded, ErrorClass::TimedOut];
-    for pause in RETRY_PAUSES_SECONDS {
+    for failures in 1..=RETRIES_MAX {
         match attempt().await {
             Err(error) if outages.contains(&error.class()) => {}
             outcome => return outcome,
         }
-        tokio::time::sleep(Duration::from_secs(pause)).await;
+        tokio::time::sleep(BACKOFF.pause(failures)).await;
     }
     attempt().await
 }

@@ -23,7 +23,7 @@ use holdfast_engine::{Engine, StoredObject};
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
-use holdfast_types::seam::Clock;
+use holdfast_types::{Backoff, seam::Clock};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -179,7 +179,7 @@ impl WarmTask {
             Err(WarmFailure::Temporary(error) | WarmFailure::Lasting(error)) => error,
         };
         if is_temporary && self.failures < ATTEMPTS_MAX {
-            return Duration::from_secs(1 << (self.failures - 1));
+            return Backoff::new(Duration::from_secs(1), PAUSE_MAX).pause(self.failures);
         }
         progress.state =
             if progress.error.is_empty() { WarmState::Ready } else { WarmState::Failed };

@@ -15,7 +15,7 @@ use crate::{
     reconciler::{
         Reconciler,
         action::SeatAction,
-        history::{MAKING_PAUSE_MAX, OPENING_PAUSE_MAX},
+        history::{CREATION_BACKOFF, OPENING_BACKOFF},
     },
 };
 
@@ -80,7 +80,7 @@ impl Reconciler {
                 Ok(())
             }
             SeatAction::OpenAgain(drive) => {
-                self.history.openings.begin(at, OPENING_PAUSE_MAX);
+                self.history.openings.begin(at, OPENING_BACKOFF);
                 self.open(at, seat, drive).await;
                 Ok(())
             }
@@ -135,7 +135,7 @@ impl Reconciler {
         };
         match &made {
             Ok(()) => self.history.creation_backoff.end(at),
-            Err(_) => self.history.creation_backoff.begin(at, MAKING_PAUSE_MAX),
+            Err(_) => self.history.creation_backoff.begin(at, CREATION_BACKOFF),
         }
         made
     }

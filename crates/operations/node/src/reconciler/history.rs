@@ -7,28 +7,26 @@ use std::{
 
 use holdfast_drive::host::supervisor::SeatProblem;
 use holdfast_placement::Layout;
-use holdfast_types::DriveId;
+use holdfast_types::{Backoff, DriveId};
 
-/// The pause after the first failure at a seat. It doubles with each failure.
-const PAUSE_FIRST: Duration = Duration::from_secs(2);
+/// The pause between two attempts to create a drive. It stays short, because an operator may have
+/// fixed the cause.
+pub(crate) const CREATION_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
 
-/// The longest pause between two attempts to create a drive. It is short, because an operator may
-/// have fixed the cause.
-pub(crate) const MAKING_PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// The longest pause between two attempts to open a drive. Each attempt reads the drive's log.
-pub(crate) const OPENING_PAUSE_MAX: Duration = Duration::from_secs(120);
+/// The pause between two attempts to open a drive. Each attempt reads the drive's log.
+pub(crate) const OPENING_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
 
 /// Exponential backoff for each seat: the number of attempts, and the time of the next one.
 #[derive(Default)]
 pub(crate) struct SeatBackoff(BTreeMap<usize, (u32, Instant)>);
 
 impl SeatBackoff {
-    /// Starts the pause after an attempt. It doubles each time, up to `longest`.
-    pub(crate) fn begin(&mut self, at: usize, longest: Duration) {
-        let times = self.0.get(&at).map_or(0, |(times, _)| *times);
-        let pause = (PAUSE_FIRST * 2_u32.saturating_pow(times)).min(longest);
-        self.0.insert(at, (times.saturating_add(1), Instant::now() + pause));
+    /// Starts the pause after an attempt.
+    pub(crate) fn begin(&mut self, at: usize, backoff: Backoff) {
+        let times = self.0.get(&at).map_or(1, |(times, _)| times.saturating_add(1));
+        self.0.insert(at, (times, Instant::now() + backoff.pause(times)));
     }
 
     pub(crate) fn is_paused(&self, at: usize) -> bool {
@@ -113,13 +111,13 @@ mod tests {
         assert!(!pauses.is_paused(1));
         let mut last = Instant::now();
         for _ in 0..40 {
-            pauses.begin(1, MAKING_PAUSE_MAX);
+            pauses.begin(1, CREATION_BACKOFF);
             let (_, until) = pauses.0[&1];
-            assert!(until >= last && until <= Instant::now() + MAKING_PAUSE_MAX);
+            assert!(until >= last && until <= Instant::now() + CREATION_BACKOFF.max);
             last = until;
         }
         assert!(pauses.is_paused(1) && !pauses.is_paused(2));
-        assert!(last > Instant::now() + MAKING_PAUSE_MAX / 2);
+        assert!(last > Instant::now() + CREATION_BACKOFF.max / 2);
         pauses.end(1);
         assert!(!pauses.is_paused(1));
     }

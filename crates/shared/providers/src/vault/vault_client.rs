@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use holdfast_engine_api::keys::RootKeyError;
 use holdfast_remote::{Connector, HttpClient, HttpError, HttpResponse, OutboundGuard, TlsSettings};
+use holdfast_types::Backoff;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -23,8 +24,8 @@ const REDIRECTS_MAX: usize = 5;
 /// Retries start within this time, which is shorter than the time limit of every caller.
 const RETRY_WINDOW: Duration = Duration::from_millis(3500);
 
-/// The shortest pause before the first retry. It doubles with each one.
-const FIRST_BACKOFF: Duration = Duration::from_millis(200);
+/// The pause before a retry, to which jitter and any `Retry-After` are added.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), RETRY_AFTER_MAX);
 
 /// A longer `Retry-After` is cut to this, so that a raised quota takes effect soon.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -87,7 +88,7 @@ impl VaultClient {
     ) -> Result<VaultResponse, VaultFailure> {
         let request = self.request(path, token, body).map_err(NotExecuted)?;
         let deadline = Instant::now() + RETRY_WINDOW;
-        let mut backoff = FIRST_BACKOFF;
+        let mut failures = 0;
         loop {
             self.wait_for_pause(path, deadline).await?;
             let response = self.follow_redirects(request.clone()).await?;
@@ -101,11 +102,11 @@ impl VaultClient {
             if !matches!((status.as_u16(), retry_after), (412 | 429, _) | (503, Some(_))) {
                 return Ok(response);
             }
+            failures += 1;
             // Vault rounds Retry-After down, and the jitter keeps nodes from retrying in step.
-            let jittered = backoff.mul_f64(rand::random_range(1.0..1.5));
+            let jittered = BACKOFF.pause(failures).mul_f64(rand::random_range(1.0..1.5));
             let now = Instant::now();
             let until = now + retry_after.unwrap_or_default() + jittered;
-            backoff *= 2;
             let mut paused = self.paused.lock();
             paused.retain(|_, (end, _)| *end > now);
             paused.insert(path.to_owned(), (until, response.error()));

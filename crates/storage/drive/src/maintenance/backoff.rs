@@ -1,6 +1,6 @@
 //! [`RetryBackoff`]: exponential backoff for background work that fails.
 
-use std::ops::RangeInclusive;
+use holdfast_types::Backoff;
 
 /// The number of failures, the last cause, and the time of the next retry.
 #[derive(Clone, Default, Debug)]
@@ -11,12 +11,10 @@ pub(crate) struct RetryBackoff {
 }
 
 impl RetryBackoff {
-    /// Records a failure. The first delay is the lower end of the range `micros`. It doubles with
-    /// each further failure, up to the upper end.
-    pub fn note_failure(&mut self, now: u64, micros: &RangeInclusive<u64>, cause: String) {
-        let wait = micros.start().saturating_mul(1 << self.times.min(30));
-        self.until = now.saturating_add(wait.min(*micros.end()));
+    /// Records a failure at the time `now`, in microseconds.
+    pub fn note_failure(&mut self, now: u64, backoff: Backoff, cause: String) {
         self.times += 1;
+        self.until = now.saturating_add(backoff.pause(self.times).as_micros() as u64);
         self.cause = cause;
     }
 

@@ -1,9 +1,9 @@
 //! [`LevelMark`]: writes the cluster level into the identity file of an open drive when the level
 //! rises (INV-LEVEL-1).
 
-use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use holdfast_types::ClusterLevel;
+use holdfast_types::{Backoff, ClusterLevel};
 
 use crate::{error::DriveFault, state::core::Core};
 
@@ -12,8 +12,8 @@ use super::{
     job::{Job, Turn},
 };
 
-/// The first and the longest pause before a failed write is retried.
-const RETRY_MICROS: RangeInclusive<u64> = 1_000_000..=60_000_000;
+/// The pause before a failed write is retried.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The level that was durably written to the identity file, or the error of that write.
 pub(crate) type MarkOutcome = Result<ClusterLevel, DriveFault>;
@@ -49,7 +49,7 @@ impl LevelMark {
             Ok(level) => core.level = core.level.max(level),
             Err(fault) => {
                 tracing::warn!(drive = %core.id(), "cannot mark the cluster level: {fault}");
-                self.backoff.note_failure(core.micros(), &RETRY_MICROS, fault.to_string());
+                self.backoff.note_failure(core.micros(), BACKOFF, fault.to_string());
             }
         }
     }

@@ -139,12 +139,12 @@ impl Link {
 }
 
 async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Sender<LinkState>) {
-    let mut pause = settings::BACK_OFF_MIN;
+    let mut failures: u32 = 0;
     let mut logged = None;
     loop {
         match open(&config, &heard).await {
             Ok(session) => {
-                pause = settings::BACK_OFF_MIN;
+                failures = 0;
                 let session = Arc::new(session);
                 tracing::debug!(node = config.url, peer = session.peer.name, "connected");
                 let warning = session.peer.settings_warning(&config.url);
@@ -163,8 +163,8 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
                     tracing::warn!(node = config.url, "cannot reach node: {why}");
                 }
                 publish.send_replace(LinkState::Down(why));
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(settings::BACK_OFF_MAX);
+                failures = failures.saturating_add(1);
+                tokio::time::sleep(settings::BACKOFF.pause(failures)).await;
             }
         }
     }

@@ -88,6 +88,6 @@ async fn keep(
             Err(why) => tracing::debug!(node = config.url, "cannot open another session: {why}"),
         }
         drop(main);
-        tokio::time::sleep(settings::BACK_OFF_MAX).await;
+        tokio::time::sleep(settings::BACKOFF.max).await;
     }
 }

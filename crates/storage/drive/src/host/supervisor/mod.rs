@@ -32,7 +32,7 @@ use std::{
 };
 
 use actix::prelude::*;
-use holdfast_types::{ClusterId, DriveId, DriveState, limits, seam::Clock};
+use holdfast_types::{Backoff, ClusterId, DriveId, DriveState, limits, seam::Clock};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -58,8 +58,8 @@ use crate::{
 /// restart of the node or a [`Reseat`] resets the count.
 const FAILURES_MAX: u32 = 5;
 
-/// The wait before a drive that died is reopened. It doubles with each death.
-const BACK_OFF: Duration = Duration::from_millis(200);
+/// The wait before a drive that died is reopened.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
 
 /// The bytes that one upload may buffer for one drive: enough to keep the drive busy while the next
 /// chunk arrives. Each drive's share of the stream memory is at least this large.
@@ -418,7 +418,7 @@ impl Handler<News> for NodeSupervisor {
         let reason = format!("it failed ({cause}) and is being reopened");
         let view = SeatView::down(&state.seat, DriveState::Suspect, &reason).with_drive(id);
         self.shared.set_seat(news.seat, view.closing());
-        let back_off = BACK_OFF * 2_u32.pow(failures - 1);
+        let back_off = BACKOFF.pause(failures);
         let (address, seat, incarnation) = (ctx.address(), news.seat, news.incarnation);
         self.close(seat, move || address.do_send(OpenAgain { seat, incarnation, back_off }));
     }
@@ -443,7 +443,7 @@ impl Handler<OpenAgain> for NodeSupervisor {
                 return;
             }
             if state.holders.load(Ordering::SeqCst) > 0 {
-                ctx.notify(OpenAgain { back_off: BACK_OFF, ..again });
+                ctx.notify(OpenAgain { back_off: BACKOFF.first, ..again });
             } else {
                 supervisor.claims.lock().retain(|_, seat| *seat != again.seat);
                 supervisor.open(again.seat, ctx);

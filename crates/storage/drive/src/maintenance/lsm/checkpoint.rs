@@ -15,10 +15,10 @@
 //!
 //! `lsm::corruption` defines when a corrupt range is *hidden*, *open*, *filled* or *silent*.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_types::{ClusterLevel, Lsn};
+use holdfast_types::{Backoff, ClusterLevel, Lsn};
 
 use crate::{
     lsm::{
@@ -47,8 +47,9 @@ const LINGER_SHARE: u64 = 8;
 /// The age of the memtable from which the lower size limit applies.
 const LINGER_MICROS: u64 = 60_000_000;
 
-/// The first and the longest pause after a failure to store a run or a manifest.
-pub(super) const STORE_AGAIN_MICROS: RangeInclusive<u64> = 1_000_000..=8_000_000;
+/// The pause after a failure to store a run or a manifest.
+pub(super) const STORE_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 
 /// The checkpoint in progress, if there is one.
 #[derive(Default)]
@@ -189,7 +190,7 @@ impl Checkpoints {
 
     /// Queues a failed checkpoint for a retry.
     pub fn failed(&mut self, core: &Core, flush: Flush, failure: &SaveFailure) {
-        self.backoff.note_failure(core.micros(), &STORE_AGAIN_MICROS, failure.to_string());
+        self.backoff.note_failure(core.micros(), STORE_BACKOFF, failure.to_string());
         self.ready = Some(flush);
     }
 

@@ -16,9 +16,10 @@
 //!
 //! `lsm::corruption` describes all states of a corrupt range.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_drive_api::CorruptRange;
+use holdfast_types::Backoff;
 
 use crate::{
     lsm::{
@@ -30,8 +31,8 @@ use crate::{
 
 use super::{super::backoff::RetryBackoff, Job, LsmOutcome};
 
-/// The first and the longest pause after a failure.
-const RETRY_MICROS: RangeInclusive<u64> = 5_000_000..=600_000_000;
+/// The pause after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 
 /// The copy that is in progress.
 #[derive(Default)]
@@ -126,7 +127,7 @@ impl IntactKeys {
         tracing::error!(drive = %core.id(), %cause, "cannot copy the intact keys of a corrupt \
              range; this will be retried");
         self.stage = IntactStage::Idle;
-        self.backoff.note_failure(core.micros(), &RETRY_MICROS, cause);
+        self.backoff.note_failure(core.micros(), BACKOFF, cause);
     }
 
     /// Describes a copy that keeps failing.

@@ -15,7 +15,9 @@
 //! lists the merge's inputs. The inputs can then be deleted without waiting for the next
 //! checkpoint.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{sync::Arc, time::Duration};
+
+use holdfast_types::Backoff;
 
 use crate::{
     device::{DiskError, DiskErrorKind},
@@ -35,11 +37,11 @@ use crate::{
 use super::{
     super::{backoff::RetryBackoff, log_compaction::would_free_space},
     Job, LsmOutcome,
-    checkpoint::STORE_AGAIN_MICROS,
+    checkpoint::STORE_BACKOFF,
 };
 
-/// The first and the longest pause after a failed merge: a minute and an hour.
-const MERGE_AGAIN_MICROS: RangeInclusive<u64> = 60_000_000..=3_600_000_000;
+/// The pause after a failed merge.
+const MERGE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// The merges of a drive.
 #[derive(Default)]
@@ -191,7 +193,7 @@ impl Merges {
         let known =
             self.failed.iter().position(|(ids, _)| ids.iter().any(|id| inputs.contains(id)));
         let mut back = known.map(|at| self.failed.swap_remove(at).1).unwrap_or_default();
-        back.note_failure(now, &MERGE_AGAIN_MICROS, cause);
+        back.note_failure(now, MERGE_BACKOFF, cause);
         self.failed.push((inputs, back));
     }
 
@@ -226,13 +228,13 @@ impl Merges {
     /// Schedules a retry after a merge's manifest could not be stored. The merge's output is kept,
     /// because the manifest may have reached the disk despite the error.
     pub fn unnamed(&mut self, core: &Core, merging: Merging) {
-        self.unnamed.note_failure(core.micros(), &STORE_AGAIN_MICROS, String::new());
+        self.unnamed.note_failure(core.micros(), STORE_BACKOFF, String::new());
         self.whole.push(merging);
     }
 
     /// Schedules a retry of the job that stores another copy of the last manifest.
     pub(crate) fn retry_manifest_later(&mut self, core: &mut Core) {
-        self.unnamed.note_failure(core.micros(), &STORE_AGAIN_MICROS, String::new());
+        self.unnamed.note_failure(core.micros(), STORE_BACKOFF, String::new());
         core.saved.renew();
     }
 

@@ -13,7 +13,7 @@ use holdfast_drive_api::Standing;
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerError;
 use holdfast_macros::dyn_async;
-use holdfast_types::{DriveId, NodeIndex, SetIndex};
+use holdfast_types::{Backoff, DriveId, NodeIndex, SetIndex};
 use parking_lot::Mutex;
 
 use crate::{
@@ -33,10 +33,7 @@ use super::{
 
 /// The wait before an incomplete rebuild is retried. When corrupt key ranges are refilled, the wait
 /// doubles with each retry, because a refill often has to wait for other drives to come back.
-const AGAIN: Duration = Duration::from_secs(2);
-
-/// The longest wait before a retry.
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 
 /// The start of a rebuild is delayed by at most this many runs of [`RebuildCheck`], because other
 /// new drives of the node may be about to join the set.
@@ -195,7 +192,7 @@ async fn rebuild_drives(rebuilds: Weak<Rebuilds>, set: Set, node: NodeIndex) {
         drop(rebuild);
         // After a failed proof, wait about as long as it took, to leave the drives to other work.
         let took = if was_restored { task::since(begun) } else { Duration::ZERO };
-        tokio::time::sleep(took.clamp(AGAIN, AGAIN_MAX)).await;
+        tokio::time::sleep(took.clamp(BACKOFF.first, BACKOFF.max)).await;
     }
 }
 
@@ -206,7 +203,7 @@ async fn fill_drive(rebuilds: Weak<Rebuilds>, set: Set, slot: usize) {
     let drive = set.drives.slot(slot).drive;
     tracing::info!(set = %set.index(), %drive, "restoring corrupt key ranges");
     let progress = Arc::new(Mutex::default());
-    let mut wait = AGAIN;
+    let mut failures = 0;
     while let Some(all) = rebuilds.upgrade() {
         if set.drives.slot(slot).drive != drive || !set.drives.is_active() {
             return;
@@ -220,7 +217,7 @@ async fn fill_drive(rebuilds: Weak<Rebuilds>, set: Set, slot: usize) {
             Err(error) => rebuild.note(|view| view.error = error.to_string()),
         }
         drop(rebuild);
-        tokio::time::sleep(wait).await;
-        wait = (2 * wait).min(AGAIN_MAX);
+        failures += 1;
+        tokio::time::sleep(BACKOFF.pause(failures)).await;
     }
 }

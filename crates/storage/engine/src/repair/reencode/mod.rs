@@ -26,7 +26,7 @@ use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
-use holdfast_types::{BucketId, DriveState, NodeIndex, SetIndex, view::ReencodingView};
+use holdfast_types::{Backoff, BucketId, DriveState, NodeIndex, SetIndex, view::ReencodingView};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
@@ -297,8 +297,8 @@ struct ReencodeJob {
     set: SetIndex,
     healthy_passes: u32,
     last: NarrowCount,
-    /// The length and the end of the pause after a round that achieved nothing.
-    backoff: Option<(Duration, Instant)>,
+    /// The number of rounds in a row that achieved nothing, and the end of the pause after them.
+    backoff: Option<(u32, Instant)>,
     last_round: Result<(), StoreError>,
 }
 
@@ -367,11 +367,12 @@ impl RepairJob for ReencodeJob {
             never = keep_counting => never,
         };
         let took = task::after(Duration::ZERO) - began;
-        let pause = self.backoff.map_or(every, |(last, _)| (last * 2).min(BACKOFF_MAX));
+        let rounds = self.backoff.map_or(1, |(rounds, _)| rounds + 1);
+        let pause = Backoff::new(every, BACKOFF_MAX).pause(rounds);
         // The pause depends on the round's duration only if the previous round also achieved
         // nothing. A single round may have been long only because of a timeout.
         let least = self.backoff.map_or(Duration::ZERO, |_| took * BACKOFF_ROUND_FACTOR);
-        self.backoff = (done == 0).then(|| (pause, task::after(pause.max(least))));
+        self.backoff = (done == 0).then(|| (rounds, task::after(pause.max(least))));
         self.last_round = worst.map_or(Ok(()), Err);
         self.last_round.clone()
     }

@@ -9,7 +9,10 @@ use futures::TryFutureExt as _;
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::{WorkerError, WorkerRunner, WorkerTask};
 use holdfast_macros::dyn_async;
-use holdfast_types::sabotage::{Bug, planted};
+use holdfast_types::{
+    Backoff,
+    sabotage::{Bug, planted},
+};
 
 use crate::background::worker_error;
 
@@ -52,12 +55,13 @@ pub(crate) struct ScheduleRepair {
     job: Box<dyn RepairJob>,
     task: WorkerTask,
     passes: u64,
-    last_wait: Duration,
+    /// The number of passes in a row after which the job has backed off.
+    backoffs: u32,
 }
 
 impl ScheduleRepair {
     pub(crate) fn first(job: Box<dyn RepairJob>, runner: &Arc<WorkerRunner>) -> Self {
-        Self { task: runner.add_task(job.name()), job, passes: 0, last_wait: Duration::ZERO }
+        Self { task: runner.add_task(job.name()), job, passes: 0, backoffs: 0 }
     }
 
     async fn run_pass(mut self) -> Self {
@@ -77,11 +81,10 @@ impl Handler<ScheduleRepair> for SetActor {
 
     fn handle(&mut self, mut schedule: ScheduleRepair, ctx: &mut Self::Context) {
         let Some(drives) = self.drives.upgrade() else { return };
-        schedule.last_wait = match schedule.job.backs_off() {
-            true => (schedule.last_wait * 2).min(BACKOFF_MAX),
-            false => drives.knobs.pending_every,
-        };
-        ctx.run_later(schedule.last_wait, move |_, ctx| {
+        schedule.backoffs = if schedule.job.backs_off() { schedule.backoffs + 1 } else { 0 };
+        let every = drives.knobs.pending_every;
+        let wait = Backoff::new(every, BACKOFF_MAX.max(every)).pause(schedule.backoffs + 1);
+        ctx.run_later(wait, move |_, ctx| {
             ctx.spawn(schedule.run_pass(), |schedule, actor, ctx| actor.handle(schedule, ctx));
         });
     }
