@@ -11,8 +11,10 @@ use holdfast_hub_format::{
 };
 use holdfast_hub_source::HashingReader;
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, expect_root, retrying};
-use http::Method;
+use holdfast_remote::s3::{
+    CallBody, CallError, MultipartUpload, PooledClient, S3Call, S3Sender, expect_root, retrying,
+};
+use http::{Method, Response};
 use serde_json::Value;
 
 use super::{header_text, note};
@@ -191,7 +193,7 @@ impl HubBucket {
             let page = expect_root(&xml, "ListMultipartUploadsResult")?;
             for upload in page.children.iter().filter(|child| child.name == "Upload") {
                 note(&format!("aborting an unfinished upload of {}", upload.text_of("Key")));
-                self.abort_upload(upload.text_of("Key"), upload.text_of("UploadId")).await?;
+                self.upload(upload.text_of("Key"), upload.text_of("UploadId")).abort().await?;
             }
             Ok::<(), CallError>(())
         };
@@ -200,11 +202,18 @@ impl HubBucket {
         }
     }
 
-    pub(super) async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), CallError> {
-        let call = self.call(Method::DELETE, key).query("uploadId", upload);
-        match self.s3.fetch_once(&call, Bytes::new()).await {
-            Err(error) if error.has_code("NoSuchUpload") => Ok(()),
-            aborted => aborted.map(drop),
+    pub(super) fn upload(&self, key: &str, id: &str) -> MultipartUpload<'_> {
+        MultipartUpload::new(self, self.call(Method::PUT, key), id)
+    }
+}
+
+#[dyn_async]
+impl S3Sender for HubBucket {
+    /// An abort is not retried, because a later command aborts the uploads that are left.
+    async fn send_call(&self, call: &S3Call, body: Bytes) -> Result<Response<Bytes>, CallError> {
+        match call.method {
+            Method::DELETE => self.s3.fetch_once(call, body).await,
+            _ => self.s3.send_call(call, body).await,
         }
     }
 }

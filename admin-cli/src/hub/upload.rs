@@ -8,10 +8,9 @@ use bytes::Bytes;
 use holdfast_hub_format::{CommitFile, HASH_HEADER};
 use holdfast_hub_source::{ContentSource, HashingReader};
 use holdfast_remote::s3::{
-    CallBody, CallError, S3Call, UploadedPart, completion_document, expect_root, retrying,
+    CallError, MultipartUpload, S3Call, S3Sender as _, UploadedPart, expect_root, part_ranges,
 };
 use holdfast_sigv4::sign::escape_path;
-use holdfast_types::limits::PARTS_MAX;
 use http::Method;
 
 use super::{
@@ -133,14 +132,12 @@ impl FileUpload<'_> {
             let call = call.header("x-amz-tagging-directive", "REPLACE");
             return send(call, "CopyObjectResult", from.size).await;
         }
-        let part_bytes = COPY_PART_BYTES.max(from.size.div_ceil(PARTS_MAX as u64));
-        let copy_parts = async |upload: &str| {
+        let copy_parts = async |upload: &MultipartUpload<'_>| {
             let mut etags = Vec::new();
-            for start in (0..from.size).step_by(part_bytes as usize) {
-                let length = part_bytes.min(from.size - start);
-                let range = format!("bytes={start}-{}", start + length - 1);
-                let call = self.part(upload, etags.len()).header("x-amz-copy-source-range", range);
-                etags.push(send(call, "CopyPartResult", length).await?);
+            for (number, range) in (1..).zip(part_ranges(from.size, COPY_PART_BYTES)) {
+                let bytes = format!("bytes={}-{}", range.start, range.end - 1);
+                let call = upload.part_call(number).header("x-amz-copy-source-range", bytes);
+                etags.push(send(call, "CopyPartResult", range.end - range.start).await?);
             }
             Ok(etags)
         };
@@ -159,45 +156,34 @@ impl FileUpload<'_> {
             self.verify(reader).await?;
             return self.put(&self.create(Method::PUT).header(guard.0, guard.1), first).await;
         }
-        self.write_multipart(guard, async |upload: &str| {
-            self.put_parts(upload, first, reader).await
-        })
-        .await
+        self.write_multipart(guard, async |upload| self.put_parts(upload, first, reader).await)
+            .await
     }
 
-    /// `write_parts` gets the upload's ID, and returns the ETags of the parts.
+    /// `write_parts` returns the ETags of the parts.
     async fn write_multipart(
         &self,
         (condition, value): WriteGuard<'_>,
-        write_parts: impl AsyncFnOnce(&str) -> Result<Vec<String>, CallError>,
+        write_parts: impl AsyncFnOnce(&MultipartUpload<'_>) -> Result<Vec<String>, CallError>,
     ) -> Result<String, CallError> {
-        let s3 = &self.bucket.s3;
-        let created =
-            s3.fetch(&self.create(Method::POST).query("uploads", ""), Bytes::new()).await?;
-        let created = expect_root(&created, "InitiateMultipartUploadResult")?;
-        let upload = created.text_of("UploadId");
+        let (id, _) = MultipartUpload::create(self.bucket, self.create(Method::POST)).await?;
+        let upload = self.bucket.upload(&self.key, &id);
         let completing = async {
-            let parts = completion_document(&UploadedPart::numbered(&write_parts(upload).await?));
-            let call = self.call(Method::POST).query("uploadId", upload).header(condition, value);
-            expect_root(&s3.fetch(&call, parts).await?, "CompleteMultipartUploadResult")
+            let parts = UploadedPart::numbered(write_parts(&upload).await?);
+            upload.complete(self.call(Method::POST).header(condition, value), &parts).await
         };
-        let completed = completing.await;
-        if completed.is_err() {
-            // A failure is ignored, because publishing or removing the commit aborts old uploads.
-            let _ = self.bucket.abort_upload(&self.key, upload).await;
-        }
-        Ok(completed?.text_of("ETag").to_owned())
+        upload.abort_on(|_| true, completing.await).await
     }
 
     async fn put_parts(
         &self,
-        upload: &str,
+        upload: &MultipartUpload<'_>,
         mut part: Bytes,
         mut reader: HashingReader<'_>,
     ) -> Result<Vec<String>, CallError> {
         let mut etags = Vec::new();
         while !part.is_empty() {
-            let call = self.part(upload, etags.len());
+            let call = upload.part_call(etags.len() as u32 + 1);
             let (etag, next) = futures::try_join!(self.put(&call, part), reader.next_part())?;
             etags.push(etag);
             part = next;
@@ -207,10 +193,9 @@ impl FileUpload<'_> {
     }
 
     async fn put(&self, call: &S3Call, body: Bytes) -> Result<String, CallError> {
-        let response =
-            retrying(|| self.bucket.s3.send(call, CallBody::Whole(body.clone()))).await?;
+        let etag = self.bucket.put(call, body.clone()).await?;
         self.counters.copied_bytes.update(|bytes| bytes + body.len() as u64);
-        Ok(header_text(response.headers(), "etag").to_owned())
+        Ok(etag)
     }
 
     async fn verify(&self, reader: HashingReader<'_>) -> Result<(), CallError> {
@@ -228,11 +213,6 @@ impl FileUpload<'_> {
 
     fn create(&self, method: Method) -> S3Call {
         self.call(method).header(HASH_HEADER, self.file.content_hash())
-    }
-
-    fn part(&self, upload: &str, index: usize) -> S3Call {
-        let number = (index + 1).to_string();
-        self.call(Method::PUT).query("uploadId", upload).query("partNumber", number)
     }
 
     fn call(&self, method: Method) -> S3Call {

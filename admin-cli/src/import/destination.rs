@@ -5,8 +5,8 @@ use std::ops::Range;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use holdfast_remote::s3::{
-    CallBody, CallError, ListedPage, ListingCursor, PageMarker, PagedLister, PooledClient, S3Call,
-    UploadedPart, XmlElement, completion_document, retrying,
+    CallBody, CallError, ListedPage, ListingCursor, MultipartUpload, PageMarker, PagedLister,
+    PooledClient, S3Call, XmlElement, retrying,
 };
 use holdfast_sigv4::sign::escape_path;
 use holdfast_types::{
@@ -139,59 +139,37 @@ impl DestinationBucket<'_> {
         .await
     }
 
-    /// Returns the upload's ID, and whether the ETags of its parts are MD5s.
+    /// Returns the upload, and whether the ETags of its parts are MD5s.
     pub(super) async fn create_upload(
         &self,
         key: &str,
         headers: Vec<(String, String)>,
-    ) -> Result<(String, bool), CallError> {
-        let call = self.replica_call(Method::POST, key).query("uploads", "").headers(headers);
-        retrying(async || {
-            let response = self.http.send(&call, CallBody::Whole(Bytes::new())).await?;
-            let has_md5s = header_text(response.headers(), SSE) != "aws:kms";
-            let xml = XmlElement::parse(&self.http.read_whole(response.into_body()).await?)?;
-            Ok((xml.text_of("UploadId").to_owned(), has_md5s))
-        })
-        .await
+    ) -> Result<(MultipartUpload<'_>, bool), CallError> {
+        let call = self.replica_call(Method::POST, key).headers(headers);
+        let (id, found) = MultipartUpload::create(self.http, call).await?;
+        Ok((self.upload(key, &id), header_text(&found, SSE) != "aws:kms"))
     }
 
-    /// Uploads one part, and returns its ETag. The request is not retried.
+    fn upload(&self, key: &str, id: &str) -> MultipartUpload<'_> {
+        MultipartUpload::new(self.http, self.object_call(Method::PUT, key), id)
+    }
+
+    /// Sends the request for one part, and returns its ETag. The request is not retried.
     pub(super) async fn put_part(
         &self,
-        (key, upload): (&str, &str),
-        number: usize,
+        call: S3Call,
         md5: Option<[u8; 16]>,
         body: CallBody,
     ) -> Result<String, CallError> {
-        let call = self.replica_call(Method::PUT, key).query("uploadId", upload);
-        let call = md5.into_iter().fold(call.query("partNumber", number.to_string()), with_md5);
+        let call = md5.into_iter().fold(call.header(replica::REQUEST, "true"), with_md5);
         let response = self.http.send(&call, body).await?;
         Ok(header_text(response.headers(), "etag").trim_matches('"').to_owned())
     }
 
-    /// Completes the upload. Returns false if the version was already stored, in which case the
-    /// upload stays open.
-    pub(super) async fn complete_upload(
-        &self,
-        placed: PlacedVersion<'_>,
-        upload: &str,
-        etags: &[String],
-    ) -> Result<bool, CallError> {
-        let xml = completion_document(&UploadedPart::numbered(etags));
-        let call = self
-            .creating(Method::POST, placed)
-            .query("uploadId", upload)
-            .header("x-amz-mp-object-size", placed.version.size.to_string());
-        let outcome = self.http.fetch(&call, xml).await;
-        let is_completed = outcome.is_ok();
-        stored(outcome).map(|()| is_completed)
-    }
-
-    pub(super) async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), CallError> {
-        match self.fetch(&self.object_call(Method::DELETE, key).query("uploadId", upload)).await {
-            Err(error) if !error.has_code("NoSuchUpload") => Err(error),
-            _ => Ok(()),
-        }
+    /// The request that completes the upload of a version.
+    pub(super) fn completion(&self, placed: PlacedVersion<'_>) -> S3Call {
+        let size = placed.version.size.to_string();
+        self.creating(Method::POST, placed).header("x-amz-mp-object-size", size)
     }
 
     /// Aborts all multipart uploads below a prefix, to free the parts of an interrupted import.
@@ -202,7 +180,7 @@ impl DestinationBucket<'_> {
             let page = XmlElement::parse(&self.fetch(&list).await?)?;
             for upload in page.children.iter().filter(|row| row.name == "Upload") {
                 let key = url_decoded(upload.text_of("Key"));
-                self.abort_upload(&key, upload.text_of("UploadId")).await?;
+                self.upload(&key, upload.text_of("UploadId")).abort().await?;
             }
             if page.text_of("IsTruncated") != "true" {
                 return Ok(());
@@ -249,7 +227,7 @@ pub(super) fn parse_json<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<
 
 /// Treats `PreconditionFailed` as success: an earlier attempt or another import process has already
 /// stored the version.
-fn stored<T>(outcome: Result<T, CallError>) -> Result<(), CallError> {
+pub(super) fn stored<T>(outcome: Result<T, CallError>) -> Result<(), CallError> {
     match outcome {
         Err(error) if error.has_code("PreconditionFailed") => Ok(()),
         outcome => outcome.map(drop),

@@ -9,13 +9,16 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_minio_drives::{MinioParity, MinioVersion};
-use holdfast_remote::s3::{CallBody, CallError, retrying};
-use holdfast_types::limits::{PART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX};
+use holdfast_remote::s3::{
+    CallBody, CallError, MultipartUpload, S3Call, UploadedPart, md5_in, part_count, part_ranges,
+    retrying,
+};
+use holdfast_types::limits::{PART_BYTES_MAX, PART_BYTES_MIN};
 use md5::{Digest as _, Md5};
 use tokio::sync::Semaphore;
 
 use super::{
-    destination::{DestinationBucket, PlacedVersion},
+    destination::{DestinationBucket, PlacedVersion, stored},
     drives::{blocking, digest_body},
     local::VersionInFiles,
     source::SourceBucket,
@@ -69,11 +72,11 @@ impl BodyTransfer<'_> {
         if let Some(md5) = md5_in(&version.etag) {
             return Ok(digest(0..version.size).await? == md5);
         }
-        let Some(sizes) = self.part_sizes(part_count(&version.etag)).await? else {
+        let Some(ranges) = self.source_parts(part_count(&version.etag)).await? else {
             return Ok(false);
         };
         let mut parts = Vec::new();
-        for range in ranges(&sizes) {
+        for range in ranges {
             parts.push((String::new(), Some(digest(range).await?)));
         }
         Ok(parts_match_etag(&parts, &version.etag))
@@ -143,9 +146,9 @@ impl BodyTransfer<'_> {
     async fn in_parts(&self, count: Option<usize>) -> Result<TransferOutcome, CallError> {
         let version = self.placed.version;
         let found = self.source.details(version).await?;
-        let sizes = self.part_sizes(count).await?;
-        let has_md5_etag = sizes.is_some() && !found.is_kms();
-        let ranges = ranges(&sizes.unwrap_or_else(|| even_sizes(version.size)));
+        let ranges = self.source_parts(count).await?;
+        let has_md5_etag = ranges.is_some() && !found.is_kms();
+        let ranges = ranges.unwrap_or_else(|| part_ranges(version.size, PART_BYTES).collect());
         let headers = found.request_headers(self.kms_key);
         let (upload, has_md5s) = self.destination.create_upload(&version.key, headers).await?;
         let uploading = async {
@@ -155,23 +158,20 @@ impl BodyTransfer<'_> {
             }
             let outcome =
                 self.outcome(!has_md5_etag || parts_match_etag(&parts, &version.etag)).await?;
-            let etags: Vec<String> = parts.into_iter().map(|(etag, _)| etag).collect();
-            let is_completed =
-                self.destination.complete_upload(self.placed, &upload, &etags).await?;
-            Ok::<_, CallError>((outcome, is_completed))
+            Ok((outcome, UploadedPart::numbered(parts.into_iter().map(|(etag, _)| etag))))
         };
-        let uploaded = uploading.await;
-        let is_open =
-            uploaded.as_ref().map_or_else(|error| !error.is_transient(), |(_, done)| !done);
-        if is_open {
-            // A failure is ignored, because the next pass aborts old uploads.
-            let _ = self.destination.abort_upload(&version.key, &upload).await;
-        }
-        uploaded.map(|(outcome, _)| outcome)
+        // An outage would stop the abort too. The next pass aborts the uploads that are left.
+        let is_final = |error: &CallError| !error.is_transient();
+        let (outcome, parts) = upload.abort_on(is_final, uploading.await).await?;
+        let completed = upload.complete(self.destination.completion(self.placed), &parts).await;
+        stored(upload.abort_on(is_final, completed).await).map(|()| outcome)
     }
 
-    /// The sizes of the source's parts, if it reports sizes that make up the object.
-    async fn part_sizes(&self, count: Option<usize>) -> Result<Option<Vec<u64>>, CallError> {
+    /// The ranges of the source's parts, if it reports sizes that make up the object.
+    async fn source_parts(
+        &self,
+        count: Option<usize>,
+    ) -> Result<Option<Vec<Range<u64>>>, CallError> {
         let version = self.placed.version;
         let sizes = match count {
             None => None,
@@ -182,25 +182,25 @@ impl BodyTransfer<'_> {
                 sizes.into_iter().collect()
             }
         };
-        Ok(sizes.filter(|sizes| are_parts_of(sizes, version.size)))
+        Ok(sizes.filter(|sizes| are_parts_of(sizes, version.size)).map(|sizes| ranges(&sizes)))
     }
 
     /// Returns each part's ETag in the upload, and its MD5 if that is known.
     async fn put_parts(
         &self,
-        upload: &str,
+        upload: &MultipartUpload<'_>,
         ranges: &[Range<u64>],
         reads_twice: bool,
     ) -> Result<Vec<(String, Option<[u8; 16]>)>, CallError> {
-        let numbered = stream::iter(ranges.iter().enumerate());
-        let parts = numbered.map(|(at, range)| self.put_part(upload, at + 1, range, reads_twice));
+        let numbered = stream::iter((1..).zip(ranges));
+        let parts =
+            numbered.map(|(at, range)| self.put_part(upload.part_call(at), range, reads_twice));
         parts.buffered(PARTS_AT_ONCE).try_collect().await
     }
 
     async fn put_part(
         &self,
-        upload: &str,
-        number: usize,
+        call: S3Call,
         range: &Range<u64>,
         reads_twice: bool,
     ) -> Result<(String, Option<[u8; 16]>), CallError> {
@@ -212,7 +212,7 @@ impl BodyTransfer<'_> {
                 0 => CallBody::Whole(Bytes::new()),
                 _ => self.source.open(version, range).await?.1,
             };
-            self.destination.put_part((&version.key, upload), number, md5, body).await
+            self.destination.put_part(call.clone(), md5, body).await
         })
         .await?;
         let md5 = md5.or_else(|| md5_in(&etag));
@@ -245,15 +245,6 @@ fn may_be_random(etag: &str) -> bool {
     part_count(etag) == Some(1) || md5_in(etag).is_some_and(|it| it[6] >> 4 == 4 && it[8] >> 6 == 2)
 }
 
-fn part_count(etag: &str) -> Option<usize> {
-    etag.split_once('-')?.1.parse().ok().filter(|count| (1..=PARTS_MAX).contains(count))
-}
-
-fn md5_in(etag: &str) -> Option<[u8; 16]> {
-    let is_hex = etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit());
-    u128::from_str_radix(etag, 16).ok().filter(|_| is_hex).map(u128::to_be_bytes)
-}
-
 /// Whether these parts make an object with this ETag.
 fn parts_match_etag(parts: &[(String, Option<[u8; 16]>)], etag: &str) -> bool {
     let digests: Option<Vec<[u8; 16]>> = parts.iter().map(|(_, md5)| *md5).collect();
@@ -265,11 +256,6 @@ fn are_parts_of(sizes: &[u64], size: u64) -> bool {
     sizes.iter().all(|size| *size <= PART_BYTES_MAX)
         && sizes.iter().rev().skip(1).all(|size| *size >= PART_BYTES_MIN)
         && sizes.iter().sum::<u64>() == size
-}
-
-fn even_sizes(size: u64) -> Vec<u64> {
-    let part = PART_BYTES.max(size.div_ceil(PARTS_MAX as u64));
-    (0..size.div_ceil(part).max(1)).map(|at| part.min(size - at * part)).collect()
 }
 
 fn ranges(sizes: &[u64]) -> Vec<Range<u64>> {
@@ -286,12 +272,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn even_parts_make_up_an_object_of_any_size() {
-        for size in [0, 1, PART_BYTES, PART_BYTES + 1, 5 << 40] {
-            let sizes = even_sizes(size);
-            assert!(are_parts_of(&sizes, size) && (1..=PARTS_MAX).contains(&sizes.len()), "{size}");
-            assert_eq!(ranges(&sizes).last().unwrap().end, size);
-        }
+    fn reported_sizes_must_be_valid_parts_of_the_object() {
+        assert!(are_parts_of(&[PART_BYTES_MIN, 7], PART_BYTES_MIN + 7));
+        assert_eq!(ranges(&[3, 0, 4]), [0..3, 3..3, 3..7]);
         assert!(!are_parts_of(&[PART_BYTES_MIN, 7], PART_BYTES_MIN + 8));
         assert!(!are_parts_of(&[7, PART_BYTES_MIN], PART_BYTES_MIN + 7));
     }

@@ -2,8 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use futures::{TryStreamExt as _, stream::BoxStream};
-use holdfast_remote::s3::CallError;
-use holdfast_types::limits::PARTS_MAX;
+use holdfast_remote::s3::{CallError, part_bytes};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 const PART_BYTES: u64 = 16 << 20;
@@ -44,7 +43,7 @@ impl<'a> HashingReader<'a> {
             path,
             chunks,
             pending: Bytes::new(),
-            part_bytes: PART_BYTES.max(size.div_ceil(PARTS_MAX as u64)),
+            part_bytes: part_bytes(size, PART_BYTES),
             left_bytes: size,
             hash: if is_lfs { Context::new(&SHA256) } else { begin_blob_hash(size) },
         }

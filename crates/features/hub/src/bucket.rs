@@ -18,7 +18,9 @@ use holdfast_hub_format::{
 };
 use holdfast_hub_source::ContentStream;
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::{CallError, ErrorDocument, ServerRole, XmlElement, retrying};
+use holdfast_remote::s3::{
+    CallError, ErrorDocument, MultipartUpload, S3Call, S3Sender, ServerRole, XmlElement, retrying,
+};
 use holdfast_s3_gateway::{GatewayBody, GatewayService, InternalCaller};
 use holdfast_sigv4::text;
 use holdfast_types::{OperationId, VersionId, level::ClusterLevel, seam::Clock};
@@ -41,11 +43,11 @@ pub(crate) struct ServedBucket {
 }
 
 impl ServedBucket {
+    pub(crate) fn call(&self, method: Method, key: &str) -> S3Call {
+        S3Call::new(method, &format!("/{}/{key}", self.name))
+    }
+
     /// Retries transient failures. A status other than 2xx is an error.
-    ///
-    /// A policy can require that a new object's request names its encryption, even if the bucket
-    /// has a default. A denied write is therefore repeated with each encryption mode, starting with
-    /// the bucket's default.
     #[dyn_async]
     pub(crate) async fn send(
         &self,
@@ -55,26 +57,41 @@ impl ServedBucket {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<ObjectResponse, CallError> {
-        let creates = (method == Method::PUT && query.is_empty()) || query == [("uploads", "")];
-        let denial = match self.send_as_is(method.clone(), key, query, headers, body.clone()).await
-        {
-            Err(error) if creates && !key.is_empty() && has_status(&error, 403) => error,
+        let mut call = self.call(method, key);
+        call.query.extend(query.iter().map(|&(name, value)| (name, value.to_owned())));
+        call.headers.extend(headers.iter().map(|&(name, value)| (name.into(), value.into())));
+        self.send_encrypted_if_denied(&call, body).await
+    }
+
+    /// A policy can require that a new object's request names its encryption, even if the bucket
+    /// has a default. A denied write is therefore repeated with each encryption mode, starting with
+    /// the bucket's default.
+    #[dyn_async]
+    async fn send_encrypted_if_denied(
+        &self,
+        call: &S3Call,
+        body: Bytes,
+    ) -> Result<ObjectResponse, CallError> {
+        let creates = (call.method == Method::PUT && call.query.is_empty())
+            || matches!(call.query[..], [("uploads", _)]);
+        let denial = match self.send_as_is(call, body.clone()).await {
+            Err(error) if creates && has_status(&error, 403) && call.path != self.path("") => error,
             outcome => return outcome,
         };
-        let query_default = [("encryption", "")];
-        let default =
-            match self.send_as_is(Method::GET, "", &query_default, &[], Bytes::new()).await {
-                Ok(response) => XmlElement::parse(&read_document(response).await?)?,
-                Err(_) => XmlElement::default(),
-            };
+        let get_default = self.call(Method::GET, "").query("encryption", "");
+        let default = match self.send_as_is(&get_default, Bytes::new()).await {
+            Ok(response) => XmlElement::parse(&read_document(response).await?)?,
+            Err(_) => XmlElement::default(),
+        };
         let rule = default.child("Rule");
         let rule = rule.and_then(|rule| rule.child("ApplyServerSideEncryptionByDefault"));
         let default = rule.map(|it| (it.text_of("SSEAlgorithm"), it.text_of("KMSMasterKeyID")));
         for (mode, key_id) in default.into_iter().chain([("AES256", ""), ("aws:kms", "")]) {
-            let mut headers = [headers, &[("x-amz-server-side-encryption", mode)]].concat();
-            let name = "x-amz-server-side-encryption-aws-kms-key-id";
-            headers.extend((!key_id.is_empty()).then_some((name, key_id)));
-            match self.send_as_is(method.clone(), key, query, &headers, body.clone()).await {
+            let mut call = call.clone().header("x-amz-server-side-encryption", mode);
+            if !key_id.is_empty() {
+                call = call.header("x-amz-server-side-encryption-aws-kms-key-id", key_id);
+            }
+            match self.send_as_is(&call, body.clone()).await {
                 Err(error) if has_status(&error, 403) || has_status(&error, 501) => {}
                 outcome => return outcome,
             }
@@ -83,17 +100,11 @@ impl ServedBucket {
     }
 
     #[dyn_async]
-    async fn send_as_is(
-        &self,
-        method: Method,
-        key: &str,
-        query: &[(&'static str, &str)],
-        headers: &[(&'static str, &str)],
-        body: Bytes,
-    ) -> Result<ObjectResponse, CallError> {
-        let mut request = self.unsigned(method, key, query).extension(InternalCaller("model-hub"));
-        for (name, value) in headers {
-            request = request.header(*name, *value);
+    async fn send_as_is(&self, call: &S3Call, body: Bytes) -> Result<ObjectResponse, CallError> {
+        let request = unsigned(call.method.clone(), &call.path, &text::query(&call.query));
+        let mut request = request.extension(InternalCaller("model-hub"));
+        for (name, value) in &call.headers {
+            request = request.header(name, value);
         }
         let request = request.header(header::CONTENT_LENGTH, body.len()).body(body);
         let request = request.map_err(|error| CallError::Invalid(error.to_string()))?;
@@ -197,8 +208,13 @@ impl ServedBucket {
         Ok(())
     }
 
-    pub(crate) async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), CallError> {
-        match self.send(Method::DELETE, key, &[("uploadId", upload)], &[], Bytes::new()).await {
+    pub(crate) fn upload(&self, key: &str, id: &str) -> MultipartUpload<'_> {
+        MultipartUpload::new(self, self.call(Method::PUT, key), id)
+    }
+
+    /// Succeeds even if the bucket is gone.
+    pub(crate) async fn abort_upload(&self, key: &str, id: &str) -> Result<(), CallError> {
+        match self.upload(key, id).abort().await {
             Err(error) if !has_status(&error, 404) => Err(error),
             _ => Ok(()),
         }
@@ -267,16 +283,6 @@ impl ServedBucket {
         Err(ErrorDocument::read(status, &read_document(response).await?).into_error(role, status))
     }
 
-    pub(crate) fn unsigned(
-        &self,
-        method: Method,
-        key: &str,
-        query: &[(&str, &str)],
-    ) -> request::Builder {
-        let url = format!("{LOCAL_URL}{}?{}", self.path(key), text::query(query));
-        Request::builder().method(method).uri(url.trim_end_matches('?'))
-    }
-
     pub(crate) fn path(&self, key: &str) -> String {
         text::path(format!("/{}/{key}", self.name).as_bytes())
     }
@@ -293,6 +299,14 @@ impl ServedBucket {
 
     pub(crate) fn now_seconds(&self) -> u64 {
         self.clock.wall_micros() / 1_000_000
+    }
+}
+
+#[dyn_async]
+impl S3Sender for ServedBucket {
+    async fn send_call(&self, call: &S3Call, body: Bytes) -> Result<Response<Bytes>, CallError> {
+        let (head, body) = self.send_encrypted_if_denied(call, body).await?.into_parts();
+        Ok(Response::from_parts(head, read_document(Response::new(body)).await?))
     }
 }
 
@@ -322,6 +336,12 @@ impl HubStore for ServedBucket {
         let etag = etag_of(&response);
         Ok((etag, read_document(response).await?))
     }
+}
+
+/// A request to this node's gateway. The path and the query must be escaped.
+pub(crate) fn unsigned(method: Method, path: &str, query: &str) -> request::Builder {
+    let url = format!("{LOCAL_URL}{path}?{query}");
+    Request::builder().method(method).uri(url.trim_end_matches('?'))
 }
 
 /// Whether pull-through has verified that an object has a file's content.

@@ -7,11 +7,11 @@ use holdfast_hub_format::{HubReader, HubToken};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, S3Endpoint, ServerRole};
 use holdfast_s3_gateway::{CredentialSource as _, activity::ClientAddress};
-use holdfast_sigv4::{UNSIGNED_PAYLOAD, sign::Credentials};
+use holdfast_sigv4::{UNSIGNED_PAYLOAD, sign::Credentials, text};
 use http::{HeaderMap, Method, Request, header, request::Parts};
 
 use crate::{
-    bucket::{LOCAL_URL, ObjectResponse, ServedBucket, etag_of, read_document},
+    bucket::{LOCAL_URL, ObjectResponse, ServedBucket, etag_of, read_document, unsigned},
     response::{HubError, HubResult, is_hidden},
 };
 
@@ -114,7 +114,7 @@ impl HubClient {
         let path = self.bucket.path(key);
         let mut request = match &self.signer {
             Some(signer) => signer.signed(&method, (&path, query), &[], UNSIGNED_PAYLOAD),
-            None => self.bucket.unsigned(method, key, query),
+            None => unsigned(method, &path, &text::query(query)),
         };
         for (name, value) in headers {
             request = request.header(*name, *value);

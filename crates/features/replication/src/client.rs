@@ -107,7 +107,7 @@ pub(crate) async fn is_listed(
 ) -> Result<bool, CallError> {
     let call = first_key_call(destination, key);
     let response = Box::pin(client.fetch_once(&call, Bytes::new())).await?;
-    let list = expect_root(&response, "ListBucketResult")?;
+    let list = expect_root(response.body(), "ListBucketResult")?;
     let first = list.child("Contents").map_or("", |object| object.text_of("Key"));
     let wanted = destination.remote_key(key);
     Ok(first == wanted || *decode_query(first) == *wanted.as_bytes())

@@ -16,7 +16,8 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use holdfast_hub_format::{FetchState, FetchView};
 use holdfast_hub_source::{RANGE_BYTES, UpstreamFile};
-use holdfast_types::{OperationId, limits::PARTS_MAX};
+use holdfast_remote::s3::part_bytes;
+use holdfast_types::OperationId;
 use tokio::sync::watch;
 
 use super::calls::FileRequest;
@@ -85,7 +86,7 @@ impl FetchProgress {
 impl FileFetch {
     pub(super) fn new(request: FileRequest, upstream: Arc<UpstreamFile>, started_at: u64) -> Self {
         let size = request.file.size;
-        let part_bytes = RANGE_BYTES.max(size.div_ceil(PARTS_MAX as u64));
+        let part_bytes = part_bytes(size, RANGE_BYTES);
         let indices = 0..size.div_ceil(part_bytes).max(1) as usize;
         let parts = indices.clone().map(|_| FilePart::Missing).collect();
         let progress = FetchProgress { parts, missing: indices.collect(), ..Default::default() };

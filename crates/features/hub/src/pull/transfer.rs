@@ -11,10 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use holdfast_hub_format::{HASH_HEADER, VERIFIED_HEADER, delete_unused, is_commit};
 use holdfast_hub_source::{ContentStream, HashingReader};
-use holdfast_remote::s3::{
-    CallError, ErrorDocument, ServerRole, UploadedPart, completion_document, expect_root,
-};
-use holdfast_types::OperationId;
+use holdfast_remote::s3::{CallError, MultipartUpload, S3Call, S3Sender as _, UploadedPart};
 use http::{Method, StatusCode};
 use tokio::sync::SemaphorePermit;
 
@@ -26,7 +23,7 @@ use super::{
     state::{HubNode, NO_RESUMING_MICROS, RATE_LIMITS_MAX},
 };
 use crate::{
-    bucket::{ServedBucket, chunks_of, etag_of, is_lost_race, metadata, read_document, replacing},
+    bucket::{ServedBucket, chunks_of, is_lost_race, metadata, replacing},
     response::{HubChunks, HubError, HubResult},
 };
 
@@ -142,7 +139,6 @@ impl FileTransfer<'_> {
         old_claim: &mut Option<OldFetchClaim>,
     ) -> HubResult<String> {
         let file = &self.request.file;
-        let headers = [(HASH_HEADER, file.content_hash()), (VERIFIED_HEADER, file.content_hash())];
         let has_parts = self.fetch.progress.borrow().parts.len() > 1;
         let is_continued = has_parts && self.continue_upload().await?;
         if has_parts {
@@ -150,9 +146,9 @@ impl FileTransfer<'_> {
             space::check_drives(self.hub, left).await?;
         }
         if has_parts && !is_continued {
-            let created = self.post(("uploads", ""), &headers, Bytes::new()).await?;
-            let created = expect_root(&created, "InitiateMultipartUploadResult")?;
-            let upload = created.text_of("UploadId").parse().map_err(HubError::unavailable)?;
+            let created = MultipartUpload::create(self.bucket, self.create(Method::POST)).await;
+            let (id, _) = created.map_err(HubError::of_store)?;
+            let upload = id.parse().map_err(HubError::unavailable)?;
             self.fetch.progress.send_modify(|progress| progress.upload = Some(upload));
         }
         // Hash the same bytes that clients get, including the parts that an earlier fetch stored.
@@ -173,25 +169,27 @@ impl FileTransfer<'_> {
             }
         }
         *old_claim = Box::pin(OldFetchClaim::take(self.bucket, self.request)).await;
-        let condition = replacing(replaced);
-        let Some(upload) = self.upload() else {
-            let headers = [&headers[..], &[condition]].concat();
-            let stored = self.bucket.send(Method::PUT, &self.key, &[], &headers, whole).await;
-            return Ok(etag_of(&stored.map_err(HubError::of_store)?));
+        let (condition, value) = replacing(replaced);
+        let stored = match self.upload() {
+            Some(upload) => {
+                let call = self.bucket.call(Method::POST, &self.key).header(condition, value);
+                upload.complete(call, &UploadedPart::numbered(etags)).await
+            }
+            None => {
+                self.bucket.put(&self.create(Method::PUT).header(condition, value), whole).await
+            }
         };
-        let parts = completion_document(&UploadedPart::numbered(&etags));
-        let result = self.post(("uploadId", &upload.to_string()), &[condition], parts).await?;
-        let root = expect_root(&result, "CompleteMultipartUploadResult").map_err(|_| {
-            // A slow completion reports its error after the status 200.
-            let status = StatusCode::SERVICE_UNAVAILABLE;
-            let error = ErrorDocument::read(status, &result);
-            HubError::of_store(error.into_error(ServerRole::Destination, status))
-        })?;
-        Ok(root.text_of("ETag").to_owned())
+        stored.map_err(HubError::of_store)
     }
 
-    fn upload(&self) -> Option<OperationId> {
-        self.fetch.progress.borrow().upload
+    fn create(&self, method: Method) -> S3Call {
+        let hash = self.request.file.content_hash();
+        self.bucket.call(method, &self.key).header(HASH_HEADER, hash).header(VERIFIED_HEADER, hash)
+    }
+
+    fn upload(&self) -> Option<MultipartUpload<'_>> {
+        let id = self.fetch.progress.borrow().upload?;
+        Some(self.bucket.upload(&self.key, &id.to_string()))
     }
 
     /// Records a wrong hash, and returns the error for it. The record is stored before any client
@@ -307,9 +305,8 @@ impl FileTransfer<'_> {
             progress.set(index, FilePart::Loaded(bytes.clone()));
         });
         let Some(upload) = self.upload() else { return Ok(Some(permit)) };
-        let query = [("uploadId", &*upload.to_string()), ("partNumber", &*(index + 1).to_string())];
-        let stored = self.bucket.send(Method::PUT, &self.key, &query, &[], bytes).await;
-        let etag = etag_of(&stored.map_err(HubError::of_store)?);
+        let stored = self.bucket.put(&upload.part_call(index as u32 + 1), bytes).await;
+        let etag = stored.map_err(HubError::of_store)?;
         progress.send_modify(|progress| progress.set(index, FilePart::Stored(etag)));
         Ok(None)
     }
@@ -405,16 +402,6 @@ impl FileTransfer<'_> {
         let FileRequest { path, file, .. } = self.request;
         let reader = HashingReader::from_stream(chunks, path, file.size, file.sha256.is_some());
         reader.finish().await.map_err(HubError::unavailable)
-    }
-
-    async fn post(
-        &self,
-        query: (&'static str, &str),
-        headers: &[(&'static str, &str)],
-        body: Bytes,
-    ) -> HubResult<Bytes> {
-        let response = self.bucket.send(Method::POST, &self.key, &[query], headers, body).await;
-        read_document(response.map_err(HubError::of_store)?).await.map_err(HubError::unavailable)
     }
 }
 

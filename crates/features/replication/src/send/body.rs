@@ -14,7 +14,7 @@ use holdfast_engine_api::{
 use holdfast_hashes::Md5;
 use holdfast_remote::{
     StreamFailure, StreamedBody,
-    s3::{CallBody, S3Call},
+    s3::{CallBody, S3Call, md5_in},
 };
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -36,10 +36,6 @@ pub(super) type Md5Digest = [u8; 16];
 pub(super) fn stored_md5(meta: &ObjectMeta) -> Option<Md5Digest> {
     let is_md5 = meta.origin.is_none() && meta.envelope().is_none_or(|it| it.mode() == Mode::S3);
     md5_in(&meta.etag).filter(|_| is_md5)
-}
-
-pub(super) fn md5_in(etag: &str) -> Option<Md5Digest> {
-    hex::decode(etag).ok()?.try_into().ok()
 }
 
 /// Whether a body is sent in parts. Fails if the body must move to the queue of large bodies, or

@@ -1,10 +1,10 @@
 //! The entry points for `testbed/fuzz`. Release builds do not have them.
 
 use holdfast_engine_api::bucket_lock::BucketLock;
-use holdfast_remote::s3::XmlElement;
+use holdfast_remote::s3::{XmlElement, read_part};
 use http::HeaderMap;
 
-use super::{headers, minio_attributes, minio_default, reused_keys, upload};
+use super::{headers, minio_attributes, minio_default, reused_keys};
 
 /// Parses a destination's response as the sender does, and returns whether it has a retention or
 /// a part.
@@ -21,5 +21,5 @@ pub fn parse_for_sender(found: &HeaderMap, xml: &XmlElement) -> bool {
     if let Some(retention) = retention {
         assert!(humantime::parse_rfc3339(&minio_attributes::date(retention.until_micros)).is_ok());
     }
-    upload::read_part(xml).is_some() || retention.is_some()
+    read_part(xml).is_some() || retention.is_some()
 }

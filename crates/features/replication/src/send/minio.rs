@@ -171,10 +171,7 @@ async fn put_body(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendRe
 /// Whether MinIO's own settings encrypt an upload. Only the response to a part shows that, so this
 /// sends an empty one, which the completion leaves out.
 async fn is_encrypted(transfer: &ChangeTransfer<'_>, upload: &str) -> SendResult<bool> {
-    let call = transfer
-        .key_call(Method::PUT)
-        .query("uploadId", upload)
-        .query("partNumber", PARTS_MAX.to_string());
+    let call = transfer.upload(upload).part_call(PARTS_MAX as u32);
     let response = Box::pin(transfer.client.send(&call, CallBody::Whole(Bytes::new()))).await?;
     Ok(response.headers().contains_key(headers::SSE))
 }

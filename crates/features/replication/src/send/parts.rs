@@ -6,10 +6,10 @@ use holdfast_engine_api::{
     ObjectMeta,
     meta::{Checksum, PartMeta},
 };
+use holdfast_remote::s3::{md5_in, part_ranges};
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::limits::PARTS_MAX;
 
-use super::body::{Md5Digest, md5_in, stored_md5};
+use super::body::{Md5Digest, stored_md5};
 
 /// The size of the parts into which the sender splits a body. Larger parts are used if there would
 /// be more than `PARTS_MAX`.
@@ -78,19 +78,15 @@ pub(super) fn plan(
 fn split(meta: &ObjectMeta, is_cautious: bool) -> Vec<PlannedPart> {
     let whole_max = if is_cautious { PART_BYTES } else { ONE_PART_BYTES_MAX };
     let md5 = stored_md5(meta).filter(|_| meta.size <= whole_max);
-    let bytes = match md5 {
-        Some(_) => whole_max,
-        None => PART_BYTES.max(meta.size.div_ceil(PARTS_MAX as u64)),
-    };
-    let planned = |index: u64| {
-        let range = index * bytes..meta.size.min((index + 1) * bytes);
-        PlannedPart { number: index as u32 + 1, range, md5, checksum: None }
-    };
-    (0..meta.size.div_ceil(bytes).max(1)).map(planned).collect()
+    let ranges = part_ranges(meta.size, if md5.is_some() { whole_max } else { PART_BYTES });
+    let planned = |(number, range)| PlannedPart { number, range, md5, checksum: None };
+    (1..).zip(ranges).map(planned).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use holdfast_types::limits::PARTS_MAX;
+
     use super::*;
 
     #[test]

@@ -15,11 +15,12 @@ use holdfast_engine_api::{
     replication::{ChangeKind, ChangeQueue, LocalVersion, VersionChange},
 };
 use holdfast_hashes::Md5;
-use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call};
+use holdfast_macros::dyn_async;
+use holdfast_remote::s3::{CallBody, CallError, MultipartUpload, PooledClient, S3Call, S3Sender};
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_sigv4::sign::{escape_path, sha256_hex};
 use holdfast_types::{VersionId, seam::Clock};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, Response};
 use parking_lot::Mutex;
 
 use super::{
@@ -250,11 +251,13 @@ impl ChangeTransfer<'_> {
     }
 
     /// As [`Self::request`], with an XML document.
-    pub(super) async fn request_with(&self, mut call: S3Call, body: Bytes) -> SendResult<Bytes> {
-        if !body.is_empty() {
-            call = call.header("content-md5", STANDARD.encode(Md5::digest(&body)));
-        }
-        Ok(Box::pin(self.client.fetch_once(&call, body)).await?)
+    pub(super) async fn request_with(&self, call: S3Call, body: Bytes) -> SendResult<Bytes> {
+        Ok(self.send_call(&call, body).await?.into_body())
+    }
+
+    /// An upload of the key at the destination.
+    pub(super) fn upload(&self, id: &str) -> MultipartUpload<'_> {
+        MultipartUpload::new(self, self.key_call(Method::PUT), id)
     }
 
     /// The headers of an object at the destination; `None` if it is not there.
@@ -280,6 +283,18 @@ impl ChangeTransfer<'_> {
     async fn is_listed(&self) -> SendResult<bool> {
         let key = String::from_utf8_lossy(self.key);
         Ok(is_listed(&self.client, self.destination, &key).await?)
+    }
+}
+
+#[dyn_async]
+impl S3Sender for ChangeTransfer<'_> {
+    /// The request is not retried, because the whole change is.
+    async fn send_call(&self, call: &S3Call, body: Bytes) -> Result<Response<Bytes>, CallError> {
+        let mut call = call.clone();
+        if !body.is_empty() {
+            call = call.header("content-md5", STANDARD.encode(Md5::digest(&body)));
+        }
+        self.client.fetch_once(&call, body).await
     }
 }
 

@@ -3,19 +3,17 @@
 //! For a large body, the upload's ID is saved at the source once the transfer has taken a second,
 //! or when it fails and will be retried. A quick transfer avoids that write.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine_api::replication::{ChangeQueue, LocalVersion};
-use holdfast_remote::s3::{S3Call, UploadedPart, XmlElement, completion_document, expect_root};
+use holdfast_remote::s3::{MultipartUpload, ReceivedParts, S3Call, UploadedPart};
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::{limits::PARTS_MAX, replica};
-use http::Method;
+use holdfast_types::replica;
 
 use super::{
     body,
-    error::{SendError, SendResult},
+    error::SendResult,
     headers,
     parts::{PlannedPart, is_split_again, plan, upload_checksum},
     saved_uploads::DestinationUpload,
@@ -27,9 +25,6 @@ const PARTS_AT_ONCE: usize = 4;
 
 const SAVED_AFTER: Duration = Duration::from_secs(1);
 
-/// The size and ETag of each part that the destination has, by number.
-type ReceivedParts = BTreeMap<u32, (u64, String)>;
-
 /// An upload that was just created or resumed.
 pub(super) struct StartedUpload {
     pub(super) id: String,
@@ -40,8 +35,7 @@ pub(super) struct StartedUpload {
 /// An upload that has all its parts.
 pub(super) struct FilledUpload {
     id: String,
-    /// The body of the request that completes it.
-    parts: Bytes,
+    parts: Vec<UploadedPart>,
 }
 
 /// Finds the upload that an earlier transfer has left.
@@ -110,7 +104,7 @@ pub(super) async fn fill(
         }
     };
     let (sent, ()) = futures::join!(sending, saving);
-    Ok(FilledUpload { parts: completion_document(&sent?), id })
+    Ok(FilledUpload { parts: sent?, id })
 }
 
 impl FilledUpload {
@@ -119,9 +113,8 @@ impl FilledUpload {
         transfer: &ChangeTransfer<'_>,
         call: S3Call,
     ) -> SendResult<()> {
-        match transfer.request_with(call.query("uploadId", self.id), self.parts).await {
-            Ok(response) => {
-                expect_root(&response, "CompleteMultipartUploadResult")?;
+        match transfer.upload(&self.id).complete(call, &self.parts).await {
+            Ok(_) => {
                 transfer.progress.lock().upload = None;
                 Ok(())
             }
@@ -129,7 +122,7 @@ impl FilledUpload {
                 if ["InvalidPart", "BadDigest"].iter().any(|code| error.has_code(code)) {
                     abort(transfer).await;
                 }
-                Err(error)
+                Err(error.into())
             }
         }
     }
@@ -140,11 +133,7 @@ async fn begin(
     state: &LocalVersion,
     create: S3Call,
 ) -> SendResult<String> {
-    let response = transfer.request(create.query("uploads", "")).await?;
-    let id = XmlElement::parse(&response)?.text_of("UploadId").to_owned();
-    if id.is_empty() {
-        return Err(SendError::invalid("the destination returned no upload ID; check the URL"));
-    }
+    let (id, _) = MultipartUpload::create(transfer, create).await?;
     tracing::debug!(rare_path = "large transfer", "a version is sent in parts");
     transfer.progress.lock().upload = Some(DestinationUpload {
         destination: transfer.destination.id.clone(),
@@ -170,7 +159,7 @@ async fn resume(
 ) -> SendResult<Option<(String, ReceivedParts)>> {
     let open = transfer.progress.lock().upload.clone();
     if let Some(upload) = open.filter(|upload| upload.order == saved_order(transfer, state)) {
-        match list_parts(transfer, &upload.id).await {
+        match transfer.upload(&upload.id).list_parts().await {
             Ok(parts) => {
                 tracing::debug!(rare_path = "resumed transfer", "an upload is resumed");
                 return Ok(Some((upload.id, parts)));
@@ -180,32 +169,11 @@ async fn resume(
                 if ["NoSuchUpload", "NoSuchKey", "AccessDenied", "NotImplemented"]
                     .iter()
                     .any(|code| error.has_code(code)) => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
     }
     abort(transfer).await;
     Ok(None)
-}
-
-async fn list_parts(transfer: &ChangeTransfer<'_>, id: &str) -> SendResult<ReceivedParts> {
-    let mut parts = ReceivedParts::new();
-    loop {
-        let known = parts.len();
-        let after = parts.keys().next_back().map(u32::to_string).unwrap_or_default();
-        let call = transfer.key_call(Method::GET).query("uploadId", id);
-        let response = transfer.request(call.optional("part-number-marker", &after)).await?;
-        let page = expect_root(&response, "ListPartsResult")?;
-        parts.extend(page.children.iter().filter_map(read_part));
-        if page.text_of("IsTruncated") != "true" || !(known + 1..PARTS_MAX).contains(&parts.len()) {
-            return Ok(parts);
-        }
-    }
-}
-
-/// The number, size and ETag of a listed part.
-pub(super) fn read_part(part: &XmlElement) -> Option<(u32, (u64, String))> {
-    let number = part.text_of("PartNumber").parse().ok()?;
-    Some((number, (part.text_of("Size").parse().ok()?, part.text_of("ETag").to_owned())))
 }
 
 /// Sends a part unless it is there.
@@ -220,11 +188,8 @@ async fn send_part(
     let etag = match received.get(&number) {
         Some((size, etag)) if *size == range.end - range.start => etag.clone(),
         _ => {
-            let mut call = transfer
-                .key_call(Method::PUT)
-                .query("uploadId", id)
-                .query("partNumber", number.to_string())
-                .headers(headers::checksum(checksum.as_ref()));
+            let call = transfer.upload(id).part_call(number);
+            let mut call = call.headers(headers::checksum(checksum.as_ref()));
             if transfer.destination.kind != DestinationKind::Mirror {
                 call = call.header(replica::REQUEST, "true");
             }
@@ -250,8 +215,7 @@ async fn save(transfer: &ChangeTransfer<'_>) -> bool {
 
 async fn abort(transfer: &ChangeTransfer<'_>) {
     let Some(upload) = transfer.progress.lock().upload.take() else { return };
-    let call = transfer.key_call(Method::DELETE).query("uploadId", upload.id);
-    if let Err(error) = transfer.request(call).await {
+    if let Err(error) = transfer.upload(&upload.id).abort().await {
         tracing::debug!(%error, "cannot abort an upload at the destination");
     }
 }

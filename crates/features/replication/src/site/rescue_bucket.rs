@@ -11,6 +11,7 @@ use holdfast_engine_api::{
     meta::Mode,
     shared_settings::{SITE_LOCAL, local_bucket_settings},
 };
+use holdfast_remote::s3::part_ranges;
 use holdfast_services::site::RESCUE_BUCKET_PREFIX;
 use holdfast_types::limits::KEY_BYTES_MAX;
 use tokio::sync::OnceCell;
@@ -19,7 +20,6 @@ use super::{digest, local::LocalSite};
 
 /// Larger objects are copied in parts, because one request copies at most 5 GiB.
 const PART_BYTES: u64 = 16 << 20;
-const PARTS_MAX: u16 = 10_000;
 
 pub(super) struct RescueBucket<'a> {
     site: &'a LocalSite,
@@ -106,10 +106,9 @@ impl<'a> RescueBucket<'a> {
         let target = PutPart { bucket: bucket.clone(), key: key.clone(), ..PutPart::default() };
         let create = CreateUpload { bucket, key, attributes, encryption, ..Default::default() };
         let upload = store.create_upload(create).await?.upload;
-        let part_bytes = size.div_ceil(PARTS_MAX.into()).max(PART_BYTES);
         let mut parts = Vec::new();
-        for (number, first) in (1..=PARTS_MAX).zip((0..size).step_by(part_bytes as usize)) {
-            let wanted = Wanted::Range { first, last: Some(size.min(first + part_bytes) - 1) };
+        for (number, range) in (1..).zip(part_ranges(size, PART_BYTES)) {
+            let wanted = Wanted::Range { first: range.start, last: Some(range.end - 1) };
             let part = PutPart { upload, number, ..target.clone() };
             let copied = store.copy_part(GetObject { wanted, ..source.clone() }, part).await;
             if copied.is_err() {

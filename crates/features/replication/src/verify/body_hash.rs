@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_hashes::Md5;
 use holdfast_jobs::JobError;
+use holdfast_remote::s3::part_count;
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::limits::PARTS_MAX;
 use http::{HeaderMap, Method};
 
 use super::{
@@ -95,10 +95,7 @@ async fn part_sizes(
     copy: &RemoteCopy<'_>,
     version: &RemoteVersion,
 ) -> Result<Option<VecDeque<u64>>, JobError> {
-    let count = version.meta.etag.split_once('-').and_then(|(_, count)| count.parse().ok());
-    let Some(count) = count.filter(|count| (1..=PARTS_MAX).contains(count)) else {
-        return Ok(None);
-    };
+    let Some(count) = part_count(&version.meta.etag) else { return Ok(None) };
     let size_of = |number: usize| {
         let call = copy.call(Method::HEAD).accepting_gzip(version.is_gzip());
         let call = call.query("partNumber", number.to_string());

@@ -19,8 +19,8 @@ use holdfast_engine_api::{
     meta::{Checksum, PartMeta},
 };
 use holdfast_jobs::JobError;
-use holdfast_remote::s3::{CallBody, retrying};
-use holdfast_types::{OperationId, limits::PARTS_MAX};
+use holdfast_remote::s3::{CallBody, part_ranges, retrying};
+use holdfast_types::OperationId;
 use http::Method;
 use parking_lot::Mutex;
 
@@ -259,13 +259,11 @@ fn plan_parts(meta: &ObjectMeta) -> Vec<PartMeta> {
     if !meta.parts.is_empty() {
         return meta.parts.to_vec();
     }
-    let bytes = PART_BYTES.max(meta.size.div_ceil(PARTS_MAX as u64));
-    let part = |index: u64| PartMeta {
-        number: index as u32 + 1,
-        size: bytes.min(meta.size - index * bytes),
-        ..PartMeta::default()
-    };
-    (0..meta.size.div_ceil(bytes)).map(part).collect()
+    let sizes = part_ranges(meta.size, PART_BYTES).map(|range| range.end - range.start);
+    (1..)
+        .zip(sizes)
+        .map(|(number, size)| PartMeta { number, size, ..PartMeta::default() })
+        .collect()
 }
 
 fn algorithm_of(checksum: Option<&Checksum>) -> Option<Algorithm> {

@@ -4,7 +4,7 @@ use holdfast_engine_api::{
     api::ListedObject,
     attributes::{ObjectAttributes, Tags},
 };
-use holdfast_remote::s3::XmlElement;
+use holdfast_remote::s3::{XmlElement, md5_in};
 use http::HeaderMap;
 
 use crate::mirror_state::SOURCE_HEADER;
@@ -21,8 +21,7 @@ pub(super) fn etag_of(found: &HeaderMap) -> &str {
 /// The ETag, if it is the MD5 of the body.
 pub(super) fn md5_of(found: &HeaderMap) -> Option<&str> {
     let is_plain = ["", "AES256"].contains(&header_text(found, "x-amz-server-side-encryption"));
-    let is_md5 = |etag: &&str| etag.len() == 32 && etag.bytes().all(|it| it.is_ascii_hexdigit());
-    Some(etag_of(found)).filter(|etag| is_plain && is_md5(etag))
+    Some(etag_of(found)).filter(|etag| is_plain && md5_in(etag).is_some())
 }
 
 /// The size in `Content-Length`. Some cloud providers leave that header out for a compressed

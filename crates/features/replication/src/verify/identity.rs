@@ -261,7 +261,7 @@ impl IdentityProbe<'_> {
             Err(error) if error.has_code("NoSuchBucket") => {
                 return Some(BucketIdentity { is_absent: true, ..Default::default() });
             }
-            response => expect_root(&response.ok()?, "ListBucketResult").ok()?,
+            response => expect_root(response.ok()?.body(), "ListBucketResult").ok()?,
         };
         let first = list.child("Contents");
         let Some(id) = created else {
@@ -285,7 +285,7 @@ impl IdentityProbe<'_> {
     /// may not list buckets.
     async fn creation_date(&self) -> Option<String> {
         let response = self.client.fetch_once(&S3Call::new(Method::GET, "/"), Bytes::new()).await;
-        let list = expect_root(&response.ok()?, "ListAllMyBucketsResult").ok()?;
+        let list = expect_root(response.ok()?.body(), "ListAllMyBucketsResult").ok()?;
         let mut buckets = list.items("Buckets").iter();
         let bucket = buckets.find(|it| it.text_of("Name") == self.destination.remote_bucket)?;
         Some(bucket.text_of("CreationDate").to_owned()).filter(|date| !date.is_empty())

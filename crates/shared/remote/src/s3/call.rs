@@ -1,20 +1,39 @@
-//! An S3 request.
+//! An S3 request, and the trait for sending it.
 
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_sigv4::sign;
-use http::{Method, header, request};
+use http::{Method, Response, header, request};
 use hyper::body::Incoming;
 
-use super::S3Endpoint;
+use super::{CallError, S3Endpoint};
 use crate::StreamedBody;
+
+/// Sends requests to an S3 server, over HTTP or within this process.
+#[dyn_async]
+pub trait S3Sender: Sync {
+    /// The whole response, after any retries. A status other than 2xx is an error.
+    async fn send_call(&self, call: &S3Call, body: Bytes) -> Result<Response<Bytes>, CallError>;
+
+    /// Sends the PUT of an object or a part, and returns its ETag.
+    async fn put(&self, call: &S3Call, body: Bytes) -> Result<String, CallError> {
+        let response = self.send_call(call, body).await?;
+        let etag = response.headers().get(header::ETAG).and_then(|etag| etag.to_str().ok());
+        Ok(etag.unwrap_or_default().to_owned())
+    }
+}
 
 /// The head of an S3 request.
 #[derive(Clone)]
 pub struct S3Call {
-    method: Method,
-    path: String,
-    query: Vec<(&'static str, String)>,
-    headers: Vec<(String, String)>,
+    /// The HTTP method.
+    pub method: Method,
+    /// The escaped path.
+    pub path: String,
+    /// The parameters, which are not escaped.
+    pub query: Vec<(&'static str, String)>,
+    /// The headers, with names in lower case.
+    pub headers: Vec<(String, String)>,
     accepts_gzip: bool,
 }
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 use holdfast_sigv4::sign;
 use http::{Response, StatusCode, response::Parts};
 use http_body_util::BodyExt;
@@ -18,7 +19,8 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    CallBody, CallError, ErrorDocument, S3Call, S3Endpoint, ServerRole, rotation::EndpointRotation,
+    CallBody, CallError, ErrorDocument, S3Call, S3Endpoint, S3Sender, ServerRole,
+    rotation::EndpointRotation,
 };
 use crate::{
     HttpClient, HttpError, StreamFailure, StreamedBody,
@@ -65,16 +67,21 @@ impl PooledClient {
 
     /// The body of a successful response, after retries if they are needed.
     pub async fn fetch(&self, call: &S3Call, body: Bytes) -> Result<Bytes, CallError> {
-        retrying(|| self.fetch_once(call, body.clone())).await
+        Ok(self.send_call(call, body).await?.into_body())
     }
 
-    /// As [`Self::fetch`], but does not retry transient failures.
-    pub async fn fetch_once(&self, call: &S3Call, body: Bytes) -> Result<Bytes, CallError> {
-        let response = self.send(call, CallBody::Whole(body)).await?;
-        let bytes = self.read_whole(response.into_body()).await?;
-        // S3 reports the failure of a slow write in the body of a 200 response.
-        let is_error = !call.is_read() && bytes.trim_ascii_end().ends_with(b"</Error>");
-        if is_error { Err(self.refused(StatusCode::OK, &bytes)) } else { Ok(bytes) }
+    /// The whole of a successful response. Transient failures are not retried.
+    pub async fn fetch_once(
+        &self,
+        call: &S3Call,
+        body: Bytes,
+    ) -> Result<Response<Bytes>, CallError> {
+        let (head, body) = self.send(call, CallBody::Whole(body)).await?.into_parts();
+        let bytes = self.read_whole(body).await?;
+        if !call.is_read() && ErrorDocument::is_in(&bytes) {
+            return Err(self.refused(StatusCode::OK, &bytes));
+        }
+        Ok(Response::from_parts(head, bytes))
     }
 
     /// Sends a request, and returns the response if it is a success. The request is repeated only
@@ -216,6 +223,13 @@ impl PooledClient {
     fn unreachable(&self, url: &str, detail: &str) -> CallError {
         let detail = format!("{url}: {detail}");
         CallError::Unreachable { role: self.role, detail }
+    }
+}
+
+#[dyn_async]
+impl S3Sender for PooledClient {
+    async fn send_call(&self, call: &S3Call, body: Bytes) -> Result<Response<Bytes>, CallError> {
+        retrying(|| self.fetch_once(call, body.clone())).await
     }
 }
 

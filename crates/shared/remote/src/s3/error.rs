@@ -115,6 +115,11 @@ pub struct ErrorDocument {
 }
 
 impl ErrorDocument {
+    /// Whether `body` is an error. S3 reports the failure of a slow write in a 200 response.
+    pub(super) fn is_in(body: &[u8]) -> bool {
+        body.trim_ascii_end().ends_with(b"</Error>")
+    }
+
     /// Reads S3's XML, or the JSON of MinIO's admin API. For any other body, the HTTP status serves
     /// as the code and the message.
     #[must_use]

@@ -6,8 +6,9 @@
 //! | `endpoint` | a server with its keys, and signing |
 //! | `client` | sending, idle timeouts, retries, and the regions of buckets |
 //! | `error` | error responses, and which of them are transient |
+//! | `etag` | the MD5 and the number of parts in an ETag |
 //! | `listing` | the cursor over the pages of a listing |
-//! | `multipart` | the document that completes an upload |
+//! | `multipart` | multipart uploads, over HTTP or any other [`S3Sender`] |
 //! | `rotation` | the choice among several endpoints of one server |
 //! | `xml` | responses as trees |
 
@@ -15,17 +16,19 @@ mod call;
 mod client;
 mod endpoint;
 mod error;
+mod etag;
 mod listing;
 mod multipart;
 mod rotation;
 mod xml;
 
 pub use self::{
-    call::{CallBody, S3Call},
+    call::{CallBody, S3Call, S3Sender},
     client::{PooledClient, retrying},
     endpoint::S3Endpoint,
     error::{CallError, ErrorDocument, ServerRole},
+    etag::{md5_in, part_count},
     listing::{ListedPage, ListingCursor, LoopDetector, PageMarker, PagedLister},
-    multipart::{UploadedPart, completion_document},
+    multipart::{MultipartUpload, ReceivedParts, UploadedPart, part_bytes, part_ranges, read_part},
     xml::{XmlElement, expect_root},
 };
