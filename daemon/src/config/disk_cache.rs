@@ -40,6 +40,20 @@ pub(super) fn read<'a>(
     Ok(Some(DiskCacheConfig { directory: Path::new(base).join(directory), capacity_bytes, expiry }))
 }
 
+/// Reads the share of the file system that stays free; `None` for the default.
+pub(super) fn read_free_percent<'a>(
+    env: impl Fn(&str) -> Option<&'a str>,
+) -> Result<Option<u8>, FatalError> {
+    let Some(text) = env("HOLDFAST_CACHE_MIN_FREE") else { return Ok(None) };
+    let percent = text.strip_suffix('%').and_then(|number| number.parse::<u8>().ok());
+    percent.filter(|percent| *percent < 100).map(Some).ok_or_else(|| {
+        FatalError::new(
+            format!("invalid settings: HOLDFAST_CACHE_MIN_FREE is {text}"),
+            "use a percentage from 0% to 99%, such as 5%",
+        )
+    })
+}
+
 fn parse_expiry(text: &str) -> Result<Duration, FatalError> {
     parse_duration(text).filter(|expiry| !expiry.is_zero()).ok_or_else(|| {
         FatalError::new(

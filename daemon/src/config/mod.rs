@@ -129,6 +129,8 @@ pub struct Config {
     pub read_cache_bytes: Option<u64>,
     /// A gateway's disk cache; `None` without one.
     pub disk_cache: Option<DiskCacheConfig>,
+    /// The share of its file system that the disk cache leaves free; `None` for the default.
+    pub cache_free_percent: Option<u8>,
     /// The limit on concurrent requests; `None` to derive it from the memory.
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
@@ -231,6 +233,7 @@ impl Config {
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
             read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
             disk_cache: disk_cache::read(env, base)?,
+            cache_free_percent: disk_cache::read_free_percent(env)?,
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
             uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
                 .map_or(Ok(None), parse_uploads_expiry)?,

@@ -31,6 +31,9 @@ pub(super) fn start(process: &Process) -> Result<Option<Arc<DiskCache>>, FatalEr
             "raise this user's thread limit (`ulimit -u`)",
         )
     })?);
+    if let Some(percent) = process.config.cache_free_percent {
+        cache.leave_free(percent);
+    }
     process.workers.start_after_pause(DiskCacheMonitor(cache.clone()));
     Ok(Some(cache))
 }

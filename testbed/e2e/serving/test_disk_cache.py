@@ -50,6 +50,34 @@ def test_a_scan_evicts_no_model_and_a_second_load_is_cached(nodes, start, folder
     assert gateway.load("kept", model) < MIB
 
 
+def test_a_full_cache_keeps_a_first_load_in_place_of_idle_data(nodes, start, folder):
+    gateway = Gateway(nodes, start, folder / "cache", "16MiB").healthy()
+    gateway.load("idle", put(nodes, "idle", 14 * MIB))
+    gateway.daemon.stop()
+    for path in gateway.files():
+        os.utime(path, (path.stat().st_mtime - 3600,) * 2)
+    gateway = Gateway(nodes, start, folder / "cache", "16MiB").healthy()
+    new = put(nodes, "first", 10 * MIB)
+    assert [gateway.load("first", new) < MIB for _ in range(2)] == [False, True]
+
+
+def test_a_fifth_of_the_disk_stays_free_also_when_others_fill_it(nodes, start, folder):
+    disk = folder / "disk"
+    disk.mkdir()
+    if run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", disk, check=False).returncode:
+        pytest.skip("mounting is not permitted")
+    try:
+        gateway = Gateway(nodes, start, disk / "cache", "1GiB", HOLDFAST_CACHE_MIN_FREE="")
+        until("it should open", lambda: gateway.metric("disk_cache_capacity_bytes") <= 32 * MIB)
+        gateway.load("large", put(nodes, "large", 40 * MIB))
+        assert 8 * MIB <= shutil.disk_usage(disk).free < 10 * MIB
+        (disk / "other").write_bytes(bytes(7 * MIB))
+        until("the cache should shrink", lambda: shutil.disk_usage(disk).free >= 8 * MIB)
+        assert gateway.files()
+    finally:
+        run("umount", "--lazy", disk)
+
+
 def test_encrypted_objects_stay_encrypted_and_deleted_ones_expire(nodes, start, folder):
     gateway = Gateway(nodes, start, folder / "cache", "64MiB").healthy()
     secret = put(nodes, "secret", 2 * MIB, ServerSideEncryption="AES256")
@@ -202,6 +230,7 @@ def test_a_hung_disk_fails_no_get_and_does_not_block_a_stop(nodes, start, folder
         ("gateway", {"HOLDFAST_CACHE_SIZE": ""}, "only one of"),
         ("gateway", {"HOLDFAST_CACHE_SIZE": "500"}, "at least 1MiB"),
         ("gateway", {"HOLDFAST_CACHE_EXPIRY": "7"}, "a duration with a unit"),
+        ("gateway", {"HOLDFAST_CACHE_MIN_FREE": "20GiB"}, "a percentage"),
         ("server", {}, "only for a gateway"),
     ],
 )

@@ -28,9 +28,11 @@ class Gateway:
         self.nodes = nodes
         self.directory = directory
         self.port = port = port or free_port()
-        self.name = f"{socket.gethostname()}:{port}"
+        self.name = f"{env.get('HOLDFAST_CACHE_NAME', socket.gethostname())}:{port}"
         self.url = f"http://127.0.0.1:{port}"
         cache = {"HOLDFAST_CACHE_DIR": str(directory), "HOLDFAST_CACHE_SIZE": size, "HOLDFAST_READ_CACHE": "off"}
+        # The tests must also pass on a machine whose disk is rather full.
+        cache["HOLDFAST_CACHE_MIN_FREE"] = "5%"
         env = nodes.facts["env"] | {"HOLDFAST_METRICS": "public", "HOLDFAST_MEMORY": "1GiB"} | cache | env
         options = ["--address", f"127.0.0.1:{port}", "--nodes", *nodes.endpoints]
         self.daemon = start("gateway", *options, env=env)

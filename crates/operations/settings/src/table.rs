@@ -524,6 +524,11 @@ const MEMORY: SettingGroup = SettingGroup {
              disk cache",
         ),
         Setting::new(
+            "HOLDFAST_CACHE_MIN_FREE",
+            "`20%`",
+            "The share of its file system that the disk cache leaves free",
+        ),
+        Setting::new(
             "HOLDFAST_REQUESTS",
             "One per MiB of memory, from 1,024 to 16,384",
             "The maximum number of concurrent S3 requests",

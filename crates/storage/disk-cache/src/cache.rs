@@ -36,14 +36,6 @@ const QUEUED_READS_MAX: usize = 4096;
 /// streams from the drives do not time out meanwhile.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A read is slow if it takes longer than this time plus the time to transfer its bytes at 10 MB/s.
-const SLOW_READ_MICROS: u64 = 100_000;
-const SLOW_BYTES_PER_MICRO: u64 = 10;
-
-/// After this many slow reads in a row, reads from the disk pause, because the network is assumed
-/// to be faster.
-const SLOW_READS_MAX: u32 = 8;
-
 /// A cache of verified data blocks in a local directory.
 pub struct DiskCache {
     pub(crate) state: Arc<Mutex<DiskCacheState>>,
@@ -62,7 +54,6 @@ struct CacheReaders {
     state: Weak<Mutex<DiskCacheState>>,
     clock: Arc<dyn Clock>,
     queue: Mutex<Receiver<QueuedRead>>,
-    slow_in_a_row: Mutex<u32>,
 }
 
 impl DiskCache {
@@ -90,7 +81,6 @@ impl DiskCache {
             state: Arc::downgrade(&state),
             clock,
             queue: Mutex::new(queue),
-            slow_in_a_row: Mutex::new(0),
         });
         for _ in 0..READER_THREADS {
             let readers = readers.clone();
@@ -101,7 +91,13 @@ impl DiskCache {
         Ok(Self { state, reads })
     }
 
-    /// Whether [`Self::read`] would probably find all of these blocks.
+    /// Sets the share of the file system that stays free, which is 20 % by default.
+    pub fn leave_free(&self, percent: u8) {
+        self.state.lock().free_percent = percent;
+    }
+
+    /// Whether [`Self::read`] would probably find all of these blocks. It is also false while the
+    /// disk is slower than the network.
     #[must_use]
     pub fn may_have(&self, blocks: &StripeBlocks) -> bool {
         let id = blocks.file().id;
@@ -122,15 +118,19 @@ impl DiskCache {
 
     /// Offers verified payloads (blocks without their checksums) to the cache, which writes them in
     /// the background if it lacks them. `wanted` is the range of the body that the client
-    /// requested. Data that is read for the first time is cached only if that needs no eviction.
+    /// requested. Data that is read for the first time evicts only idle data.
     pub fn fill(&self, blocks: &StripeBlocks, payloads: &[Bytes], wanted: &Range<u64>) {
         assert_eq!(payloads.len(), blocks.blocks.len(), "each block has a payload");
         self.state.lock().fill(blocks, payloads, wanted);
     }
 
-    /// Counts blocks that a client's request has fetched from the nodes.
+    /// Counts blocks that a client's request fetches from the nodes. The network's speed is taken
+    /// from these calls.
     pub fn record_miss(&self, blocks: &StripeBlocks) {
-        self.state.lock().stats.miss_bytes += blocks.stored_bytes();
+        let mut state = self.state.lock();
+        state.stats.miss_bytes += blocks.stored_bytes();
+        let now = state.clock.monotonic_micros();
+        state.speeds.record_miss(now, blocks.stored_bytes());
     }
 
     /// Notes that a client has taken `range` of a body, from whatever source. If the data is
@@ -183,16 +183,18 @@ impl CacheReaders {
     fn read(&self, directory: &CacheDirectory, blocks: &StripeBlocks) -> Option<Vec<Bytes>> {
         let id = blocks.file().id;
         let began = self.clock.monotonic_micros();
+        // Requests that were queued before a pause do not wait for the slow disk either.
+        if self.state.upgrade()?.lock().are_reads_paused(began) {
+            return None;
+        }
         let outcome = read_blocks(directory, id, blocks);
-        let is_too_slow = self.is_too_slow(self.clock.monotonic_micros() - began, blocks);
+        let ended = self.clock.monotonic_micros();
         let state = self.state.upgrade()?;
         let mut state = state.lock();
-        if is_too_slow {
-            state.pause_reads();
-        }
         match outcome {
             Ok(payloads) => {
                 state.stats.hit_bytes += blocks.stored_bytes();
+                state.speeds.record_read(began, ended, blocks.stored_bytes());
                 state.touch(id);
                 return Some(payloads);
             }
@@ -200,14 +202,6 @@ impl CacheReaders {
         }
         state.index.forget_blocks(id, blocks.mask());
         None
-    }
-
-    /// Counts a read, and returns whether the last [`SLOW_READS_MAX`] reads were all slow.
-    fn is_too_slow(&self, took_micros: u64, blocks: &StripeBlocks) -> bool {
-        let is_slow = took_micros > SLOW_READ_MICROS + blocks.stored_bytes() / SLOW_BYTES_PER_MICRO;
-        let mut count = self.slow_in_a_row.lock();
-        *count = if is_slow { count.saturating_add(1) } else { 0 };
-        *count >= SLOW_READS_MAX
     }
 }
 

@@ -19,9 +19,6 @@ use rustix::fs::OFlags;
 
 use crate::layout::CacheFileId;
 
-/// The share of the file system that stays free for its other users.
-const FREE_PERCENT_MIN: u64 = 5;
-
 /// A cache directory that this process has locked.
 pub(crate) struct CacheDirectory {
     root: PathBuf,
@@ -59,10 +56,13 @@ impl CacheDirectory {
         matches!((locked, found), (Ok(locked), Ok(found)) if locked == found)
     }
 
-    /// The number of bytes by which the cache may grow. It is negative if the cache must shrink.
-    pub(crate) fn spare_bytes(&self) -> io::Result<i64> {
+    /// The number of bytes by which the cache may grow and still leave `free_percent` of the file
+    /// system free. It is negative if the cache must shrink.
+    pub(crate) fn spare_bytes(&self, free_percent: u8) -> io::Result<i64> {
         let space = rustix::fs::fstatvfs(&self.lock)?;
-        let reserved = space.f_blocks / 100 * FREE_PERCENT_MIN;
+        // As in `df`, the blocks that only root may use do not count.
+        let usable = space.f_blocks.saturating_sub(space.f_bfree) + space.f_bavail;
+        let reserved = usable.saturating_mul(free_percent.into()) / 100;
         Ok((space.f_bavail as i64 - reserved as i64).saturating_mul(space.f_frsize as i64))
     }
 

@@ -1,6 +1,7 @@
 //! Which files the cache has, which are pinned, and which of the others is evicted next.
 //!
-//! A *pin* is a named group of files that are safe from eviction and expiry.
+//! A *pin* is a named group of files that are safe from eviction and expiry while they fit the
+//! disk.
 //!
 //! B-trees are used because they never stall a request to rehash, and never double their memory.
 
@@ -10,11 +11,18 @@ use crate::layout::CacheFileId;
 
 /// The limit on the number of files is the cache's size divided by this, but at least
 /// [`FILES_MIN`]. That limits the cache's memory use however small the objects are. A file takes
-/// about 160 bytes of memory, in this index and `uncached_reads` together.
+/// about 180 bytes of memory, in this index, `uncached_reads` and `past_files` together.
 const BYTES_PER_FILE: u64 = 2 << 20;
 
 /// Even a small cache can keep this many files.
 const FILES_MIN: u64 = 1 << 16;
+
+/// A file is *idle* if it was not read for this long. A first read of other data may evict it.
+pub(crate) const IDLE_MICROS: u64 = 600_000_000;
+
+/// A reused file is idle only after a day, so that a long scan does not evict a model that is
+/// loaded every few hours.
+const REUSED_IDLE_MICROS: u64 = 86_400_000_000;
 
 /// What is known about one file.
 #[derive(Clone, Copy, Default)]
@@ -25,6 +33,8 @@ pub(crate) struct IndexedFile {
     /// The disk space that it takes, at most.
     pub(crate) bytes: u64,
     pub(crate) read_at_micros: u64,
+    /// Whether it was warmed, or read again after [`IDLE_MICROS`]. A restart forgets that.
+    pub(crate) is_reused: bool,
 }
 
 /// The files of a pin, each with its *full size*: its size once it has all its blocks. The files
@@ -45,11 +55,25 @@ pub(crate) struct CacheIndex {
     pub(crate) pins: CachePins,
     files: BTreeMap<CacheFileId, IndexedFile>,
     /// The files that are not pinned, by the time of their last read.
-    by_age: BTreeSet<(u64, CacheFileId)>,
+    by_age: FilesByAge,
     pub(crate) used_bytes: u64,
     /// The cache's size, or less if the disk has no space for that.
     pub(crate) limit_bytes: u64,
     pub(crate) files_max: usize,
+}
+
+/// The files that are not reused, and those that are.
+#[derive(Default)]
+struct FilesByAge([BTreeSet<(u64, CacheFileId)>; 2]);
+
+impl FilesByAge {
+    fn insert(&mut self, id: CacheFileId, file: &IndexedFile) {
+        self.0[usize::from(file.is_reused)].insert((file.read_at_micros, id));
+    }
+
+    fn remove(&mut self, id: CacheFileId, file: &IndexedFile) {
+        self.0[usize::from(file.is_reused)].remove(&(file.read_at_micros, id));
+    }
 }
 
 impl CacheIndex {
@@ -71,14 +95,14 @@ impl CacheIndex {
         self.remove(id);
         self.files.insert(id, file);
         if !self.pins.files.contains_key(&id) {
-            self.by_age.insert((file.read_at_micros, id));
+            self.by_age.insert(id, &file);
         }
         self.used_bytes += file.bytes;
     }
 
     pub(crate) fn remove(&mut self, id: CacheFileId) -> Option<IndexedFile> {
         let file = self.files.remove(&id)?;
-        self.by_age.remove(&(file.read_at_micros, id));
+        self.by_age.remove(id, &file);
         self.used_bytes -= file.bytes;
         Some(file)
     }
@@ -91,7 +115,22 @@ impl CacheIndex {
 
     /// The unpinned file that was not read for the longest time, and the time of that read.
     pub(crate) fn oldest(&self) -> Option<(u64, CacheFileId)> {
-        self.by_age.first().copied()
+        self.by_age.0.iter().filter_map(BTreeSet::first).min().copied()
+    }
+
+    /// The unpinned file that has been idle for the longest time.
+    pub(crate) fn idlest(&self, wall_micros: u64) -> Option<CacheFileId> {
+        let oldest = self.by_age.0.iter().zip([IDLE_MICROS, REUSED_IDLE_MICROS]);
+        let idle = oldest.filter_map(|(files, after)| files.first().map(|it| (it.0 + after, it.1)));
+        idle.min().filter(|(since, _)| *since <= wall_micros).map(|(_, id)| id)
+    }
+
+    /// The file to evict while the cache is over its limit. That is a pinned file only if the disk
+    /// has no space for the pins, because a full disk would stop the machine's other programs.
+    pub(crate) fn surplus(&self, may_be_pinned: bool) -> Option<CacheFileId> {
+        let pinned = self.files.keys().next();
+        let pinned = pinned.filter(|_| may_be_pinned && self.pins.bytes > self.limit_bytes);
+        self.oldest().map(|(_, id)| id).or(pinned.copied())
     }
 
     /// Whether the file `id` can grow by `bytes` without an eviction.
@@ -125,7 +164,7 @@ impl CacheIndex {
             *count += 1;
             self.pins.bytes += if *count == 1 { *bytes } else { 0 };
             if let Some(file) = self.files.get(id) {
-                self.by_age.remove(&(file.read_at_micros, *id));
+                self.by_age.remove(*id, file);
             }
         }
         self.pins.by_name.insert(name.to_owned(), files);
@@ -146,7 +185,9 @@ impl CacheIndex {
         if *count == 0 {
             self.pins.bytes -= *bytes;
             self.pins.files.remove(&id);
-            self.by_age.extend(self.files.get(&id).map(|file| (file.read_at_micros, id)));
+            if let Some(file) = self.files.get(&id) {
+                self.by_age.insert(id, file);
+            }
         }
     }
 

@@ -16,6 +16,8 @@
 //! | `state` | what those share: the queue of changes, counters and problems |
 //! | `index` | which files exist, which are pinned, and which is evicted next |
 //! | `uncached_reads` | which uncached data is being read for the second time |
+//! | `past_files` | which uncached data is not being read for the first time |
+//! | `speeds` | whether the disk is slower than the network |
 //! | `directory` | the files and the lock |
 //! | `layout` | where a block is stored, and its checksum |
 
@@ -23,6 +25,8 @@ mod cache;
 mod directory;
 mod index;
 mod layout;
+mod past_files;
+mod speeds;
 mod state;
 #[cfg(test)]
 mod tests;

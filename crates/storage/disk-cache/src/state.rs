@@ -19,17 +19,23 @@ use tokio::sync::oneshot;
 
 use crate::{
     directory::CacheDirectory,
-    index::{CacheIndex, IndexedFile},
+    index::{CacheIndex, IDLE_MICROS, IndexedFile},
     layout::{CacheFile, CacheFileId, SlotFault, StripeBlocks},
+    past_files::PastFiles,
+    speeds::SourceSpeeds,
     uncached_reads::UncachedReads,
 };
+
+/// The share of the file system that a cache leaves free by default. The kubelet evicts pods when
+/// less than 10 % of the node's file system, or 15 % of the images', is free.
+const DEFAULT_FREE_PERCENT: u8 = 20;
 
 const SECOND_MICROS: u64 = 1_000_000;
 
 /// A fault is reported for this long, and a failed deletion is retried after it.
 const FAULT_MICROS: u64 = 60 * SECOND_MICROS;
 
-/// Reads pause for this long when the disk is slow. Fills pause for as long when a write fails.
+/// Reads pause for this long when one times out. Fills pause for as long when a write fails.
 const PAUSE_MICROS: u64 = 10 * SECOND_MICROS;
 
 /// Background work that makes no progress for this long is reported.
@@ -107,11 +113,13 @@ pub(crate) struct FileChange {
 }
 
 pub(crate) enum FileAction {
-    /// `missing` has a bit for each block that the index gained with this write.
+    /// `missing` has a bit for each block that the index gained with this write, and `growth` is
+    /// the space that it gained.
     Write {
         blocks: StripeBlocks,
         payloads: Vec<Bytes>,
         missing: u64,
+        growth: u64,
     },
     Verify {
         blocks: StripeBlocks,
@@ -124,6 +132,24 @@ pub(crate) enum FileAction {
     },
 }
 
+impl FileAction {
+    const fn growth(&self) -> i64 {
+        match *self {
+            Self::Write { growth, .. } => growth as i64,
+            Self::Remove { bytes } => -(bytes as i64),
+            Self::Verify { .. } | Self::Touch { .. } => 0,
+        }
+    }
+}
+
+/// Which unpinned files a write may evict.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Evictable {
+    Nothing,
+    Idle,
+    Any,
+}
+
 pub(crate) struct DiskCacheState {
     pub(crate) config: DiskCacheConfig,
     pub(crate) clock: Arc<dyn Clock>,
@@ -134,9 +160,14 @@ pub(crate) struct DiskCacheState {
     pub(crate) scans: u64,
     pub(crate) index: CacheIndex,
     recent: UncachedReads,
+    past: PastFiles,
+    pub(crate) speeds: SourceSpeeds,
+    pub(crate) free_percent: u8,
     writers: Vec<Sender<FileChange>>,
     queue_bytes_max: u64,
     pub(crate) queued_changes: usize,
+    /// By how many bytes the queued changes will grow the files on the disk.
+    queued_growth: i64,
     /// The blocks that are in the index, but not on the disk yet.
     unwritten: HashMap<CacheFileId, u64>,
     pub(crate) stats: DiskCacheStats,
@@ -158,15 +189,20 @@ impl DiskCacheState {
         clock: Arc<dyn Clock>,
         writers: Vec<Sender<FileChange>>,
     ) -> Self {
+        let index = CacheIndex::new(config.capacity_bytes);
         Self {
             directory: None,
             is_scanned: false,
             scans: 0,
-            index: CacheIndex::new(config.capacity_bytes),
+            past: PastFiles::new(index.files_max, clock.monotonic_micros()),
+            index,
+            speeds: SourceSpeeds::default(),
+            free_percent: DEFAULT_FREE_PERCENT,
             recent: UncachedReads::default(),
             writers,
             queue_bytes_max,
             queued_changes: 0,
+            queued_growth: 0,
             unwritten: HashMap::new(),
             stats: DiskCacheStats::default(),
             upkeep_error: None,
@@ -185,7 +221,16 @@ impl DiskCacheState {
     pub(crate) fn may_have(&self, id: CacheFileId, blocks: u64) -> bool {
         (self.has_written(id, blocks) || (!self.is_scanned && self.index.get(id).is_none()))
             && self.directory.is_some()
-            && self.clock.monotonic_micros() >= self.reads_resume_at
+            && !self.are_reads_paused(self.clock.monotonic_micros())
+    }
+
+    pub(crate) const fn are_reads_paused(&self, now: u64) -> bool {
+        now < self.reads_resume_at || self.speeds.is_bypassed(now)
+    }
+
+    /// The space that the files take now, before the queued changes.
+    pub(crate) const fn written_bytes(&self) -> u64 {
+        self.index.used_bytes.saturating_add_signed(-self.queued_growth)
     }
 
     /// Whether the index has these blocks of a file, and none of them waits to be written.
@@ -206,9 +251,8 @@ impl DiskCacheState {
         {
             return;
         }
-        let may_evict = target.full_bytes + self.index.pins.bytes <= self.index.limit_bytes
-            && self.recent.is_repeated(&target, target.overlap(wanted));
-        if !may_evict && !self.index.has_space(target.id, growth) {
+        let evictable = self.evictable_for(&target, wanted);
+        if !self.index.has_space(target.id, growth) && self.victim(evictable).is_none() {
             return;
         }
         if self.stats.queued_bytes >= self.queue_bytes_max {
@@ -218,7 +262,29 @@ impl DiskCacheState {
             );
             return;
         }
-        self.write(blocks, payloads, None);
+        self.write(blocks, payloads, evictable, None);
+    }
+
+    /// A first read may evict idle files, and a second read that follows soon may evict any.
+    fn evictable_for(&self, target: &CacheFile, wanted: &Range<u64>) -> Evictable {
+        if target.full_bytes + self.index.pins.bytes > self.index.limit_bytes {
+            Evictable::Nothing
+        } else if self.recent.is_repeated(target, target.overlap(wanted)) {
+            Evictable::Any
+        } else if self.past.contains(target.id) {
+            Evictable::Nothing
+        } else {
+            Evictable::Idle
+        }
+    }
+
+    fn victim(&self, evictable: Evictable) -> Option<CacheFileId> {
+        match evictable {
+            _ if self.awaits_pins() => None,
+            Evictable::Nothing => None,
+            Evictable::Idle => self.index.idlest(self.clock.wall_micros()),
+            Evictable::Any => self.index.oldest().map(|(_, id)| id),
+        }
     }
 
     /// The bits of the blocks that the index lacks, and the space that they would add.
@@ -235,26 +301,30 @@ impl DiskCacheState {
         &mut self,
         blocks: &StripeBlocks,
         payloads: &[Bytes],
+        evictable: Evictable,
         reply: Option<ChangeReply>,
     ) -> bool {
         let target = blocks.file();
         let id = target.id;
         self.touch(id);
         while !self.index.has_space(id, self.gain(blocks, &target).1) {
-            if !self.evict_oldest() {
-                return false;
-            }
+            let Some(victim) = self.victim(evictable) else { return false };
+            self.past.insert(victim);
+            self.evict(victim);
         }
         let (missing, growth) = self.gain(blocks, &target);
         let mut file = self.index.get(id).unwrap_or_default();
         file.blocks |= missing;
         file.bytes += growth;
         file.read_at_micros = self.clock.wall_micros();
+        // Only warming waits for a reply.
+        file.is_reused |= reply.is_some();
         self.index.insert(id, file);
         *self.unwritten.entry(id).or_default() |= missing;
         self.stats.queued_bytes += blocks.stored_bytes();
         let payloads = payloads.to_vec();
-        self.enqueue(id, FileAction::Write { blocks: blocks.clone(), payloads, missing }, reply);
+        let action = FileAction::Write { blocks: blocks.clone(), payloads, missing, growth };
+        self.enqueue(id, action, reply);
         true
     }
 
@@ -262,7 +332,7 @@ impl DiskCacheState {
     pub(crate) fn record_read(&mut self, file: &CacheFile, bytes: u64) {
         self.touch(file.id);
         if self.index.get(file.id).is_none_or(|known| known.bytes < file.full_bytes) {
-            self.recent.record(file, bytes, &self.index);
+            self.recent.record(file, bytes, &self.index, &mut self.past);
         }
     }
 
@@ -270,7 +340,8 @@ impl DiskCacheState {
     pub(crate) fn touch(&mut self, id: CacheFileId) {
         let Some(file) = self.index.get(id) else { return };
         let wall_micros = self.clock.wall_micros();
-        self.index.insert(id, IndexedFile { read_at_micros: wall_micros, ..file });
+        let is_reused = file.is_reused || wall_micros >= file.read_at_micros + IDLE_MICROS;
+        self.index.insert(id, IndexedFile { read_at_micros: wall_micros, is_reused, ..file });
         if wall_micros / TOUCH_MICROS != file.read_at_micros / TOUCH_MICROS
             && self.queued_changes < QUEUED_CHANGES_MAX
         {
@@ -278,20 +349,23 @@ impl DiskCacheState {
         }
     }
 
-    /// Returns `false` if no file may be evicted.
-    pub(crate) fn evict_oldest(&mut self) -> bool {
-        let Some((_, id)) = self.index.oldest().filter(|_| !self.awaits_pins()) else {
-            return false;
-        };
+    pub(crate) fn evict(&mut self, id: CacheFileId) {
         let bytes = self.index.remove(id).map_or(0, |file| file.bytes);
         self.enqueue(id, FileAction::Remove { bytes }, None);
-        true
+    }
+
+    /// Forgets the past files that would have expired even if they had been cached.
+    pub(crate) fn age_past_files(&mut self) {
+        self.past.age(self.clock.monotonic_micros(), self.expiry_micros());
+    }
+
+    fn expiry_micros(&self) -> u64 {
+        u64::try_from(self.config.expiry.as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Files that were last read before this wall time have expired.
     pub(crate) fn expiry_cutoff_micros(&self) -> u64 {
-        let expiry = u64::try_from(self.config.expiry.as_micros()).unwrap_or(u64::MAX);
-        self.clock.wall_micros().saturating_sub(expiry)
+        self.clock.wall_micros().saturating_sub(self.expiry_micros())
     }
 
     pub(crate) fn enqueue(
@@ -305,6 +379,7 @@ impl DiskCacheState {
             self.queue_moved_at = self.clock.monotonic_micros();
         }
         self.queued_changes += 1;
+        self.queued_growth += action.growth();
         let writer = &self.writers[id.0 as usize % self.writers.len()];
         // If the thread has panicked, the queue stalls, and that is reported.
         let _ = writer.send(FileChange { directory, id, action, reply });
@@ -314,6 +389,7 @@ impl DiskCacheState {
     pub(crate) fn finish(&mut self, change: FileChange, outcome: Result<(), ChangeFault>) {
         let id = change.id;
         self.queued_changes -= 1;
+        self.queued_growth -= change.action.growth();
         self.queue_moved_at = self.clock.monotonic_micros();
         if let FileAction::Write { blocks, missing, .. } = &change.action {
             self.stats.queued_bytes -= blocks.stored_bytes();
@@ -362,7 +438,8 @@ impl DiskCacheState {
             {
                 // The file still takes its space, and expires again soon.
                 let read_at_micros = self.expiry_cutoff_micros() + FAULT_MICROS;
-                self.index.insert(id, IndexedFile { blocks: 0, bytes, read_at_micros });
+                self.index
+                    .insert(id, IndexedFile { bytes, read_at_micros, ..IndexedFile::default() });
             }
             FileAction::Remove { .. } | FileAction::Touch { .. } => {}
         }
@@ -411,11 +488,13 @@ impl DiskCacheState {
         let unused = limit.saturating_sub(self.index.used_bytes);
         if limit < self.config.capacity_bytes && unused <= FULL_WITHIN_BYTES.max(limit / 8) {
             return Some(format!(
-                "the disk is too full for {}; free some space, or lower HOLDFAST_CACHE_SIZE",
-                show_bytes(self.config.capacity_bytes)
+                "the disk is too full for {}, because {} % of it must stay free; free some space, \
+                 or lower HOLDFAST_CACHE_SIZE or HOLDFAST_CACHE_MIN_FREE",
+                show_bytes(self.config.capacity_bytes),
+                self.free_percent
             ));
         }
         let fault = self.fault.as_ref().filter(|(_, at)| now < at + FAULT_MICROS);
-        fault.map(|(text, _)| text.clone())
+        self.speeds.problem(now).or_else(|| fault.map(|(text, _)| text.clone()))
     }
 }

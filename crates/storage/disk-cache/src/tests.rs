@@ -27,6 +27,7 @@ use crate::{
 };
 
 const MIB: u64 = 1 << 20;
+const MINUTE_MICROS: u64 = 60_000_000;
 const HOUR_MICROS: u64 = 3_600_000_000;
 
 struct Body {
@@ -103,12 +104,13 @@ impl Fixture {
         let expiry = Duration::from_micros(24 * HOUR_MICROS);
         let config = DiskCacheConfig { directory: directory.path().into(), capacity_bytes, expiry };
         let cache = DiskCache::start(config, 16 * MIB, Arc::new(clock.clone())).unwrap();
+        cache.leave_free(0);
         Self { cache, clock, directory }
     }
 
     fn scanned(self) -> Self {
-        self.cache.resume_eviction();
         until("the cache opens", || self.cache.stats().is_healthy);
+        self.cache.resume_eviction();
         self
     }
 
@@ -320,7 +322,7 @@ async fn a_removed_directory_is_reported_until_it_is_back() {
     assert_eq!(fixture.get(&body).await, 0);
 }
 
-/// While the flag is set, each read of a reader thread seems to take a second.
+/// A reader thread gets the time before its read and after it. Here 20 ms pass between the two.
 struct SlowReadClock(ManualClock, AtomicBool);
 
 impl Clock for SlowReadClock {
@@ -329,34 +331,89 @@ impl Clock for SlowReadClock {
     }
 
     fn monotonic_micros(&self) -> u64 {
-        if self.1.load(SeqCst) && std::thread::current().name() == Some("cache-read") {
-            self.0.advance_micros(1_000_000);
+        if std::thread::current().name() == Some("cache-read") && self.1.fetch_not(SeqCst) {
+            self.0.advance_micros(20_000);
         }
         self.0.monotonic_micros()
     }
 }
 
 #[tokio::test]
-async fn eight_slow_reads_in_a_row_pause_reads() {
+async fn a_disk_is_bypassed_while_the_network_is_faster() {
     let Fixture { cache, clock, directory } = Fixture::new(8 * MIB);
     let config = cache.state.lock().config.clone();
     drop(cache);
     let slow = Arc::new(SlowReadClock(clock.clone(), AtomicBool::new(false)));
-    let cache = DiskCache::start(config, 16 * MIB, slow.clone()).unwrap();
+    let cache = DiskCache::start(config, 16 * MIB, slow).unwrap();
+    cache.leave_free(0);
     let fixture = Fixture { cache, clock, directory }.scanned();
     let body = Body::new(1, MIB);
     fixture.get(&body).await;
-    let blocks = body.id().whole_stripe(0);
-    for (is_slow, count) in [(true, 7), (false, 1), (true, 8)] {
-        slow.1.store(is_slow, SeqCst);
+    let (blocks, _) = body.stripes(&(0..1)).remove(0);
+    for _ in 0..16 {
+        assert!(fixture.cache.may_have(&blocks) && fixture.cache.read(&blocks).await.is_some());
+    }
+    assert!(!fixture.cache.may_have(&blocks) && fixture.has_problem("too slow"));
+    assert_eq!(fixture.cache.read(&blocks).await, None);
+    for (fetch_micros, count, is_disk_better) in [(2_000, 100, false), (50_000, 24, true)] {
         for _ in 0..count {
-            assert!(fixture.cache.may_have(&blocks) && fixture.cache.read(&blocks).await.is_some());
+            fixture.cache.record_miss(&blocks);
+            fixture.clock.advance_micros(fetch_micros);
+        }
+        assert_eq!(fixture.cache.may_have(&blocks), is_disk_better);
+        assert_eq!(fixture.cache.stats().is_healthy, is_disk_better);
+    }
+}
+
+#[tokio::test]
+async fn a_first_read_evicts_idle_data_but_no_model_that_is_loaded_every_few_hours() {
+    let fixture = Fixture::new(8 * MIB);
+    let [reused, idle, new, next] = [1, 2, 3, 4].map(|seed| Body::new(seed, 3 * MIB));
+    fixture.get(&reused).await;
+    fixture.clock.advance_micros(HOUR_MICROS);
+    fixture.get(&reused).await;
+    fixture.get(&idle).await;
+    fixture.clock.advance_micros(HOUR_MICROS);
+    fixture.scan(&new).await;
+    fixture.scan(&next).await;
+    let cached = [&reused, &idle, &new, &next].map(|body| fixture.cache.has_body(body.id()));
+    assert_eq!(cached, [true, false, true, false]);
+}
+
+/// Each file is idle long before its next turn, so plain eviction of idle files would have no hit.
+#[tokio::test]
+async fn a_slow_cyclic_read_of_more_than_fits_keeps_its_hits() {
+    // The cache has space for eight bodies.
+    for (count, hits_min) in [(10, 4), (20, 8), (40, 8)] {
+        let fixture = Fixture::new(9 * MIB / 4);
+        let dataset: Vec<_> = (0..count).map(|seed| Body::new(4 * seed + 1, MIB / 4)).collect();
+        for round in 0..5 {
+            let mut hits = 0;
+            for body in &dataset {
+                fixture.clock.advance_micros(11 * MINUTE_MICROS);
+                hits += u32::from(fixture.get(body).await == 0);
+            }
+            assert!(round == 0 || hits >= hits_min, "{hits} of {count} in round {round}");
         }
     }
-    assert!(!fixture.cache.may_have(&blocks));
-    until("it is reported", || fixture.has_problem("too slow"));
-    fixture.clock.advance_micros(10_000_000);
-    assert!(fixture.cache.may_have(&blocks));
+}
+
+/// No file system has all of its space free, so that share acts like a disk that others have
+/// filled.
+#[tokio::test]
+async fn a_disk_that_fills_up_takes_the_pins_too_although_changes_are_queued() {
+    let fixture = Fixture::new(64 * MIB);
+    let [pinned, other] = [1, 2].map(|seed| Body::new(seed, MIB));
+    fixture.cache.pin("pin", &[pinned.id()]).unwrap();
+    fixture.warm(&pinned).await.unwrap();
+    fixture.get(&other).await;
+    fixture.cache.state.lock().queued_changes += 1;
+    fixture.cache.leave_free(100);
+    until("the files are deleted", || fixture.files().is_empty());
+    assert!(fixture.has_problem("100 % of it must stay free"));
+    assert!(fixture.cache.pin("pin", &[pinned.id()]).unwrap_err().contains("not fit"));
+    fixture.cache.leave_free(0);
+    until("the pin fits again", || fixture.cache.pin("pin", &[pinned.id()]).is_ok());
 }
 
 #[tokio::test]
@@ -449,6 +506,7 @@ async fn warming_is_not_dropped_when_the_queue_is_full_and_reports_a_hung_disk()
     let config =
         DiskCacheConfig { directory: path, capacity_bytes: 8 * MIB, expiry: Duration::MAX };
     let cache = DiskCache::start(config, 0, Arc::new(clock.clone())).unwrap();
+    cache.leave_free(0);
     let fixture = Fixture { cache, clock, directory }.scanned();
     let model = Body::new(2, MIB);
     assert!(fixture.get(&model).await > 0 && fixture.cache.stats().written_bytes == 0);

@@ -1,5 +1,5 @@
-//! Recognizes uncached data that clients read for the second time. A client's read may evict cached
-//! files only if it is such a repeated read.
+//! Recognizes uncached data that clients read for the second time. A client's read may evict files
+//! that are not idle only if it is such a repeated read.
 //!
 //! The bytes that clients took are counted, not the blocks that were fetched. A single scan fetches
 //! many blocks twice, because its ranges are unaligned or its client pauses.
@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::{
     index::CacheIndex,
     layout::{CacheFile, CacheFileId},
+    past_files::PastFiles,
 };
 
 /// A single pass may read some bytes of a file twice, such as headers and footers. The allowance
@@ -16,8 +17,7 @@ use crate::{
 const REPEATED_BYTES_MIN: u64 = 256 << 10;
 
 /// The files that were most recently read without being cached. Only as many are tracked as would
-/// fit the cache. Repeated scans of more data than that are therefore not recognized, and evict
-/// nothing.
+/// fit the cache. Repeated scans of more data than that are therefore not recognized.
 #[derive(Default)]
 pub(crate) struct UncachedReads {
     read_bytes: BTreeMap<CacheFileId, u32>,
@@ -27,7 +27,14 @@ pub(crate) struct UncachedReads {
 }
 
 impl UncachedReads {
-    pub(crate) fn record(&mut self, file: &CacheFile, bytes: u64, limits: &CacheIndex) {
+    /// Adds the files that are no longer tracked to `past`.
+    pub(crate) fn record(
+        &mut self,
+        file: &CacheFile,
+        bytes: u64,
+        limits: &CacheIndex,
+        past: &mut PastFiles,
+    ) {
         let read = self.read_bytes.entry(file.id).or_insert_with(|| {
             self.order.push_back((file.id, file.full_bytes));
             self.full_bytes += file.full_bytes;
@@ -38,6 +45,7 @@ impl UncachedReads {
             && let Some((oldest, full_bytes)) = self.order.pop_front()
         {
             self.read_bytes.remove(&oldest);
+            past.insert(oldest);
             self.full_bytes -= full_bytes;
         }
     }

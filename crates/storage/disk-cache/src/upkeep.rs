@@ -43,6 +43,11 @@ pub(crate) struct CacheUpkeep {
     next_prefix: u16,
     /// The ID from which pinned files are checked next.
     next_checked: u64,
+    /// The pauses since the free space was measured. Some file systems free a deleted file's space
+    /// late, so a measurement after each batch would evict too much.
+    unmeasured: Duration,
+    /// False if the limit may be too low, because writes in flight had already taken their space.
+    is_limit_exact: bool,
 }
 
 impl CacheUpkeep {
@@ -61,6 +66,7 @@ impl CacheUpkeep {
             };
             drop(state);
             std::thread::sleep(pause);
+            self.unmeasured += pause;
         }
     }
 
@@ -72,29 +78,45 @@ impl CacheUpkeep {
             self.next_prefix += 1;
         }
         self.check_pinned_files(state, &directory)?;
-        // While changes are queued, the index and the disk disagree about the used space.
-        let settled_bytes = {
-            let state = state.lock();
-            (state.queued_changes == 0).then_some(state.index.used_bytes)
-        };
-        let spare_bytes = directory.spare_bytes()?;
-        let mut state = state.lock();
-        if let Some(used) = settled_bytes {
-            let possible = used.saturating_add_signed(spare_bytes);
-            state.index.limit_bytes = possible.min(state.config.capacity_bytes);
+        if self.unmeasured >= ROUND_PAUSE || !state.lock().is_scanned {
+            self.measure_space(state, &directory)?;
         }
+        let mut state = state.lock();
         state.is_scanned = true;
+        state.age_past_files();
         let cutoff = state.expiry_cutoff_micros();
-        while state.index.is_over_limit() || state.index.oldest().is_some_and(|(at, _)| at < cutoff)
-        {
+        while !state.awaits_pins() {
+            let victim = match state.index.is_over_limit() {
+                true => state.index.surplus(self.is_limit_exact),
+                false => state.index.oldest().filter(|(at, _)| *at < cutoff).map(|(_, id)| id),
+            };
+            let Some(victim) = victim else { break };
             if state.queued_changes >= BATCH_CHANGES {
                 return Ok(BATCH_PAUSE);
             }
-            if !state.evict_oldest() {
-                break;
-            }
+            state.evict(victim);
         }
         Ok(ROUND_PAUSE)
+    }
+
+    /// Sets the cache's limit from the disk's free space, also while changes are queued.
+    fn measure_space(
+        &mut self,
+        state: &Mutex<DiskCacheState>,
+        directory: &CacheDirectory,
+    ) -> io::Result<()> {
+        let (free_percent, before, was_writing) = {
+            let state = state.lock();
+            (state.free_percent, state.written_bytes(), state.stats.queued_bytes > 0)
+        };
+        let spare_bytes = directory.spare_bytes(free_percent)?;
+        let mut state = state.lock();
+        let after = state.written_bytes();
+        let possible = before.max(after).saturating_add_signed(spare_bytes);
+        state.index.limit_bytes = possible.min(state.config.capacity_bytes);
+        self.is_limit_exact = !was_writing && state.stats.queued_bytes == 0;
+        self.unmeasured = Duration::ZERO;
+        Ok(())
     }
 
     /// Notices pinned files that were deleted or truncated. Otherwise only a read would show that,
@@ -163,7 +185,8 @@ fn scan(state: &Mutex<DiskCacheState>, directory: &CacheDirectory, prefix: u8) -
         let mut state = state.lock();
         let latest = state.clock.wall_micros() + CLOCK_SKEW_MICROS_MAX;
         let read_at_micros = if file.read_at_micros > latest { 0 } else { file.read_at_micros };
-        let indexed = IndexedFile { blocks: u64::MAX, bytes: file.bytes, read_at_micros };
+        let indexed =
+            IndexedFile { blocks: u64::MAX, bytes: file.bytes, read_at_micros, is_reused: false };
         state.index.insert(file.id, indexed);
         state.upkeep_moved_at = state.clock.monotonic_micros();
     }

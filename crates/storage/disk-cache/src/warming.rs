@@ -16,7 +16,7 @@ use crate::{
     DiskCache,
     index::PinnedFiles,
     layout::{CachedBody, StripeBlocks},
-    state::{ChangeReply, FileAction},
+    state::{ChangeReply, DiskCacheState, Evictable, FileAction},
 };
 
 /// While a call waits, it checks this often whether the cache can work at all.
@@ -27,7 +27,7 @@ const CHECKS_MAX: u32 = 600;
 
 impl DiskCache {
     /// Makes `bodies` the content of the pin `name`. Their files, present or not, are then safe
-    /// from eviction and expiry.
+    /// from eviction and expiry, unless other programs leave the disk no space for them.
     ///
     /// # Errors
     /// If the files do not fit beside the other pins. The pin then keeps only the files that are in
@@ -42,7 +42,7 @@ impl DiskCache {
         };
         self.touch_older(&files, recent_micros);
         let mut state = self.state.lock();
-        state.index.set_pin(name, files).map_err(|bytes| shortage(bytes, state.index.limit_bytes))
+        state.index.set_pin(name, files).map_err(|bytes| shortage(bytes, &state))
     }
 
     /// Releases the pins whose names are not wanted.
@@ -63,8 +63,8 @@ impl DiskCache {
     pub fn prepare_for(&self, bodies: &[CachedBody]) -> Result<(), String> {
         let files = files_of(bodies);
         {
-            let index = &self.state.lock().index;
-            index.check_fit(&files).map_err(|bytes| shortage(bytes, index.limit_bytes))?;
+            let state = self.state.lock();
+            state.index.check_fit(&files).map_err(|bytes| shortage(bytes, &state))?;
         }
         self.touch_older(&files, u64::MAX);
         Ok(())
@@ -141,7 +141,7 @@ impl DiskCache {
         state.check_queue()?;
         // A scan assumes that files are complete, so blocks in the index may still need space.
         state.index.forget_blocks(blocks.file().id, blocks.mask());
-        if state.is_scanned && state.write(blocks, payloads, Some(reply)) {
+        if state.is_scanned && state.write(blocks, payloads, Evictable::Any, Some(reply)) {
             return Ok(());
         }
         Err(state.describe("there is no space beside the pinned data"))
@@ -174,12 +174,17 @@ fn files_of(bodies: &[CachedBody]) -> PinnedFiles {
     bodies.iter().flat_map(|body| body.files()).map(|file| (file.id, file.full_bytes)).collect()
 }
 
-fn shortage(needed_bytes: u64, limit_bytes: u64) -> String {
+fn shortage(needed_bytes: u64, state: &DiskCacheState) -> String {
+    let limit_bytes = state.index.limit_bytes;
     if needed_bytes <= limit_bytes {
         return "it does not fit, because it has too many small objects or parts".to_owned();
     }
+    let cause = match limit_bytes < state.config.capacity_bytes {
+        true => format!(", because {} % of its disk must stay free", state.free_percent),
+        false => String::new(),
+    };
     format!(
-        "it does not fit: it needs {} together with the other pins, and the cache has {}",
+        "it does not fit: it needs {} together with the other pins, and the cache has {}{cause}",
         show_bytes(needed_bytes),
         show_bytes(limit_bytes)
     )
