@@ -1,10 +1,14 @@
 //! `adminctl cache`: warms the disk caches of gateways, and shows what they have.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use comfy_table::Cell;
 use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmProgress, WarmState};
+use holdfast_preflight::text::printable;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -26,8 +30,8 @@ const FAILING_MAX: Duration = Duration::from_secs(60);
 pub(crate) enum CacheCommand {
     /// Fill the disk cache of every gateway, and wait until each has everything.
     ///
-    /// Exits with code 1 if there is no gateway, or one is unreachable, has no disk cache or lacks
-    /// space. Gateways that start in the next 24 hours are filled too. Warming continues after
+    /// Exits with code 1 if there is no gateway, or one has no disk cache or lacks space. Gateways
+    /// that start or become reachable in the next 24 hours are filled too. Warming continues after
     /// Ctrl-C.
     Warm(WarmArgs),
     /// Show each gateway's cache, and its progress with each request.
@@ -35,10 +39,11 @@ pub(crate) enum CacheCommand {
     /// Withdraw a request and its pin. Its data stays cached until it is evicted or expires.
     #[command(visible_alias = "unpin")]
     Forget {
-        /// The request, as `cache status` shows it.
+        /// The request, as `cache status` shows it. Without its ` on MACHINES`, the request for all
+        /// machines, or else every request for that target.
         #[arg(required_unless_present = "gateway")]
         target: Option<String>,
-        /// Instead, stop waiting for a gateway that is gone. That happens by itself after five
+        /// Instead, remove a gateway that is gone from the list. That happens by itself after five
         /// minutes.
         #[arg(long, value_name = "NAME", conflicts_with = "target")]
         gateway: Option<String>,
@@ -49,9 +54,15 @@ pub(crate) enum CacheCommand {
 pub(crate) struct WarmArgs {
     /// s3://BUCKET/PREFIX, or ORG/NAME[@REVISION] for a model of the hub.
     target: String,
-    /// Keep the data cached until `cache forget`, and follow overwrites, new keys and tags.
+    /// Keep the data in the caches and in the hub until `cache forget`, and follow overwrites, new
+    /// keys and tags.
     #[arg(long)]
     pin: bool,
+    /// Only on these machines: names as `cache status` shows them, with or without the port, or
+    /// patterns such as 'gpu-a*'.
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',')]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    on: Vec<String>,
     /// Only store the request.
     #[arg(long)]
     no_wait: bool,
@@ -64,6 +75,8 @@ pub(crate) struct WarmArgs {
 struct AcceptedWarm {
     target: String,
     older_gateways: Vec<String>,
+    #[serde(default)]
+    notes: Vec<String>,
 }
 
 pub(crate) async fn run(
@@ -79,10 +92,11 @@ pub(crate) async fn run(
         }
         CacheCommand::Forget { target, gateway } => {
             let mut target = target.clone().unwrap_or_default();
+            let end = target.find(" on ").unwrap_or(target.len());
             if !target.contains('@') && !target.starts_with("s3://") {
-                target += "@main";
+                target.insert_str(end, "@main");
             } else if target.strip_prefix("s3://").is_some_and(|path| !path.contains('/')) {
-                target += "/";
+                target.insert(end, '/');
             }
             let query = gateway.as_deref().map_or(("target", &*target), |name| ("gateway", name));
             client.post("/_admin/v1/cache/forget", &[query]).await
@@ -99,14 +113,27 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
         None => hub::locate_revision(client, &args.target).await?,
     };
     query.push(("pin", args.pin.to_string()));
-    let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let accepted = client.post("/_admin/v1/cache/warm", &query).await?;
-    let AcceptedWarm { target, older_gateways: mut problems } = serde_json::from_str(&accepted)?;
-    if args.no_wait {
-        let text = || format!("requested {target}; `adminctl cache status` shows the progress");
-        return print(json, &json!({ "target": target }), text);
+    let mut path = "/_admin/v1/cache/warm";
+    if !args.on.is_empty() {
+        path = "/_admin/v1/cache/warm-on";
+        query.push(("machines", args.on.join(",")));
     }
-    let gateways = wait(client, &target, args.only_with_cache).await?;
+    let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let accepted = client.post(path, &query).await?;
+    let AcceptedWarm { target, older_gateways: mut problems, mut notes } =
+        serde_json::from_str(&accepted)?;
+    if args.no_wait {
+        let text = format!("requested {target}; `adminctl cache status` shows the progress");
+        let view = json!({ "target": target, "notes": notes });
+        return print(json, &view, || with_notes(text, &notes));
+    }
+    let (gateways, unreachable) = wait(client, &target, args.only_with_cache).await?;
+    notes.extend(BTreeSet::from_iter(gateways.iter().flat_map(|(_, it)| it.notes.clone())));
+    notes.extend(
+        unreachable
+            .iter()
+            .map(|name| format!("gateway {name} is unreachable, and is filled if it returns")),
+    );
     let failed = gateways.iter().filter(|(_, it)| it.state != WarmState::Ready);
     problems.extend(failed.map(|(name, it)| format!("gateway {name}: {}", it.error)));
     if gateways.is_empty() {
@@ -116,26 +143,32 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     let rows = gateways.iter().map(|(name, it)| json!({ "name": name, "progress": it }));
     let rows: Vec<_> = rows.collect();
     let is_ready = problems.is_empty();
-    let view =
-        json!({ "target": target, "ready": is_ready, "gateways": rows, "problems": problems });
-    let text = print(json, &view, || match gateways.first().filter(|_| is_ready) {
+    let view = json!({
+        "target": target, "ready": is_ready, "gateways": rows, "problems": problems, "notes": notes
+    });
+    let text = match gateways.first().filter(|_| is_ready) {
         Some((_, it)) => format!("{target} is on every gateway ({}): {}", gateways.len(), size(it)),
         None => format!(
             "{target} is not on every gateway:\n  {}\nthe request stays until it is withdrawn with \
              `adminctl cache forget`, or for 24 hours if it has no pin",
             problems.join("\n  ")
         ),
-    })?;
+    };
+    let text = print(json, &view, || with_notes(text, &notes))?;
     if is_ready { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
 }
 
-/// Shows the progress until no gateway is warming, and returns each gateway's name and final
-/// progress.
+fn with_notes(text: String, notes: &[String]) -> String {
+    notes.iter().fold(text, |text, note| format!("{text}\nnote: {}", printable(note)))
+}
+
+/// Shows the progress until no gateway is warming. Returns each reachable gateway's name and final
+/// progress, and the names of the unreachable ones.
 async fn wait(
     client: &Client,
     target: &str,
     only_with_cache: bool,
-) -> Result<Vec<(String, WarmProgress)>, ClientError> {
+) -> Result<(Vec<(String, WarmProgress)>, Vec<String>), ClientError> {
     let mut bar = ProgressBar::default();
     let mut answered_at = Instant::now();
     loop {
@@ -151,15 +184,18 @@ async fn wait(
         if !view.requests.iter().any(|request| request.target == target) {
             return Err(ClientError::PartlyDone(format!("the request {target} was withdrawn")));
         }
-        view.gateways.retain(|gateway| gateway.has_cache || !only_with_cache);
+        view.gateways
+            .retain(|it| it.requests.contains_key(target) && (it.has_cache || !only_with_cache));
+        let (reachable, unreachable): (Vec<_>, Vec<_>) =
+            view.gateways.into_iter().partition(|it| it.silent_seconds.is_none());
         let of =
             |mut it: GatewayCacheView| (it.name, it.requests.remove(target).unwrap_or_default());
-        let gateways: Vec<_> = view.gateways.into_iter().map(of).collect();
+        let gateways: Vec<_> = reachable.into_iter().map(of).collect();
         let is_over = gateways.iter().all(|(_, it)| it.state != WarmState::Warming);
         let (percent, line) = progress_line(&gateways);
         bar.show(percent, &line, is_over);
         if is_over {
-            return Ok(gateways);
+            return Ok((gateways, unreachable.into_iter().map(|it| it.name).collect()));
         }
     }
 }
@@ -207,7 +243,7 @@ fn status(view: &CacheView) -> String {
     let mut requests = table(&["REQUEST", "PINNED", "GATEWAY", "STATE", "CACHED", "DETAIL"]);
     for request in &view.requests {
         let pinned = if request.pinned { "yes" } else { "no" };
-        if view.gateways.is_empty() {
+        if !view.gateways.iter().any(|it| it.requests.contains_key(&request.target)) {
             requests.add_row([&*request.target, pinned]);
         }
         for gateway in &view.gateways {
@@ -218,6 +254,7 @@ fn status(view: &CacheView) -> String {
                 WarmState::Failed => "failed",
             };
             let detail = if it.error.is_empty() { size(it) } else { it.error.clone() };
+            let detail = with_notes(detail, &it.notes);
             let cached = bytes(it.cached_bytes);
             requests.add_row([&*request.target, pinned, &gateway.name, state, &cached, &detail]);
         }

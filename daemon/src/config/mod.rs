@@ -131,6 +131,8 @@ pub struct Config {
     pub disk_cache: Option<DiskCacheConfig>,
     /// The share of its file system that the disk cache leaves free; `None` for the default.
     pub cache_free_percent: Option<u8>,
+    /// The machine's name for `adminctl cache`; `None` for the host name.
+    pub cache_name: Option<String>,
     /// The limit on concurrent requests; `None` to derive it from the memory.
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
@@ -234,6 +236,7 @@ impl Config {
             read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
             disk_cache: disk_cache::read(env, base)?,
             cache_free_percent: disk_cache::read_free_percent(env)?,
+            cache_name: env("HOLDFAST_CACHE_NAME").map(str::to_owned),
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
             uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
                 .map_or(Ok(None), parse_uploads_expiry)?,

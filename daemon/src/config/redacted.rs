@@ -55,6 +55,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_HUB_UPSTREAM", pull.map(|it| it.upstream.to_string())),
         ("HOLDFAST_HUB_ALLOW", pull.map(|it| it.allow.clone())),
         ("HOLDFAST_CACHE_MIN_FREE", config.cache_free_percent.map(|it| format!("{it}%"))),
+        ("HOLDFAST_CACHE_NAME", config.cache_name.clone()),
         ("HOLDFAST_IMPORT_FROM", config.import_from.clone()),
         ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
         ("HOLDFAST_RUNTIMES", config.runtimes.map(|count| count.to_string())),

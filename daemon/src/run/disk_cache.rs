@@ -44,7 +44,8 @@ pub(super) fn attach(process: &Process, engine: &Arc<Engine>, cache: Option<Arc<
         engine.attach_disk_cache(cache.clone());
     }
     let Process { workers, clock, random, config, .. } = process;
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let read_host = || std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = config.cache_name.clone().unwrap_or_else(read_host);
     let name = format!("{}:{}", host.trim(), config.listen.port);
     let start = || CacheAgent::start(name, engine, cache, workers, clock, random.as_ref());
     process.cache_agent.get_or_init(start);

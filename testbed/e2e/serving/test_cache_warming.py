@@ -14,6 +14,8 @@ import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from harness import BIN, TIMEOUT, shared, until
 from support.cache_gateway import Gateway, put, put_parts
+from support.hub_pulls import keys
+from support.hub_upstream import pull_upstream
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 from support.releases import restart
 from support.units import MIB
@@ -238,18 +240,117 @@ def test_warm_names_each_gateway_that_lacks_the_data(nodes, start, folder):
 
 
 @pytest.mark.long("CI checks the ageing of reports in a unit test")
-def test_a_killed_gateway_fails_warm_until_it_is_forgotten(nodes, start, folder):
+def test_a_killed_gateway_fails_nothing(nodes, start, folder):
     put(nodes, "awaited", MIB)
     warm = ("cache", "warm", "s3://models/awaited", "--pin")
     Gateway(nodes, start, folder / "good", "64MiB")
     killed = Gateway(nodes, start, folder / "killed", "64MiB")
     nodes.adminctl(*warm)
     killed.daemon.stop(signal.SIGKILL)
-    assert f"gateway {killed.name}: it is unreachable" in refused(nodes, *warm)
-    [problem] = problems(nodes)
-    nodes.adminctl(*problem["remedy"]["command"][1:])
+    assert f"note: gateway {killed.name} is unreachable" in nodes.adminctl(*warm).stdout
     assert problems(nodes) == []
-    nodes.adminctl(*warm)
+
+
+def test_a_pin_for_some_machines_leaves_the_others_alone(nodes, start, folder):
+    body = put(nodes, "chosen", 2 * MIB)
+    first, other = (Gateway(nodes, start, folder / it, "64MiB", HOLDFAST_CACHE_NAME=it) for it in ("a1", "b1"))
+    done = nodes.ask("cache", "warm", "s3://models/chosen", "--pin", "--on", "a*,typo")
+    assert [it["name"] for it in done["gateways"]] == [first.name]
+    assert done["notes"] == ["no gateway matches typo"]
+    late = Gateway(nodes, start, folder / "a2", "64MiB", HOLDFAST_CACHE_NAME="a2")
+    wait_ready(nodes, late, "s3://models/chosen on a*,typo")
+    assert is_cached(first, "chosen", body)
+    assert other.files() == []
+    assert "on a*,typo stays" in nodes.adminctl("cache", "warm", "s3://models/chosen").stdout
+    assert [bool(it.metric("disk_cache_pinned_bytes")) for it in (first, other)] == [True, False]
+    assert "on a*,typo stays" in nodes.adminctl("cache", "forget", "s3://models/chosen").stdout
+    nodes.adminctl("cache", "forget", "s3://models/chosen")
+    until("the pin should end", lambda: first.metric("disk_cache_pinned_bytes") == 0)
+    assert "there is no gateway" in refused(nodes, "cache", "warm", "s3://models/chosen", "--on", "c*")
+
+
+def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
+    files = {"model.bin": os.urandom(4 * MIB), "README.md": b"first"}
+
+    def push(*options):
+        return nodes.ask("hub", "push", write_files(folder / "model", files), "acme/readme", *options)["commit"]
+
+    first = push()
+    gateway = Gateway(nodes, start, folder / "cache", "64MiB")
+    hub = HubClient(gateway.url, hub_client(nodes).token)
+    nodes.adminctl("cache", "warm", "acme/readme", "--pin")
+    written = gateway.metric("disk_cache_written_bytes_total")
+    for tag in ("main", "v2"):
+        files["README.md"] = tag.encode()
+        commit = push("--tag", tag)
+        assert (
+            f"warm s3://hub/models/acme/readme/{commit}/"
+            in nodes.adminctl("cache", "warm", f"acme/readme@{tag}").stdout
+        )
+        assert hub.get(f"acme/readme/resolve/{tag}/model.bin").body == files["model.bin"]
+    assert gateway.metric("disk_cache_written_bytes_total") == written
+    assert gateway.metric("disk_cache_miss_bytes_total") == 0
+
+    # The first copy gives no access that the commit's own does not, and is not needed.
+    path = f"acme/readme/resolve/{commit}/model.bin"
+    for name, denied, status in [("no-own", commit, 403), ("no-first", first, 200)]:
+        denial = allow("s3:GetObject", f"hub/models/acme/readme/{denied}/*", Effect="Deny")
+        user, password = add_user(nodes, name, allow("s3:GetObject", "hub/*"), denial)
+        token = nodes.ask("--user", user, "--password", password, "hub", "token")["token"]
+        assert HubClient(gateway.url, token).get(path).status == status
+    nodes.s3(1).put_object(Bucket="hub", Key=f"models/acme/readme/{first}/model.bin", Body=bytes(4 * MIB))
+    assert hub.get(path).body == files["model.bin"]
+
+
+@pytest.fixture
+def pulling():
+    """A cluster with pull-through, and its upstream."""
+    with pull_upstream() as upstream, shared(1, 2, env=upstream.settings()) as cluster:
+        yield cluster, upstream
+
+
+def test_only_stored_files_are_warmed_and_a_pulled_readme_moves_none(pulling, start, folder):
+    nodes, upstream = pulling
+    files = {"README.md": b"first", "w.bin": os.urandom(2 * MIB), "other.bin": os.urandom(2 * MIB)}
+    upstream.add("o/model", files)
+    gateway = Gateway(nodes, start, folder / "cache", "64MiB")
+    nodes.adminctl("hub", "pull", "o/model", "--include", "README.md")
+    assert "not stored any of its weights" in refused(nodes, "cache", "warm", "o/model")
+    for readme in (b"first", b"second"):
+        upstream.add("o/model", files | {"README.md": readme})
+        nodes.adminctl("hub", "pull", "o/model", "--exclude", "other.bin")
+        assert "note: left out other.bin" in nodes.adminctl("cache", "warm", "o/model", "--pin").stdout
+        assert HubClient(gateway.url, hub_client(nodes).token).get("o/model/resolve/main/w.bin").body == files["w.bin"]
+    assert gateway.metric("disk_cache_written_bytes_total") < 3 * MIB
+    assert gateway.metric("disk_cache_miss_bytes_total") == 0
+    assert problems(nodes) == []
+
+
+@pytest.mark.parametrize("target", ["o/kept", "o/kept@{commit}", "s3://hub/models/o/kept/{commit}/"])
+def test_a_pin_keeps_its_model_in_the_hub_until_it_is_withdrawn(pulling, target):
+    nodes, upstream = pulling
+    nodes.adminctl("hub", "limit", "5MiB")
+
+    def pull(name):
+        model = upstream.add(name, {"w.bin": os.urandom(2 * MIB)})
+        nodes.adminctl("hub", "pull", name)
+        return model.commit
+
+    def is_kept():
+        return f"models/o/kept/{commit}/w.bin" in keys(nodes, "models/o/kept/")
+
+    commit = pull("o/kept")
+    target = target.format(commit=commit)
+    nodes.adminctl("cache", "warm", target, "--pin", "--no-wait", *(["--on", "a1"] if "@" in target else []))
+    for name in ("o/second", "o/third"):
+        pull(name)
+    if commit in target:
+        nodes.adminctl("hub", "remove", "o/kept@main")
+        nodes.adminctl("hub", "prune", "--older-than", "0s", "--keep", "0", "--yes")
+    assert is_kept()
+    nodes.adminctl("cache", "forget", target)
+    pull("o/fourth")
+    assert not is_kept()
 
 
 @pytest.mark.long("it needs the last release")
@@ -277,8 +378,8 @@ def test_warming_needs_permission_for_the_command_and_the_data(nodes):
     reader = add_user(nodes, "reader", *reads)
     deployer = add_user(nodes, "deployer", *reads, allow("admin:StartBatchJob admin:ServerInfo"))
 
-    def as_user(keys, *args):
-        return ("--user", keys[0], "--password", keys[1], "cache", *args)
+    def as_user(login, *args):
+        return ("--user", login[0], "--password", login[1], "cache", *args)
 
     assert "admin:StartBatchJob" in refused(nodes, *as_user(reader, "warm", "s3://models/team/", "--no-wait"))
     for prefix in ("other/", "", "team"):

@@ -84,6 +84,12 @@ impl CommitFile {
         self.sha256.as_ref().unwrap_or(&self.oid)
     }
 
+    /// Whether the file at `path` looks like weights or data. Tokenizers are not weights.
+    #[must_use]
+    pub fn is_weights(&self, path: &str) -> bool {
+        self.sha256.is_some() && !matches!(family_of(path).1, "json" | "model")
+    }
+
     /// Whether the hashes are well formed. Clients use them as file names.
     #[must_use]
     pub fn has_valid_hashes(&self) -> bool {
@@ -292,17 +298,14 @@ impl CommitList {
     }
 
     /// Whether the stored files look like a model or dataset that loads: no split file is stored in
-    /// part, and if there are weights or data, some are stored. Tokenizers are not weights.
+    /// part, and if there are weights or data, some are stored.
     #[must_use]
     pub fn looks_loadable(&self) -> bool {
-        let is_weights = |(path, file): &(&String, &CommitFile)| {
-            file.sha256.is_some() && !matches!(family_of(path).1, "json" | "model")
-        };
         let unfinished = self.unfinished_splits();
         let stored = || self.files.iter().filter(|(_, file)| file.is_stored());
-        let has_weights = self.files.iter().any(|it| is_weights(&it));
+        let has_weights = self.files.iter().any(|(path, file)| file.is_weights(path));
         stored().all(|(path, _)| !unfinished.contains(&split_of(path)))
-            && stored().any(|it| !has_weights || is_weights(&it))
+            && stored().any(|(path, file)| !has_weights || file.is_weights(path))
     }
 
     /// The [`split_of`] of each file that is not stored.

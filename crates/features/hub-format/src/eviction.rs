@@ -13,7 +13,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
 
 use crate::{
-    HubTag, RepoOrigin, RepoStore, Repository,
+    CachePins, HubTag, RepoOrigin, RepoStore, Repository,
     locks::{HOLD_SECONDS, SweepLock, read_holds},
 };
 
@@ -28,16 +28,18 @@ pub struct FetchedFiles<'a> {
     pub keys: BTreeSet<String>,
     /// All keys whose current version has that header.
     pub current: &'a BTreeSet<String>,
+    /// What gateways have pinned.
+    pub cache_pins: CachePins,
     /// The current time, in seconds since 1970.
     pub now_seconds: u64,
 }
 
 #[dyn_async]
 impl FetchedFiles<'_> {
-    /// The keys that may be evicted, each with the commits that use it. Files under a hold are left
-    /// out. So are the files of commits that are pinned, imported or pushed, or that have a tag
-    /// that does not follow the upstream hub. Fails if a list is unreadable, because that list may
-    /// name any file.
+    /// The keys that may be evicted, each with the commits that use it. Files under a hold or a
+    /// cache's pin are left out. So are the files of commits that are pinned, imported or pushed,
+    /// or that have a tag that does not follow the upstream hub. Fails if a list is unreadable,
+    /// because that list may name any file.
     pub async fn evictable(&self) -> Result<BTreeMap<String, Vec<String>>, CallError> {
         let repo = self.repo;
         let repository = repo.repository;
@@ -45,7 +47,8 @@ impl FetchedFiles<'_> {
         if repo.origin().await? != RepoOrigin::Upstream {
             return Ok(users);
         }
-        for key in &self.keys {
+        let pins = &self.cache_pins;
+        for key in self.keys.iter().filter(|key| !pins.overlaps(key)) {
             let owner = Repository::split_key(key).map(|(_, commit, _)| commit.to_owned());
             users.extend(owner.map(|commit| (key.clone(), vec![commit])));
         }
@@ -61,7 +64,8 @@ impl FetchedFiles<'_> {
         let names = repo.list_names().await?;
         for name in &names.tags {
             let (_, body) = repo.read(&repository.tag_key(name)).await?.unwrap_or_default();
-            kept.extend(HubTag::parse(&body).filter(|it| !it.follows_upstream).map(|it| it.commit));
+            let is_pinned = |tag: &HubTag| !tag.follows_upstream || pins.has_revision(name);
+            kept.extend(HubTag::parse(&body).filter(is_pinned).map(|it| it.commit));
         }
         for commit in names.commits {
             let Some(list) = repo.read_list(&commit).await? else { continue };
@@ -73,7 +77,11 @@ impl FetchedFiles<'_> {
                     commits.push(commit.clone());
                 }
             }
-            if !list.on_demand || list.imported || list.is_pinned(&commit) {
+            if !list.on_demand
+                || list.imported
+                || list.is_pinned(&commit)
+                || pins.has_revision(&commit)
+            {
                 kept.insert(commit);
             }
         }

@@ -44,5 +44,8 @@ pub use self::{
     removal::{PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore},
     token::HubToken,
-    views::{CommitUses, FetchState, FetchView, HubStatus, PullRequest, PullView, StaleTagView},
+    views::{
+        CachePins, CommitUses, FetchState, FetchView, HubStatus, PullRequest, PullView,
+        StaleTagView,
+    },
 };

@@ -138,7 +138,11 @@ async fn expired_commits(
             && let Some(list) = repo.read_list(&object.path).await?
         {
             let created = list.created.unwrap_or(object.modified_seconds()?);
-            if !in_use.contains(&object.path) && !list.is_pinned(&object.path) {
+            let pins = &rules.uses.cache_pins;
+            let is_pinned = list.is_pinned(&object.path)
+                || pins.has_revision(&object.path)
+                || pins.overlaps(&repo.repository.files_prefix(&object.path));
+            if !in_use.contains(&object.path) && !is_pinned {
                 unused.push((created, object.modified, object.path));
             }
             if let Some(parent) = list.parent {

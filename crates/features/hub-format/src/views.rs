@@ -137,4 +137,29 @@ pub struct CommitUses {
     /// The time from which all uses are known. Before it, any commit may have been used without a
     /// record, for example at the other site.
     pub known_since: u64,
+    /// What gateways have pinned, which counts as in use.
+    pub cache_pins: CachePins,
+}
+
+/// What `adminctl cache warm --pin` has pinned of one repository. Neither the size limit nor a
+/// prune deletes it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CachePins {
+    /// Tags and commit IDs.
+    pub revisions: Vec<String>,
+    /// Prefixes of keys in the hub's bucket.
+    pub prefixes: Vec<String>,
+}
+
+impl CachePins {
+    /// Whether a pin names this tag or commit ID.
+    pub(crate) fn has_revision(&self, name: &str) -> bool {
+        self.revisions.iter().any(|it| it == name)
+    }
+
+    /// Whether a pinned prefix covers `prefix`, or some keys below it.
+    pub(crate) fn overlaps(&self, prefix: &str) -> bool {
+        self.prefixes.iter().any(|it| it.starts_with(prefix) || prefix.starts_with(it.as_str()))
+    }
 }

@@ -3,6 +3,8 @@
 //! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
 //! files from another hub, the *upstream*.
 
+use std::sync::Arc;
+
 use futures::TryStreamExt as _;
 use holdfast_hub_format::{CommitFile, is_commit};
 use holdfast_remote::s3::{CallError, ServerRole};
@@ -14,6 +16,7 @@ use hyper::body::Frame;
 use crate::{
     bucket::{is_lost_race, is_verified},
     client::HubClient,
+    first_copies::{FILE_BYTES_MIN, find_first_copies},
     pull::stream::WantedFile,
     range,
     response::{HubBody, HubError, HubResult, is_hidden, set_header},
@@ -27,7 +30,7 @@ const PASSED: [&str; 4] = ["accept-ranges", "content-length", "content-range", "
 
 pub(crate) async fn serve(
     access: &RepoAccess<'_>,
-    snapshot: &RepoSnapshot,
+    snapshot: &Arc<RepoSnapshot>,
     revision: &str,
     path: &str,
 ) -> HubResult {
@@ -68,7 +71,7 @@ fn quoted_hash(file: &CommitFile) -> String {
 
 async fn read(
     access: &RepoAccess<'_>,
-    snapshot: &RepoSnapshot,
+    snapshot: &Arc<RepoSnapshot>,
     path: &str,
     file: &CommitFile,
 ) -> HubResult {
@@ -76,7 +79,7 @@ async fn read(
     let mut range = range_of(client, file);
     let listed_key = snapshot.file_key(access.repository, path);
     if !snapshot.list.on_demand {
-        let object = read_object(client, (&listed_key, &file.etag), file, range).await;
+        let object = read_copy(access, snapshot, (&listed_key, &file.etag), file, range).await;
         return object.map_err(|error| explain(error, access, snapshot, &listed_key));
     }
     // If a fetch of this file had a wrong hash, a client that resumes gets the whole file, because
@@ -107,7 +110,7 @@ async fn read(
 /// now.
 async fn read_fetched(
     access: &RepoAccess<'_>,
-    snapshot: &RepoSnapshot,
+    snapshot: &Arc<RepoSnapshot>,
     path: &str,
     range: Option<&str>,
 ) -> HubResult<Option<Response<HubBody>>> {
@@ -119,7 +122,7 @@ async fn read_fetched(
         let Some(meta) = client.bucket.describe(key).await? else { continue };
         let etag = format!("\"{}\"", meta.etag);
         if is_verified(&meta, file) || (*key == listed_key && etag == file.etag) {
-            match read_object(client, (key, &etag), file, range).await {
+            match read_copy(access, snapshot, (key, &etag), file, range).await {
                 Err(error) if is_lost_race(&error) => {}
                 // A caller who may not list gets 403 for an object that has just been deleted.
                 Err(error) if is_hidden(&error) && client.bucket.describe(key).await?.is_none() => {
@@ -129,6 +132,36 @@ async fn read_fetched(
         }
     }
     Ok(None)
+}
+
+/// Reads the commit's object `own`, or an older copy that a gateway has more likely cached. The
+/// caller needs the permission for both.
+async fn read_copy(
+    access: &RepoAccess<'_>,
+    snapshot: &Arc<RepoSnapshot>,
+    own: (&str, &str),
+    file: &CommitFile,
+    range: Option<&str>,
+) -> Result<Response<HubBody>, CallError> {
+    let client = access.client;
+    if !is_probe(client) && file.size >= FILE_BYTES_MIN && snapshot.list_etag.is_some() {
+        let key = access.repository.commit_key(&snapshot.commit);
+        let bucket = client.bucket.clone();
+        let repository = access.repository.clone();
+        let snapshot = snapshot.clone();
+        let search = async move {
+            let store = &**bucket.store();
+            Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &snapshot.list).await?))
+        };
+        if let Some(copies) = access.node.first_copies(key, Box::pin(search)).await
+            && let Some(first) = copies.get(file.content_hash()).filter(|it| it.key != own.0)
+            && client.may("s3:GetObject", own.0).await.unwrap_or(false)
+            && let Ok(response) = read_object(client, (&first.key, &first.etag), file, range).await
+        {
+            return Ok(response);
+        }
+    }
+    read_object(client, own, file, range).await
 }
 
 async fn read_object(

@@ -219,6 +219,9 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     // The disk caches of gateways.
     GET "cache", Action("admin:ServerInfo"), Repeatable => json(&cache::view(admin).await?);
     POST "cache/warm", Action("admin:StartBatchJob"), Checked => cache::warm(admin, request).await?;
+    // An earlier release would ignore the machines in `cache/warm`, and warm every gateway.
+    POST "cache/warm-on", Action("admin:StartBatchJob"), Checked =>
+        cache::warm(admin, request).await?;
     POST "cache/forget", Action("admin:CancelBatchJob"), Once =>
         cache::forget(admin, request).await?;
 

@@ -29,7 +29,8 @@ pub struct CacheView {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WarmRequestView {
-    /// `s3://BUCKET/PREFIX`, or `ORG/NAME@REVISION`.
+    /// `s3://BUCKET/PREFIX`, or `ORG/NAME@REVISION`. A request for chosen machines has ` on ` and
+    /// their patterns after that.
     pub target: String,
     /// Whether the data stays cached, and is fetched again when the objects change.
     pub pinned: bool,
@@ -59,7 +60,7 @@ pub struct GatewayCacheView {
     pub fault: String,
     /// For how long there has been a fault.
     pub fault_seconds: u64,
-    /// The progress of each request, by its target.
+    /// The progress of each request that is for this gateway, by its target.
     pub requests: BTreeMap<String, WarmProgress>,
 }
 
@@ -92,6 +93,8 @@ pub struct WarmProgress {
     pub cached_bytes: u64,
     /// The error of the last attempt; empty if that attempt did not fail.
     pub error: String,
+    /// What was left out on purpose, one sentence for each reason.
+    pub notes: Vec<String>,
     /// For how long the state has not been `ready`.
     pub incomplete_seconds: u64,
 }
@@ -108,9 +111,10 @@ pub(crate) fn find(view: &CacheView) -> Vec<Problem> {
     faults.chain(pins.filter_map(|pin| incomplete_pin(view, &pin.target))).collect()
 }
 
-/// One problem for a pin, however many gateways lack it.
+/// One problem for a pin, however many gateways lack it. An unreachable gateway does not count,
+/// because machines come and go, and one that returns fetches the pin by itself.
 fn incomplete_pin(view: &CacheView, target: &str) -> Option<Problem> {
-    let cached = view.gateways.iter().filter(|gateway| gateway.has_cache);
+    let cached = view.gateways.iter().filter(|it| it.has_cache && it.silent_seconds.is_none());
     let lacking = cached.filter_map(|gateway| Some((gateway, gateway.requests.get(target)?)));
     let lacking = lacking.filter(|(_, it)| {
         it.state == WarmState::Failed || it.incomplete_seconds >= INCOMPLETE_SECONDS_MIN
@@ -122,12 +126,6 @@ fn incomplete_pin(view: &CacheView, target: &str) -> Option<Problem> {
         let [cached, total] = [progress.cached_bytes, progress.total_bytes].map(show_bytes);
         let why = format!("{cached} of {total} after {} minutes", progress.incomplete_seconds / 60);
         (why, Fix::hardware("check the speed of that gateway's disk and network"))
-    } else if gateway.silent_seconds.is_some() {
-        let fix = Fix::hardware("start that gateway, or connect it again");
-        (
-            progress.error.clone(),
-            fix.or_run("cache forget --gateway").with_operands(&[&gateway.name]),
-        )
     } else {
         let fix = Fix::external("fix that cause").or_run("cache forget").with_operands(&[target]);
         (progress.error.clone(), fix)
@@ -156,5 +154,18 @@ mod tests {
         assert!(slow.len() == 1 && slow[0].what.contains("and 2 more"), "{slow:?}");
         let failed = found(true, WarmState::Failed, 0);
         assert_eq!(failed[0].remedy.command, ["adminctl", "cache", "forget", "s3://b/"]);
+    }
+
+    #[test]
+    fn a_gateway_that_has_gone_is_no_problem() {
+        let progress = WarmProgress { state: WarmState::Failed, ..WarmProgress::default() };
+        let gateway = GatewayCacheView {
+            has_cache: true,
+            silent_seconds: Some(60),
+            requests: [("s3://b/".to_owned(), progress)].into(),
+            ..GatewayCacheView::default()
+        };
+        let requests = vec![WarmRequestView { target: "s3://b/".to_owned(), pinned: true }];
+        assert_eq!(find(&CacheView { requests, gateways: vec![gateway] }), []);
     }
 }

@@ -529,6 +529,11 @@ const MEMORY: SettingGroup = SettingGroup {
             "The share of its file system that the disk cache leaves free",
         ),
         Setting::new(
+            "HOLDFAST_CACHE_NAME",
+            "The host name",
+            "The machine's name in `adminctl cache status` and for `cache warm --on`",
+        ),
+        Setting::new(
             "HOLDFAST_REQUESTS",
             "One per MiB of memory, from 1,024 to 16,384",
             "The maximum number of concurrent S3 requests",

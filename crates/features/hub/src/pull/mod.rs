@@ -28,9 +28,11 @@
 //! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
 //! | `old_fetches` | the claims and records of release 0.3 |
 //! | `space`, `uses` | the keeper's work |
+//! | `cache_pins` | the gateways' pins, which the keeper does not evict |
 //! | `operator` | the admin API's operations |
 //! | `cleanup` | the worker that rechecks stale tags and cleans up after interrupted fetches |
 
+pub(crate) mod cache_pins;
 mod calls;
 pub(crate) mod cleanup;
 mod commits;

@@ -23,6 +23,7 @@ use holdfast_types::{
 use tokio::time::sleep;
 
 use super::{
+    cache_pins::read_pins,
     calls::{OwnerCall, SpaceClaim},
     state::HubNode,
     uses,
@@ -203,7 +204,7 @@ async fn make_room(hub: &HubNode, claim: &SpaceClaim) -> HubResult<bool> {
     let kept = scan.bytes - candidates.iter().map(|it| it.size).sum::<u64>();
     if kept + claim.bytes > limit {
         let fix = "raise it with `adminctl hub limit`, or remove pinned, imported or pushed \
-                   models, old versions or Object Lock";
+                   models, old versions or Object Lock; `adminctl cache status` shows more pins";
         return Err(no_space(claim.bytes, limit.saturating_sub(kept), "the hub's size limit", fix));
     }
     candidates.retain(|it| !it.is_busy);
@@ -279,7 +280,7 @@ async fn rank(
             break;
         }
         let keys = versions.iter().map(|it| it.key.clone()).collect();
-        let users = match fetched_files(hub, &repository, keys, scan).evictable().await {
+        let users = match fetched_files(hub, &repository, keys, scan).await?.evictable().await {
             Err(error) if !error.is_transient() => {
                 tracing::warn!("no file of {repository} is evicted: {error}");
                 continue;
@@ -303,19 +304,20 @@ async fn rank(
     Ok(candidates)
 }
 
-fn fetched_files<'a>(
+async fn fetched_files<'a>(
     hub: &'a HubNode,
     repository: &'a Repository,
     keys: BTreeSet<String>,
     scan: &'a BucketScan,
-) -> FetchedFiles<'a> {
+) -> HubResult<FetchedFiles<'a>> {
     let now_seconds = hub.bucket.now_seconds();
-    FetchedFiles {
+    Ok(FetchedFiles {
+        cache_pins: read_pins(&hub.bucket, repository).await?,
         repo: hub.bucket.repository(repository),
         keys,
         current: &scan.current,
         now_seconds,
-    }
+    })
 }
 
 /// Deletes the victims that are in one repository, and returns their size.
@@ -350,7 +352,7 @@ async fn evict(
             Ok(())
         })
     };
-    let files = fetched_files(hub, repository, by_key.keys().cloned().collect(), scan);
+    let files = fetched_files(hub, repository, by_key.keys().cloned().collect(), scan).await?;
     files.evict(by_key.keys().cloned().collect(), &delete).await.map_err(HubError::of_store)?;
     Ok(evicted.load(Relaxed) - before)
 }

@@ -31,6 +31,7 @@ use super::{
 };
 use crate::{
     bucket::ServedBucket,
+    first_copies::FirstCopies,
     response::{HubChunks, HubError, HubResult},
 };
 
@@ -48,6 +49,10 @@ const DRIVE_SPACE_WAIT: Duration = Duration::from_secs(2);
 
 const RECHECK_SECONDS: u64 = 600;
 const MISS_SECONDS: u64 = 60;
+
+/// How long a gateway reuses its search for the first copies of a commit's files. After a prune, it
+/// reads the commit's own copies for at most this long.
+const COPIES_SECONDS: u64 = 60;
 
 /// Lets a burst of clients share one response or failure.
 const BURST_SECONDS: u64 = 2;
@@ -157,6 +162,7 @@ pub struct HubNode {
     /// For the history of a replicated tag: the newest commit whose files are all here, and whether
     /// that is the commit that the tag names.
     pub(super) replica_tags: SharedCalls<(Option<String>, bool)>,
+    first_copies: SharedCalls<Arc<FirstCopies>>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
@@ -243,6 +249,9 @@ impl HubNode {
                 Ok((_, true)) => RECHECK_SECONDS,
                 _ => BURST_SECONDS,
             }),
+            first_copies: SharedCalls::new(clock.clone(), RECHECK_WAIT, |result| {
+                if result.is_ok() { COPIES_SECONDS } else { BURST_SECONDS }
+            }),
             unsent_uses: Mutex::default(),
             execute,
             upstream,
@@ -268,6 +277,19 @@ impl HubNode {
     /// because the nodes have them.
     pub(crate) const fn can_fetch(&self) -> bool {
         self.upstream.is_some() || self.config.is_gateway
+    }
+
+    /// At a gateway, the first copies of a commit's files (see `first_copies`), from `search` or
+    /// from a recent call. `None` if that fails or is slow, because any copy serves as well.
+    pub(crate) async fn first_copies(
+        &self,
+        commit_key: String,
+        search: BoxFuture<'static, HubResult<Arc<FirstCopies>>>,
+    ) -> Option<Arc<FirstCopies>> {
+        match self.config.is_gateway {
+            true => self.first_copies.run(commit_key, search).await.ok(),
+            false => None,
+        }
     }
 
     pub(super) fn upstream(&self) -> HubResult<&UpstreamHub> {

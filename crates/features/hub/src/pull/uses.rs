@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use holdfast_engine_api::replication::SiteSetting;
 use holdfast_hub_format::{CommitUses, Repository};
 
-use super::{calls::OwnerCall, documents::UseRecord, state::HubNode};
+use super::{cache_pins::read_pins, calls::OwnerCall, documents::UseRecord, state::HubNode};
 use crate::response::HubResult;
 
 /// How often the sender looks for new uses. If the last batch already named all their commits, the
@@ -126,7 +126,9 @@ pub(super) async fn uses_of(hub: &HubNode, repository: &Repository) -> HubResult
     let used_at = record.used_at.iter().filter_map(|(name, at)| {
         Some((name.strip_prefix(&prefix)?.trim_end_matches('/').to_owned(), at / 1_000_000))
     });
-    Ok(CommitUses { used_at: used_at.collect(), known_since: record.known_since / 1_000_000 })
+    let used_at = used_at.collect();
+    let cache_pins = read_pins(&hub.bucket, repository).await?;
+    Ok(CommitUses { used_at, known_since: record.known_since / 1_000_000, cache_pins })
 }
 
 fn merge(all: &mut BTreeMap<String, u64>, new: &BTreeMap<String, u64>) {

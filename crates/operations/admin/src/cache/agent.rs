@@ -134,14 +134,13 @@ impl CacheAgent {
     }
 
     /// Starts and ends tasks to match the plan. Pins take their space in the plan's order. Other
-    /// requests are fetched in that order, so that an old one never evicts a new one.
+    /// requests are fetched oldest first, so that an old one never evicts a new one.
     fn follow(&self, plan: &CachePlan, now: u64) {
         let Some(context) = &self.context else { return };
         let mut active: Vec<&WarmRequest> =
-            plan.requests.iter().filter(|request| request.is_active(now)).collect();
-        active.sort_by_key(|request| !request.pinned);
-        let pins =
-            Vec::from_iter(active.iter().filter(|it| it.pinned).map(|it| it.target.to_string()));
+            plan.requests.iter().filter(|it| it.is_active(now) && it.is_for(&self.name)).collect();
+        active.sort_by_key(|request| (!request.pinned).then_some(request.created_seconds));
+        let pins = Vec::from_iter(active.iter().filter(|it| it.pinned).map(|it| it.name()));
         let mut tasks = self.tasks.lock();
         tasks.retain(|id, _| active.iter().any(|request| request.id == *id));
         context.cache.retain_pins(|name| pins.iter().any(|pin| pin == name));
@@ -230,7 +229,12 @@ impl Worker for CacheWorker {
                 && now.abs_diff(last.written_seconds) < REPORT_SECONDS
                 && (&last.view.requests, &last.view.fault) == (&view.requests, &view.fault)
         });
-        let report = GatewayReport { instance: agent.instance.clone(), written_seconds: now, view };
+        let report = GatewayReport {
+            instance: agent.instance.clone(),
+            written_seconds: now,
+            view,
+            ignores_machines: false,
+        };
         if !is_current && agent.documents.write_report(slot, &report).await? {
             self.reported = Some((slot, report));
         }

@@ -6,17 +6,22 @@
 //! The [`CachePlan`] has the requests, and a slot for each gateway. A gateway writes its reports to
 //! its slot's own document, so gateways do not contend. Slots are reused, because documents are
 //! never deleted.
+//!
+//! The requests for chosen machines are a second document. Release 0.4 does not know it, and so
+//! neither drops their machines nor carries them out on every gateway.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use glob::Pattern;
 use holdfast_diagnosis::GatewayCacheView;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::Document,
     cached_document::{CachedDocument, DocumentOwner},
 };
+use holdfast_hub::CACHE_PLANS;
 use holdfast_types::{OperationId, seam::Clock};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -55,9 +60,30 @@ pub(super) struct WarmRequest {
     pub(super) target: WarmTarget,
     pub(super) pinned: bool,
     pub(super) created_seconds: u64,
+    /// Patterns for the names of the machines that it is for, sorted. Empty for all machines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) machines: Vec<String>,
+}
+
+/// Whether a pattern matches a gateway's `HOST:PORT`, or only its host.
+pub(super) fn is_match(pattern: &str, gateway: &str) -> bool {
+    let host = gateway.rsplit_once(':').map_or(gateway, |(host, _)| host);
+    Pattern::new(pattern).is_ok_and(|it| it.matches(gateway) || it.matches(host))
 }
 
 impl WarmRequest {
+    /// Identifies the request. One target can have several requests, for different machines.
+    pub(super) fn name(&self) -> String {
+        match self.machines.is_empty() {
+            true => self.target.to_string(),
+            false => format!("{} on {}", self.target, self.machines.join(",")),
+        }
+    }
+
+    pub(super) fn is_for(&self, gateway: &str) -> bool {
+        self.machines.is_empty() || self.machines.iter().any(|it| is_match(it, gateway))
+    }
+
     pub(super) const fn is_active(&self, now_seconds: u64) -> bool {
         self.pinned || now_seconds < self.created_seconds.saturating_add(REQUEST_SECONDS)
     }
@@ -80,30 +106,55 @@ pub(super) struct GatewayReport {
     pub(super) instance: String,
     pub(super) written_seconds: u64,
     pub(super) view: GatewayCacheView,
+    /// Set by a gateway of release 0.4, by leaving the field out.
+    #[serde(default = "is_true")]
+    pub(super) ignores_machines: bool,
+}
+
+const fn is_true() -> bool {
+    true
 }
 
 pub(crate) struct CacheDocuments {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     plan: CachedDocument<Arc<CachePlan>>,
+    /// The requests for chosen machines. It has no slots.
+    machines: CachedDocument<Arc<CachePlan>>,
 }
 
 impl CacheDocuments {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, plan: CachedDocument::new("cache", clock.clone()), clock }
+        let [plan, machines] = CACHE_PLANS.map(|name| CachedDocument::new(name, clock.clone()));
+        Self { store, clock, plan, machines }
     }
 
     pub(super) fn now_seconds(&self) -> u64 {
         self.clock.wall_micros() / 1_000_000
     }
 
+    /// Both documents as one plan.
     pub(super) async fn plan(&self) -> Result<Arc<CachePlan>, StoreError> {
-        Ok(self.plan.read(self).await?.content)
+        let mut plan = self.plan.read(self).await?.content;
+        let chosen = self.machines.read(self).await?.content;
+        if !chosen.requests.is_empty() {
+            Arc::make_mut(&mut plan).requests.extend_from_slice(&chosen.requests);
+        }
+        Ok(plan)
     }
 
-    /// Changes the plan, and drops the requests that have ended.
+    /// Changes the slots, or the requests for all gateways.
     pub(super) async fn change<R, E: From<StoreError>>(
         &self,
+        edit: impl Fn(&mut CachePlan) -> Result<R, E>,
+    ) -> Result<R, E> {
+        self.change_requests(false, edit).await
+    }
+
+    /// Changes one of the two documents, and drops its requests that have ended.
+    pub(super) async fn change_requests<R, E: From<StoreError>>(
+        &self,
+        has_machines: bool,
         edit: impl Fn(&mut CachePlan) -> Result<R, E>,
     ) -> Result<R, E> {
         let now = self.now_seconds();
@@ -112,7 +163,8 @@ impl CacheDocuments {
             plan.requests.retain(|request| request.is_active(now));
             edit(plan)
         };
-        self.plan.change(self, edit).await
+        let document = if has_machines { &self.machines } else { &self.plan };
+        document.change(self, edit).await
     }
 
     /// The last report of each gateway; an empty one if it has only joined.
@@ -128,7 +180,12 @@ impl CacheDocuments {
         }
         let GatewaySlot { name, instance, has_cache, joined_seconds } = owner.clone();
         let view = GatewayCacheView { name, has_cache, ..GatewayCacheView::default() };
-        Ok(GatewayReport { instance, written_seconds: joined_seconds, view })
+        Ok(GatewayReport {
+            instance,
+            written_seconds: joined_seconds,
+            view,
+            ignores_machines: false,
+        })
     }
 
     /// Returns `false` if the slot's previous owner has written meanwhile.

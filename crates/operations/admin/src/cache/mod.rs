@@ -21,7 +21,11 @@ pub(crate) mod documents;
 mod target;
 mod task;
 
+use std::collections::BTreeSet;
+
+use glob::Pattern;
 use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmRequestView, WarmState};
+use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{Repository, is_revision};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -31,13 +35,17 @@ use holdfast_types::ClusterLevel;
 use serde_json::{Value, json};
 
 use self::{
-    documents::{CachePlan, GONE_SECONDS, GatewayReport, SILENT_SECONDS, WarmRequest},
+    documents::{CachePlan, GONE_SECONDS, GatewayReport, SILENT_SECONDS, WarmRequest, is_match},
     target::WarmTarget,
 };
 use crate::operations::Admin;
 
-/// The most requests in the plan. They are limited because every gateway checks each request's keys
-/// again and again, and reports on each request.
+/// The most patterns of one request, and the length of each.
+const MACHINES_MAX: usize = 100;
+const PATTERN_BYTES_MAX: usize = 260;
+
+/// The most requests for all gateways, and the most for chosen machines. They are limited because
+/// every gateway checks each request's keys again and again, and reports on each request.
 const REQUESTS_MAX: usize = 100;
 
 pub(crate) async fn view(admin: &Admin) -> AdminResult<CacheView> {
@@ -49,23 +57,24 @@ pub(crate) async fn view(admin: &Admin) -> AdminResult<CacheView> {
 fn view_of(plan: &CachePlan, reports: Vec<GatewayReport>, now: u64) -> CacheView {
     let active = || plan.requests.iter().filter(|request| request.is_active(now));
     let mut gateways = Vec::new();
-    for GatewayReport { written_seconds, view: mut gateway, .. } in reports {
+    for GatewayReport { written_seconds, view: mut gateway, ignores_machines, .. } in reports {
         let age = now.abs_diff(written_seconds);
         gateway.silent_seconds = (age >= SILENT_SECONDS).then_some(age);
         let mut by_id = std::mem::take(&mut gateway.requests);
-        for request in active() {
+        for request in active().filter(|it| it.is_for(&gateway.name)) {
             let mut progress = by_id.remove(&request.id).unwrap_or_default();
-            if let Some(error) = obstacle(&gateway) {
+            let is_ignored = ignores_machines && !request.machines.is_empty();
+            let upgrade = || "its release ignores requests with --on; upgrade it".to_owned();
+            if let Some(error) = obstacle(&gateway).or_else(|| is_ignored.then(upgrade)) {
                 progress.state = WarmState::Failed;
                 progress.error = error;
             }
-            gateway.requests.insert(request.target.to_string(), progress);
+            gateway.requests.insert(request.name(), progress);
         }
         gateways.extend((age < GONE_SECONDS).then_some(gateway));
     }
     gateways.sort_by(|a, b| a.name.cmp(&b.name));
-    let show =
-        |it: &WarmRequest| WarmRequestView { target: it.target.to_string(), pinned: it.pinned };
+    let show = |it: &WarmRequest| WarmRequestView { target: it.name(), pinned: it.pinned };
     CacheView { requests: active().map(show).collect(), gateways }
 }
 
@@ -78,16 +87,16 @@ fn obstacle(gateway: &GatewayCacheView) -> Option<String> {
     }
 }
 
-/// Stores a request. If the target is already pinned, it stays pinned and keeps its position in the
-/// plan. An unpinned request for the same target is removed, and the new one is appended. The
-/// position matters because gateways that start later fetch in the plan's order.
+/// Stores a request. If one of the same name is already pinned, it stays pinned and keeps its
+/// position in the plan. An unpinned one is removed, and the new one is appended. The position
+/// matters because gateways that start later fetch in the plan's order.
 pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Value> {
     let target = parse_target(request)?;
-    let name = target.to_string();
+    let machines = parse_machines(request.value("machines"))?;
     authorize(admin, request, &target).await?;
     let found = target.keys(&*admin.store, 0).await?;
-    if found.keys.is_empty() && found.unfetched == 0 {
-        return Err(invalid("InvalidArgument", format!("{name} has no objects")));
+    if found.keys.is_empty() && found.notes.is_empty() {
+        return Err(invalid("InvalidArgument", format!("{target} has no objects")));
     }
     let older_gateways = older_gateways(admin).await?;
     admin.replay_guard.admit_request(request).await?;
@@ -96,10 +105,12 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
         target,
         pinned: request.is_true("pin"),
         created_seconds: admin.caches.now_seconds(),
+        machines,
     };
+    let name = new.name();
     let add = |plan: &mut CachePlan| {
-        plan.requests.retain(|it| it.pinned || it.target.to_string() != name);
-        if let Some(old) = plan.requests.iter_mut().find(|it| it.target.to_string() == name) {
+        plan.requests.retain(|it| it.pinned || it.name() != name);
+        if let Some(old) = plan.requests.iter_mut().find(|it| it.name() == name) {
             *old = WarmRequest { pinned: true, ..new.clone() };
         } else if plan.requests.len() < REQUESTS_MAX {
             plan.requests.push(new.clone());
@@ -109,8 +120,35 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
         }
         Ok(())
     };
-    admin.caches.change(add).await?;
-    Ok(json!({ "target": name, "older_gateways": older_gateways }))
+    admin.caches.change_requests(!new.machines.is_empty(), add).await?;
+    let notes = notes_on(&new, &*admin.caches.plan().await?);
+    Ok(json!({ "target": name, "older_gateways": older_gateways, "notes": notes }))
+}
+
+/// Points out the patterns that may be misspelt, and the pins that the request does not replace.
+fn notes_on(new: &WarmRequest, plan: &CachePlan) -> Vec<String> {
+    let is_unused = |pattern: &&String| plan.slots.values().all(|it| !is_match(pattern, &it.name));
+    let unused = new.machines.iter().filter(is_unused).map(|it| format!("no gateway matches {it}"));
+    let others = plan.requests.iter().filter(|it| {
+        it.pinned && it.machines != new.machines && it.target.to_string() == new.target.to_string()
+    });
+    let others = others.map(|it| format!("the pin {} stays until it is withdrawn", it.name()));
+    unused.chain(others).collect()
+}
+
+/// Parses patterns with commas between them.
+fn parse_machines(text: &str) -> AdminResult<Vec<String>> {
+    let patterns = BTreeSet::from_iter(text.split(',').filter(|_| !text.is_empty()));
+    let is_pattern = |it: &&str| {
+        (1..=PATTERN_BYTES_MAX).contains(&it.len())
+            && it.bytes().all(|byte| byte.is_ascii_graphic())
+            && Pattern::new(it).is_ok()
+    };
+    if patterns.len() <= MACHINES_MAX && patterns.iter().all(is_pattern) {
+        return Ok(patterns.into_iter().map(str::to_owned).collect());
+    }
+    let why = format!("{text:?} is not a list of up to {MACHINES_MAX} names such as gpu-a*,gpu-b1");
+    Err(invalid("InvalidArgument", why))
 }
 
 fn parse_target(request: &AdminRequest<'_>) -> AdminResult<WarmTarget> {
@@ -156,24 +194,46 @@ async fn older_gateways(admin: &Admin) -> AdminResult<Vec<String>> {
 
 /// Withdraws a request, or removes a gateway from the list.
 pub(crate) async fn forget(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
-    let gateway = request.parameter("gateway");
-    let name = gateway.map_or_else(|| request.required("target"), Ok)?;
+    let Some(name) = request.parameter("gateway") else {
+        return withdraw(admin, request.required("target")?).await;
+    };
     let remove = |plan: &mut CachePlan| {
-        let before = plan.slots.len() + plan.requests.len();
-        let (kind, effect) = if gateway.is_some() {
-            plan.slots.retain(|_, slot| slot.name != name);
-            ("gateway", "if it still runs, it joins again")
-        } else {
-            plan.requests.retain(|it| it.target.to_string() != name);
-            ("request", "its data stays cached until it is evicted or expires")
-        };
-        if plan.slots.len() + plan.requests.len() == before {
-            let why = format!("there is no {kind} {name}; see `adminctl cache status`");
+        let before = plan.slots.len();
+        plan.slots.retain(|_, slot| slot.name != name);
+        if plan.slots.len() == before {
+            let why = format!("there is no gateway {name}; see `adminctl cache status`");
             return Err(invalid("InvalidArgument", why));
         }
-        Ok(format!("removed the {kind} {name}; {effect}"))
+        Ok(format!("removed the gateway {name}; if it still runs, it joins again"))
     };
     admin.caches.change(remove).await
+}
+
+/// Withdraws the request of this name. Without one, withdraws all that have it as their target.
+async fn withdraw(admin: &Admin, name: &str) -> AdminResult<String> {
+    let plan = admin.caches.plan().await?;
+    let active = || plan.requests.iter().filter(|it| it.is_active(admin.caches.now_seconds()));
+    let of_target = active().filter(|it| it.target.to_string() == name);
+    let (removed, left): (Vec<_>, Vec<_>) = match active().find(|it| it.name() == name) {
+        Some(exact) => (vec![exact], of_target.filter(|it| it.id != exact.id).collect()),
+        None => (of_target.collect(), Vec::new()),
+    };
+    let Some(first) = removed.first() else {
+        let why = format!("there is no request {name}; see `adminctl cache status`");
+        return Err(invalid("InvalidArgument", why));
+    };
+    let names = Vec::from_iter(removed.iter().map(|it| it.name()));
+    let remove = |plan: &mut CachePlan| {
+        plan.requests.retain(|it| !names.contains(&it.name()));
+        Ok::<_, StoreError>(())
+    };
+    admin.caches.change_requests(!first.machines.is_empty(), remove).await?;
+    let mut lines = vec![format!(
+        "removed the request {}; its data stays cached until it is evicted or expires",
+        names.join(" and ")
+    )];
+    lines.extend(left.iter().map(|it| format!("note: the request {} stays", it.name())));
+    Ok(lines.join("\n"))
 }
 
 #[cfg(test)]
@@ -185,7 +245,13 @@ mod tests {
     #[test]
     fn old_reports_and_requests_age_out() {
         let target = WarmTarget { bucket: "b".into(), prefix: String::new(), revision: None };
-        let request = WarmRequest { id: "new".into(), target, pinned: false, created_seconds: 0 };
+        let request = WarmRequest {
+            id: "new".into(),
+            target,
+            pinned: false,
+            created_seconds: 0,
+            machines: Vec::new(),
+        };
         let plan = CachePlan { requests: vec![request], ..CachePlan::default() };
         let states = |id: &str, age| {
             let ready = WarmProgress { state: WarmState::Ready, ..WarmProgress::default() };
@@ -199,5 +265,32 @@ mod tests {
         assert_eq!(states("new", SILENT_SECONDS), [WarmState::Failed]);
         assert_eq!(states("new", GONE_SECONDS), []);
         assert!(view_of(&plan, Vec::new(), 86_400).requests.is_empty());
+    }
+
+    #[test]
+    fn a_request_for_machines_concerns_only_those_and_fails_on_an_older_gateway() {
+        let request = WarmRequest {
+            id: "id".into(),
+            target: WarmTarget { bucket: "b".into(), prefix: String::new(), revision: None },
+            pinned: true,
+            created_seconds: 0,
+            machines: parse_machines("b1:9000,a*,a*").unwrap(),
+        };
+        let plan = CachePlan { requests: vec![request], ..CachePlan::default() };
+        let state = |name: &str, is_current: bool| {
+            let mut report = json!({ "view": { "name": name, "has_cache": true } });
+            if is_current {
+                report["ignores_machines"] = false.into();
+            }
+            let view = view_of(&plan, vec![serde_json::from_value(report).unwrap()], 0);
+            view.gateways[0].requests.get("s3://b/ on a*,b1:9000").map(|it| it.state)
+        };
+        assert_eq!(state("a7:9000", true), Some(WarmState::Warming));
+        assert_eq!(state("b1:9000", true), Some(WarmState::Warming));
+        assert_eq!(state("b1:9001", true), None);
+        assert_eq!(state("a7:9000", false), Some(WarmState::Failed));
+        for wrong in [",", "a,", "a b", "[a"] {
+            assert!(parse_machines(wrong).is_err(), "{wrong}");
+        }
     }
 }

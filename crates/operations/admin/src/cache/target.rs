@@ -1,6 +1,6 @@
 //! The target of a warming request, and the keys that it currently covers.
 
-use std::{collections::BTreeSet, fmt};
+use std::{cmp::Reverse, collections::BTreeSet, fmt};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -8,7 +8,8 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{GetObject, ListObjects},
 };
-use holdfast_hub_format::{CommitList, HubTag, Repository};
+use holdfast_hub::find_first_copies;
+use holdfast_hub_format::{CommitFile, CommitList, HubTag, Repository};
 use serde::{Deserialize, Serialize};
 
 /// The most objects of a request. Each costs memory, and a quorum read in every pass.
@@ -17,7 +18,11 @@ pub(super) const OBJECTS_MAX: usize = 100_000;
 /// The size limit for a tag or a commit list. It exceeds the largest list of a commit's files.
 const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// The objects below a prefix, or a revision of a repository in the hub's bucket.
+/// A note names at most this many files.
+const NAMED_FILES_MAX: usize = 3;
+
+/// The objects below a prefix, or a revision of a repository in the hub's bucket. The hub reads the
+/// stored form too, because it must not evict what is pinned.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct WarmTarget {
     pub(super) bucket: String,
@@ -31,8 +36,10 @@ pub(super) struct WarmTarget {
 #[derive(Default)]
 pub(super) struct TargetKeys {
     pub(super) keys: Vec<Bytes>,
-    /// The number of a revision's files that pull-through has not fetched.
-    pub(super) unfetched: usize,
+    /// Whether the revision has weights, and pull-through has fetched none of them.
+    pub(super) lacks_weights: bool,
+    /// What the keys leave out.
+    pub(super) notes: Vec<String>,
 }
 
 impl fmt::Display for WarmTarget {
@@ -65,22 +72,56 @@ impl WarmTarget {
         };
         let list = CommitList::parse(&json)
             .map_err(|why| invalid(format!("cannot read the files of commit {commit}: {why}")))?;
+        self.keys_of_commit(store, &repository, commit, &list).await
+    }
+
+    /// The objects from which a gateway serves the commit's stored files to clients of the hub.
+    async fn keys_of_commit(
+        &self,
+        store: &dyn ObjectStore,
+        repository: &Repository,
+        commit: &str,
+        list: &CommitList,
+    ) -> Result<TargetKeys, StoreError> {
         // Only the objects show which files pull-through has fetched, and which it has evicted.
         let mut existing = BTreeSet::new();
         for directory in list.directories(commit).into_iter().filter(|_| list.on_demand) {
             let prefix = repository.files_prefix(&directory);
             existing.extend(self.list(store, prefix, usize::MAX).await?.keys);
         }
-        let keys = list.files.iter().filter_map(|(path, file)| {
-            let own = Bytes::from(repository.files_prefix(commit) + path);
-            let listed = Bytes::from(repository.file_key(commit, path, file));
-            match list.on_demand {
-                true => [own, listed].into_iter().find(|key| existing.contains(key)),
+        let copies = find_first_copies(store, &self.bucket, repository, list).await?;
+        let own_prefix = repository.files_prefix(commit);
+        let mut keys = BTreeSet::new();
+        let mut unfetched = Vec::new();
+        let mut has_weights = false;
+        let mut has_older_copies = false;
+        for (path, file) in &list.files {
+            let listed = repository.file_key(commit, path, file);
+            let stored = match list.on_demand {
+                true => [own_prefix.clone() + path, listed]
+                    .into_iter()
+                    .find(|key| existing.contains(key.as_bytes())),
                 false => Some(listed),
-            }
-        });
-        let keys: Vec<Bytes> = keys.collect();
-        Ok(TargetKeys { unfetched: list.files.len() - keys.len(), keys })
+            };
+            let Some(stored) = stored else {
+                unfetched.push((path, file));
+                continue;
+            };
+            let first = copies.get(file.content_hash()).map_or(&stored, |copy| &copy.key);
+            has_weights |= file.is_weights(path);
+            has_older_copies |= *first != stored && stored.starts_with(&own_prefix);
+            keys.insert(Bytes::from(first.clone()));
+        }
+        let lacks_weights = !has_weights && unfetched.iter().any(|(path, it)| it.is_weights(path));
+        let mut notes = Vec::from_iter(describe_unfetched(unfetched));
+        notes.extend(has_older_copies.then(|| {
+            format!(
+                "unchanged files are cached as they were first stored, which serves only clients \
+                 of the hub; for S3 clients, warm s3://{}/{own_prefix}",
+                self.bucket
+            )
+        }));
+        Ok(TargetKeys { keys: keys.into_iter().collect(), lacks_weights, notes })
     }
 
     async fn list(
@@ -121,4 +162,18 @@ impl WarmTarget {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Names the largest of the files that pull-through has not fetched.
+fn describe_unfetched(mut files: Vec<(&String, &CommitFile)>) -> Option<String> {
+    files.sort_by_key(|(_, file)| Reverse(file.size));
+    let named = Vec::from_iter(files.iter().take(NAMED_FILES_MAX).map(|(path, _)| path.as_str()));
+    let more = match files.len() - named.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let names = named.join(", ");
+    (!files.is_empty()).then(|| {
+        format!("left out {names}{more}, which the hub has not stored; see `adminctl hub pull`")
+    })
 }

@@ -189,7 +189,7 @@ impl WarmTask {
 
     async fn pass(&mut self) -> Result<(), WarmFailure> {
         let cache = self.context.cache.clone();
-        let name = self.request.target.to_string();
+        let name = self.request.name();
         let is_pinned = self.request.pinned;
         let began = self.context.clock.monotonic_micros();
         let found = self.find_bodies().await;
@@ -253,10 +253,9 @@ impl WarmTask {
             let why = format!("it has more than {OBJECTS_MAX} objects; request longer prefixes");
             return Err(WarmFailure::Lasting(why));
         }
-        let mut gap = (found.unfetched > 0).then(|| {
-            let count = found.unfetched;
-            format!("pull-through has not fetched {count} of its files; run `adminctl hub pull`")
-        });
+        let why = "the hub has not stored any of its weights; run `adminctl hub pull`";
+        let mut gap = found.lacks_weights.then(|| why.to_owned());
+        self.progress.lock().notes = found.notes;
         let mut unread = None;
         let mut objects = BTreeMap::new();
         let lookups = found.keys.into_iter().map(|key| lookup(&engine, &target.bucket, key));

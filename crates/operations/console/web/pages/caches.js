@@ -21,7 +21,7 @@ import { poll, showPage } from "../router.js";
 /**
  * Defined in crates/operations/diagnosis.
  * @typedef {{state: "warming" | "ready" | "failed", total_bytes: number, cached_bytes: number,
- *   small_objects: number, error: string}} WarmProgress
+ *   small_objects: number, error: string, notes?: string[]}} WarmProgress
  * @typedef {{name: string, silent_seconds: number | null, has_cache: boolean, fault: string,
  *   capacity_bytes: number, used_bytes: number, pinned_bytes: number, hit_bytes: number,
  *   miss_bytes: number, requests: Record<string, WarmProgress>}} Gateway
@@ -86,8 +86,9 @@ function gatewayRow(gateway) {
 
 /** @param {WarmRequest} request @param {Gateway[]} gateways @param {boolean} mayForget */
 function requestSection({ target, pinned }, gateways, mayForget) {
-  const rows = gateways.map(({ name, requests }) => {
-    const { state, cached_bytes, total_bytes, small_objects, error } = requests[target];
+  const chosen = gateways.filter(({ requests }) => target in requests);
+  const rows = chosen.map(({ name, requests }) => {
+    const { state, cached_bytes, total_bytes, small_objects, error, notes } = requests[target];
     const small = small_objects ? `not cached: ${plural(small_objects, "small object")}` : "";
     const states = {
       warming: badge("warn", "Warming"),
@@ -95,7 +96,7 @@ function requestSection({ target, pinned }, gateways, mayForget) {
       failed: badge("bad", "Failed"),
     };
     const cached = `${bytes(cached_bytes)} of ${bytes(total_bytes)}`;
-    return [named(name, error || small), states[state], cached];
+    return [named(name, error || notes?.[0] || small), states[state], cached];
   });
   return section(
     pinned ? `${target} (pinned)` : target,
