@@ -170,7 +170,8 @@ ingress:
 
 # Resources for the Prometheus Operator.
 metrics:
-  # Create a ServiceMonitor. Its job label is holdfast/NAMESPACE/NAME.
+  # Create a ServiceMonitor. Its job label is holdfast/NAMESPACE/NAME. Gateways get their own, with
+  # the job label holdfast-gateway/NAMESPACE/NAME.
   serviceMonitor: false
   # The name of a Secret whose key `token` holds the output of `adminctl metrics token`.
   # It is not needed if `env` sets HOLDFAST_METRICS to public.
@@ -178,7 +179,7 @@ metrics:
   # Create a PrometheusRule from a rule file: --set-file metrics.alertRules=alerts.yaml
   # The rules cover all clusters that one Prometheus scrapes, so set this for one release only.
   alertRules: ""
-  # Labels for both resources, for the selectors of your Prometheus: {release: prometheus}
+  # Labels for these resources, for the selectors of your Prometheus: {release: prometheus}
   labels: {}
 
 # Other settings, such as HOLDFAST_DOMAIN or OTEL_EXPORTER_OTLP_ENDPOINT. $(NAME) is not expanded.

@@ -163,6 +163,7 @@ def test_kubernetes_takes_the_chart(helm, values):
     parts = {(part["kind"], part["metadata"]["name"]): part for part in yaml.safe_load_all(rendered) if part}
     # The schema of a monitor comes with its operator.
     monitor = parts.pop(("ServiceMonitor", "store"), None)
+    parts.pop(("ServiceMonitor", "store-gateway"), None)
     parts.pop(("PrometheusRule", "store"), None)
     assert [fault for part in parts.values() if (fault := find_fault(part))] == []
 
@@ -424,6 +425,33 @@ def test_gateways_with_plain_http_get_no_private_key(helm, values, scheme, secre
     assert ({"name": "HOLDFAST_ALLOW_PLAIN_HTTP", "value": "on"} in container["env"]) == (scheme == "HTTP")
     assert container["args"][-1].startswith("https://")
     assert parts["StatefulSet", "store"] == render(helm, FULL)["StatefulSet", "store"]
+
+
+@pytest.mark.parametrize("plain", [False, True])
+def test_gateways_are_scraped_but_not_as_nodes(helm, plain):
+    parts = render(helm, FULL | {"gateway": FULL["gateway"] | {"plainHttp": plain}})
+    monitor = parts["ServiceMonitor", "store-gateway"]["spec"]
+    wanted = monitor["selector"]["matchLabels"].items()
+    services = [
+        it for (kind, _), it in parts.items() if kind == "Service" and wanted <= it["metadata"]["labels"].items()
+    ]
+    assert services == [parts["Service", "store-gateway"]]
+    [endpoint] = monitor["endpoints"]
+    assert endpoint["port"] == services[0]["spec"]["ports"][0]["name"]
+    assert (endpoint["scheme"], "tlsConfig" in endpoint) == (("http", False) if plain else ("https", True))
+    assert endpoint["authorization"]["credentials"]["name"] == "token"
+    job = endpoint["relabelings"][0]["replacement"]
+    assert not any(re.fullmatch(pattern, job) for pattern in re.findall(r'job=~"(.*?)"', RULES))
+    [kept] = endpoint["metricRelabelings"]
+    names = ["disk_cache_healthy", "background_failing_seconds", "build_info", "set_drives"]
+    assert [name for name in names if re.fullmatch(kept["regex"], f"holdfast_{name}")] == names[:2]
+
+
+def test_a_machine_has_one_gateway_at_a_time_which_has_its_name(helm):
+    gateways = render(helm, FULL)["DaemonSet", "store-gateway"]["spec"]
+    assert gateways["updateStrategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
+    name = {"name": "HOLDFAST_CACHE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}
+    assert name in gateways["template"]["spec"]["containers"][0]["env"]
 
 
 CACHE_CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "3Ti"}}}

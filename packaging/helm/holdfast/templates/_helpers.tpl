@@ -180,3 +180,20 @@ The first pool has no label of its own, because a StatefulSet's selector cannot 
 {{- $_ := set $anti $key (append (get $anti $key | default list) $term) }}
 {{- set $affinity "podAntiAffinity" $anti | toYaml }}
 {{- end }}
+
+{{/* How Prometheus connects to a pod. Takes a list of the root, and whether the pod uses TLS. */}}
+{{- define "holdfast.scrapeAccess" -}}
+{{- $root := first . -}}
+scheme: {{ if last . }}https{{ else }}http{{ end }}
+{{- if last . }}
+tlsConfig:
+  ca:
+    secret: { name: {{ $root.Values.tlsSecret }}, key: ca.crt }
+  # Pods are scraped by IP address. The certificate is valid for any node's name.
+  serverName: {{ include "holdfast.fullname" $root }}-0.{{ include "holdfast.domain" $root }}
+{{- end }}
+{{- with $root.Values.metrics.tokenSecret }}
+authorization:
+  credentials: { name: {{ . }}, key: token }
+{{- end }}
+{{- end }}

@@ -20,9 +20,10 @@ metadata:
 spec:
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
-  # A machine's clients have no other gateway, so the new one starts before the old one stops.
+  # The old pod stops first. A second one would need the memory twice, and so would stay Pending
+  # on a full machine, or preempt a model server.
   updateStrategy:
-    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+    rollingUpdate: { maxSurge: 0, maxUnavailable: 1 }
   template:
     metadata: {{- mergeOverwrite $pod (dict "labels" $selector) | toYaml | nindent 6 }}
     spec:
@@ -43,6 +44,8 @@ spec:
             {{- end }}
           env:
             {{- include "holdfast.chartEnv" $context | nindent 12 }}
+            - name: HOLDFAST_CACHE_NAME
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             {{- if or $cache.hostPath $cache.volume }}
             - name: HOLDFAST_CACHE_DIR
               value: /var/cache/holdfast

@@ -19,18 +19,38 @@ spec:
         - action: replace
           targetLabel: job
           replacement: holdfast/{{ .Release.Namespace }}/{{ $name }}
-      {{- if .Values.tlsSecret }}
-      scheme: https
-      tlsConfig:
-        ca:
-          secret: { name: {{ .Values.tlsSecret }}, key: ca.crt }
-        # Pods are scraped by IP address. The certificate is valid for any pod's name.
-        serverName: {{ $name }}-0.{{ $name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
-      {{- end }}
-      {{- with .Values.metrics.tokenSecret }}
-      authorization:
-        credentials: { name: {{ . }}, key: token }
-      {{- end }}
+      {{- include "holdfast.scrapeAccess" (list . .Values.tlsSecret) | nindent 6 }}
+{{- if (.Values.gateway).enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}-gateway
+  {{- include "holdfast.metadata" (list . .Values.metrics.labels) | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "holdfast.selector" . | nindent 6 }}
+      app.kubernetes.io/component: gateway
+  endpoints:
+    - port: s3
+      path: /_metrics
+      # The alert rules must not take gateways for a cluster's nodes, because GPU machines come and
+      # go. So they have a job of their own, without build_info and the metrics of the cluster.
+      relabelings:
+        - action: replace
+          targetLabel: job
+          replacement: holdfast-gateway/{{ .Release.Namespace }}/{{ $name }}
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_node_name]
+          targetLabel: node
+      metricRelabelings:
+        - action: keep
+          sourceLabels: [__name__]
+          regex: holdfast_(ready|(s3|read_cache|disk_cache|background|process|tls)_.*|peer_.*_bytes_total)
+      {{- $hasTls := and .Values.tlsSecret (not .Values.gateway.plainHttp) }}
+      {{- include "holdfast.scrapeAccess" (list . $hasTls) | nindent 6 }}
+{{- end }}
 {{- end }}
 {{- with .Values.metrics.alertRules }}
 {{- $file := fromYaml . }}
