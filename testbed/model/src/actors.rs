@@ -1,11 +1,12 @@
 //! How operations begin: clients, the roll-forward, the healer and the rebuild of a drive.
 
 use holdfast_register::{
-    Answer, Candidate, Conditional, Destination, Drives, Held, HolderMask, QuorumRead, Refusal,
-    Reply, Resolve, Subject, Target, UnconditionalWrite,
+    Answer, Candidate, Conditional, Destination, Drives, Failure, Held, HolderMask, QuorumRead,
+    Refusal, Reply, Resolve, Subject, Target, UnconditionalWrite,
     judge::versions_held,
     rebuild::{self, Indexed},
     resolve::ResolveMode,
+    retry::{self, Facts, Next, Retry},
 };
 use holdfast_types::{
     Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, PartList, VersionId,
@@ -143,13 +144,42 @@ impl World {
         }
     }
 
-    /// A write of unknown effect is begun again: for the drives that are known to be up by then,
-    /// in another shape as often as not. With the planted bug it forgets its earlier shapes.
-    pub fn again(&mut self, at: usize, id: Id) -> Option<AnyMachine> {
-        let machine = self.tasks[at].machine.clone();
-        if !self.config.drawn || self.tasks[at].shape + 1 >= SHAPES_MAX || self.rng.chance(30) {
-            return None;
+    /// Retries a failed write if the engine's policy says so, and returns whether it did.
+    pub fn retry(&mut self, at: usize, id: Id, failure: Failure) -> bool {
+        let task = &mut self.tasks[at];
+        let Work::Client { client, .. } = task.work else { return false };
+        task.tries += 1;
+        // The write's time is over at random, and whenever the model's bounds are reached.
+        let has_time = task.shape + 1 < SHAPES_MAX
+            && match failure {
+                Failure::Overtaken => self.budgets.redraws > 0,
+                _ => self.config.drawn && !self.rng.chance(30),
+            };
+        let facts = Facts {
+            is_conditional: matches!(task.machine, AnyMachine::Conditional(_)),
+            attempt: task.tries,
+            is_last: retry::is_last_attempt(task.tries, !has_time),
+            set_changed: self.clients[client].epoch > task.epoch,
+            needs_reshaping: matches!(failure, Failure::Unavailable { .. }),
+            ..Facts::default()
+        };
+        let Next::Retry(retry, _) = retry::decide(failure, facts) else { return false };
+        if facts.needs_reshaping {
+            self.tasks[at].drives = self.known_drives();
         }
+        let Task { drives, shape, .. } = self.tasks[at];
+        let machine = match retry {
+            Retry::NewOperation => return versions::begin_anew(self, at),
+            Retry::SameMachine => self.resume(at, id),
+            Retry::SameDraft => Some(self.machine_for(id, self.history.ops[id].ask, drives, shape)),
+        };
+        machine.map(|machine| self.replace(at, machine)).is_some()
+    }
+
+    /// Continues a write of unknown effect for the drives that are known to be up by then, in
+    /// another shape if it has data. With the planted bug it forgets its earlier shapes.
+    fn resume(&mut self, at: usize, id: Id) -> Option<AnyMachine> {
+        let machine = self.tasks[at].machine.clone();
         let drives = self.known_drives();
         let (version, mut entry) = self.draft(id, self.history.ops[id].ask, drives);
         let shape = self.in_shape(at, entry.operation);

@@ -283,27 +283,20 @@ impl World {
                 self.thin_settle(at, id);
                 ClientResult::Open
             }
-            Ended::Write(Err(Failure::Unknown { .. }))
-            | Ended::Decide(Err(Failure::Unknown { .. })) => {
-                if let Some(machine) = self.again(at, id) {
-                    return self.replace(at, machine);
-                }
-                ClientResult::Open
-            }
-            Ended::Write(Err(Failure::Overtaken)) | Ended::Decide(Err(Failure::Overtaken)) => {
-                if versions::begin_anew(self, at) {
+            Ended::Write(Err(failure)) | Ended::Decide(Err(failure)) => {
+                if self.retry(at, id, failure) {
                     return;
                 }
-                ClientResult::Void
+                let is_unknown = matches!(failure, Failure::Unknown { .. });
+                if is_unknown { ClientResult::Open } else { ClientResult::Void }
             }
             Ended::Write(Ok(Written { entry })) | Ended::Decide(Ok(Decided::Written(entry)))
                 if self.feed.is_on =>
             {
                 return feed::written(self, at, entry);
             }
-            Ended::Write(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
+            Ended::Write(Ok(_)) | Ended::Decide(Ok(Decided::Written(_))) => ClientResult::Done,
             Ended::Decide(Ok(Decided::Kept)) => ClientResult::Kept(self.tasks[at].saw),
-            Ended::Decide(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
             Ended::Read(Ok(ReadResult::Open(head))) if self.bug == Some(Bug::SkipOpen) => {
                 ClientResult::Value(self.below(at, &head))
             }
@@ -543,13 +536,5 @@ impl World {
         if let Some(settlement) = feed::settlement(self, &task) {
             self.send_settle(settlement, task.epoch);
         }
-    }
-}
-
-fn write_outcome(outcome: Result<ClientResult, Failure>) -> ClientResult {
-    match outcome {
-        Ok(result) => result,
-        Err(Failure::Unknown { .. }) => ClientResult::Open,
-        Err(_) => ClientResult::Void,
     }
 }

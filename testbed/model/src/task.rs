@@ -149,7 +149,7 @@ pub struct Task {
     pub whole: HolderMask,
     /// Drives that the current round of its own Accept needs; 0 in other rounds.
     pub needed: u8,
-    /// Reads repeated.
+    /// The number of repeated reads, or of a write's failed attempts.
     pub tries: u32,
     /// Counts the shapes a write has taken.
     pub shape: u128,

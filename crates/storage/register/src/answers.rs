@@ -40,7 +40,7 @@ impl<T, E> DecisionResults<T, E> {
         }
     }
 
-    /// Records that the last decision was encoded again as `operation`. Each encoding needs its own
+    /// Records that the last decision was encoded as `operation`. Each encoding needs its own
     /// operation ID.
     pub fn reshape(&mut self, operation: OperationId) {
         if let Some((shapes, _)) = self.written.last_mut() {

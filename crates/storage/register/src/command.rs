@@ -304,9 +304,3 @@ pub trait Machine {
 /// The most ballots that one machine tries before it gives up. A refused ballot usually means that
 /// another coordinator made progress.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
-
-/// The most attempts of one write within one call's deadline.
-///
-/// A caller can retry only while it still has the body. A retry encodes the body for the remaining
-/// drives, or finishes a write that lost drives midway.
-pub const WRITE_ATTEMPTS_MAX: u32 = 12;

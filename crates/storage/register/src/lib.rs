@@ -18,6 +18,7 @@
 //! | [`overwrite`] | when such a write succeeds because another one overwrote it |
 //! | [`conditional`] | [`Conditional`], a write that depends on what the key holds |
 //! | [`lock`] | [`lock::may_replace`], what may replace a version under object lock |
+//! | [`retry`] | what a write does after its machine has failed |
 //! | [`answers`] | [`DecisionResults`], what its caller is told |
 //! | [`read`] | [`QuorumRead`], an answer from just enough drives |
 //! | [`resolve`] | [`Resolve`], which settles what is open |
@@ -95,6 +96,7 @@ pub mod read;
 pub mod rebuild;
 pub mod recheck;
 pub mod resolve;
+pub mod retry;
 mod round;
 pub mod state;
 pub mod upload;
@@ -103,7 +105,6 @@ pub mod write;
 pub use answers::DecisionResults;
 pub use command::{
     Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step,
-    WRITE_ATTEMPTS_MAX,
 };
 pub use conditional::{Conditional, DecideOutcome, Decided, Decision, Subject};
 pub use decide::{

@@ -8,6 +8,7 @@ mod memory;
 mod overwrite;
 mod plain;
 mod restarts;
+mod retry;
 mod stories;
 mod thin;
 

@@ -6,7 +6,7 @@
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
 use holdfast_register::{
-    Target,
+    Destination, Target,
     upload::{UploadPhase, status::SETTLE_AFTER_MICROS},
 };
 use holdfast_types::VersionId;
@@ -41,7 +41,10 @@ async fn client(of: UploadClient, acknowledged: Acknowledged, plans: Vec<Plan>) 
                 acknowledged.borrow_mut().insert(VersionId::of(made.order));
             }),
             Plan::Abort => of.abort().await,
-            Plan::Put => of.write_version(OBJECT, Draft::body(operation), None).await.map(drop),
+            Plan::Put => of
+                .write_to(OBJECT, Destination::NewVersion, Draft::body(operation), None)
+                .await
+                .map(drop),
             Plan::Get => of.read_target(OBJECT, Target::Latest).await.map(drop),
             Plan::Settle => of.settled_upload().await.map(drop),
             Plan::Sweep => of.sweep().await.map(drop),

@@ -5,8 +5,10 @@ use futures::future::LocalBoxFuture;
 use holdfast_register::{
     Candidate, Command, Conditional, Decision, DecisionResults, Destination, Drives, Failure,
     HolderMask, Machine, QuorumRead, ReadResult, Refusal, Reply, Resolve, Round, Source, Step,
-    Subject, Target, UnconditionalWrite, WRITE_ATTEMPTS_MAX, bucket::FollowedBucket,
+    Subject, Target, UnconditionalWrite,
+    bucket::FollowedBucket,
     resolve::ResolveMode,
+    retry::{self, Facts, Next, Retry},
 };
 use holdfast_types::{
     Ballot, BucketStamp, Entry, EntryKind, Geometry, OperationId, PartRef, VersionId,
@@ -275,6 +277,26 @@ impl<M: Machine> Talk<'_, M> {
         }
     }
 
+    /// Asks the engine's policy about a failed attempt. Now and then a write has no time left.
+    fn retry(&self, failure: Failure, attempt: u32, is_conditional: bool) -> Result<Retry, Fail> {
+        let is_past_deadline =
+            failure != Failure::Overtaken && !self.of.shared.borrow_mut().rng.chance(67);
+        let facts = Facts {
+            is_conditional,
+            attempt,
+            is_last: retry::is_last_attempt(attempt, is_past_deadline),
+            is_stopped: self.bucket.refused().is_some(),
+            bucket_changed: self.bucket.changed().is_some(),
+            ..Facts::default()
+        };
+        let next = retry::decide(failure, facts);
+        self.of.say(|| format!("attempt {attempt} at {:?}: {failure}: {next:?}", self.at.key));
+        match next {
+            Next::Retry(retry, _) => Ok(retry),
+            Next::Fail | Next::Conflict => Err(self.explain(failure)),
+        }
+    }
+
     fn explain(&self, failure: Failure) -> Fail {
         match failure {
             _ if self.bucket.explains(failure).is_some() => Fail::Changed,
@@ -318,81 +340,94 @@ impl Coordinator {
         Drives { quorum, up }
     }
 
-    /// A blind write.
+    /// A blind write of `null`.
     pub async fn write(&self, at: At, draft: Draft) -> Result<(), Fail> {
-        let drives = self.drives();
-        let machine =
-            UnconditionalWrite::new(drives, VersionId::NULL, draft.entry(drives), drives.up);
-        // Upkeep writes only tombstones.
-        let is_clients = draft.is_clients || draft.kind == EntryKind::Put;
-        let has_rule = is_clients && Bug::allows_overwrite_rule(self.shared.borrow().bug);
-        let machine = if has_rule { machine.last_writer_wins() } else { machine };
-        let mut talk = self.talk(at, draft.guard, machine);
-        talk.asks = draft.is_clients;
-        let first = talk.machine.start();
-        talk.finish(first).await
+        self.write_to(at, VersionId::NULL.into(), draft, None).await.map(drop)
     }
 
-    /// A blind write of a new version. When it is overtaken, it is retried as a new operation.
-    pub async fn write_version<'a>(
+    /// A blind write.
+    pub async fn write_to<'a>(
         &'a self,
         at: At,
+        to: Destination,
         mut draft: Draft,
         record: Option<RecordVersion<'a>>,
     ) -> Result<Entry, Fail> {
-        for _ in 0..WRITE_ATTEMPTS_MAX {
-            let drives = self.drives();
-            let machine = UnconditionalWrite::new(
-                drives,
-                Destination::NewVersion,
-                draft.entry(drives),
-                drives.up,
-            );
-            let mut talk = Talk { record, ..self.talk(at, draft.guard.clone(), machine) };
+        // Upkeep writes only tombstones.
+        let is_clients = draft.is_clients || draft.kind == EntryKind::Put;
+        let has_rule = is_clients && Bug::allows_overwrite_rule(self.shared.borrow().bug);
+        let mut drives = self.drives();
+        let mut entry = draft.entry(drives);
+        let mut resumed: Option<UnconditionalWrite> = None;
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            let new = UnconditionalWrite::new(drives, to, entry.clone(), drives.up);
+            let machine = match resumed.take() {
+                Some(machine) => machine.again(drives, entry.clone(), drives.up),
+                None if has_rule => new.last_writer_wins(),
+                None => new,
+            };
+            let talk = self.talk(at, draft.guard.clone(), machine);
+            let mut talk = Talk { record, asks: draft.is_clients, ..talk };
             let first = talk.machine.start();
-            let outcome = talk.run(first).await;
+            let Pause::Done(outcome) = talk.run(first).await else { return Err(Fail::Unknown) };
             talk.settle();
-            match outcome {
-                Pause::Done(Ok(written)) => return Ok(written.entry),
-                Pause::Done(Err(Failure::Overtaken)) => draft.operation = self.operation(),
-                Pause::Done(Err(failure)) => return Err(talk.explain(failure)),
-                Pause::Late | Pause::Evaluate(_) => return Err(Fail::Unknown),
+            let retry = match outcome {
+                Ok(written) => return Ok(written.entry),
+                Err(failure) => talk.retry(failure, attempt, false)?,
+            };
+            drives = self.drives();
+            match retry {
+                Retry::SameMachine => resumed = Some(talk.machine),
+                Retry::SameDraft => {}
+                Retry::NewOperation => {
+                    draft.operation = self.operation();
+                    entry = draft.entry(drives);
+                }
             }
         }
-        Err(Fail::Unavailable)
     }
 
-    /// A conditional write. One of unknown effect is begun again most often: what uploads decide on has
-    /// no data, so in the same shape.
+    /// A conditional write. What uploads decide on has no data, so a retry keeps its shape.
     pub async fn update<T>(
         &self,
         at: At,
         mut decide: impl FnMut(Option<&Candidate>) -> Result<Ruling<T>, Fail>,
     ) -> Result<T, Fail> {
-        let (mut drives, seal) = (self.drives(), self.operation());
-        let machine = Conditional::new(drives, VersionId::NULL, Subject::Register, seal);
-        let mut talk = self.talk(at, None, machine);
+        let new = |drives| {
+            let seal = self.operation();
+            self.talk(at, None, Conditional::new(drives, VersionId::NULL, Subject::Register, seal))
+        };
+        let mut drives = self.drives();
+        let mut talk = new(drives);
         let mut answers = DecisionResults::default();
         let mut last: Option<Draft> = None;
-        let mut attempts = 1;
+        let mut attempt = 1;
         let mut step = talk.machine.start();
-        let outcome = loop {
+        loop {
             let current = match talk.run(step).await {
-                Pause::Done(Err(Failure::Unknown { .. }))
-                    if last.is_some() && self.begins_again(attempts) =>
-                {
-                    let draft = last.clone().expect("just seen");
-                    attempts += 1;
+                Pause::Done(Ok(decided)) => {
+                    talk.settle();
+                    return answers.of(&decided);
+                }
+                Pause::Done(Err(failure)) => {
+                    let is_resumed = talk.retry(failure, attempt, true)? == Retry::SameMachine;
+                    attempt += 1;
                     drives = self.drives();
-                    let machine = talk.machine.clone();
-                    let machine = machine.again(drives, draft.entry(drives), drives.up);
-                    self.say(|| format!("{:?} of {:?} begun again", draft.operation, at.key));
-                    talk = self.talk(at, draft.guard, machine);
-                    talk.asks = draft.is_clients;
+                    last = last.filter(|_| is_resumed);
+                    talk = match &last {
+                        Some(draft) => {
+                            let entry = draft.entry(drives);
+                            let machine = talk.machine.again(drives, entry, drives.up);
+                            let asks = draft.is_clients;
+                            Talk { asks, ..self.talk(at, draft.guard.clone(), machine) }
+                        }
+                        None => new(drives),
+                    };
                     step = talk.machine.start();
                     continue;
                 }
-                Pause::Done(outcome) => break outcome,
                 // What a client may write was decided for the bucket as it was.
                 Pause::Evaluate(_) if last.is_none() && talk.is_outdated() => {
                     return Err(Fail::Changed);
@@ -413,19 +448,7 @@ impl Coordinator {
                 Err(error) => answers.keep(Err(error)),
             };
             step = talk.machine.on_decision(decision);
-        };
-        match outcome {
-            Ok(decided) => {
-                talk.settle();
-                answers.of(&decided)
-            }
-            Err(failure) => Err(talk.explain(failure)),
         }
-    }
-
-    /// Whether a write of unknown effect is begun again: as the engine does, but now and then it has no time left.
-    fn begins_again(&self, attempts: u32) -> bool {
-        attempts < WRITE_ATTEMPTS_MAX && self.shared.borrow_mut().rng.chance(67)
     }
 
     /// The settled value, brought under a fresh ballot.

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::FutureExt as _;
 use holdfast_register::{
-    Candidate, Drives, HolderMask, Judgement,
+    Candidate, Destination, Drives, HolderMask, Judgement,
     upload::{
         FreezeStatus, SweepCommand, SweepReply, TransitionDecision, UploadChange, UploadCommand,
         UploadOutcome, UploadPhase, UploadReply, UploadStatus, UploadSweep, UploadTransition,
@@ -324,7 +324,7 @@ impl UploadClient {
         if self.shared.borrow().is_versioned {
             let record =
                 |version| self.record_destination(operation, until_micros, version).boxed_local();
-            return self.write_version(at, draft, Some(&record)).await;
+            return self.write_to(at, Destination::NewVersion, draft, Some(&record)).await;
         }
         if !if_absent {
             self.write(at, draft).await?;

@@ -136,27 +136,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         &self.set.drives
     }
 
-    pub(crate) fn staged(self, staged: Arc<Staged>) -> Self {
-        Self { staged: Some(staged), ..self }
-    }
-
-    /// Carries over the state of `earlier`, which ran the previous attempt at the same write.
-    pub(super) fn after(self, earlier: &Self) -> Self {
-        Self { replaces: earlier.replaces, ..self }
-    }
-
     /// For writers that can retry: waits for stuck drives only if the set cannot write without
     /// them.
     pub(crate) fn skipping_stuck_drives(mut self) -> Self {
         self.rounds.leaves_stuck = true;
         self
-    }
-
-    /// Sets the entry to write. With `may_begin_again`, this implies
-    /// [`Self::skipping_stuck_drives`].
-    pub(crate) fn stage(&mut self, staged: Arc<Staged>, may_begin_again: bool) {
-        self.rounds.leaves_stuck = may_begin_again;
-        self.staged = Some(staged);
     }
 
     /// Whether another attempt needs the body encoded or uploaded again.
@@ -336,11 +320,10 @@ impl<M: Machine> QuorumCoordinator<M> {
         if let Some(reply) = self.follow_bucket(&commands).await {
             return self.rounds.reply_unsent(&commands, &reply);
         }
-        if BackupGate(&self.set).applies(&self.route.key, self.ballots.epoch) {
-            Box::pin(self.pass_backup_gate(&commands)).await;
-        }
-        if let Some(client) = self.recording_client() {
-            Box::pin(self.record_destination(client, &commands)).await;
+        if (self.backup_applies() || self.recording_client().is_some())
+            && let Err(error) = Box::pin(self.before_own_accept(&commands)).await
+        {
+            self.bucket.decided(Err(error));
         }
         if self.bucket.refused().is_some() {
             return self.rounds.reply_unsent(&commands, &Reply::Silent);
@@ -385,25 +368,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         commands.first()?.1.refusal_of_accept()
     }
 
-    /// Waits until a backup allows the writer's own entry to be sent (INV-BACKUP-2). If that fails,
-    /// nothing is sent.
-    async fn pass_backup_gate(&mut self, commands: &[(u8, Command)]) {
-        let Some((_, Command::Accept { version, entry, .. })) = commands.first() else { return };
-        let Some(staged) = self.staged.clone().filter(|it| it.draft.operation == entry.operation)
-        else {
-            return;
-        };
-        let write = GatedWrite {
-            scope: self.bucket.stamp(),
-            epoch: self.ballots.epoch,
-            key: &self.route.key,
-            version: *version,
-            draft: &staged.draft,
-            replaces: &mut self.replaces,
-        };
-        if let Err(error) = BackupGate(&self.set).pass(write).await {
-            self.bucket.decided(Err(error));
-        }
+    fn backup_applies(&self) -> bool {
+        BackupGate(&self.set).applies(&self.route.key, self.ballots.epoch)
     }
 
     fn recording_client(&self) -> Option<Arc<dyn WriteClient>> {
@@ -411,27 +377,35 @@ impl<M: Machine> QuorumCoordinator<M> {
         (client.records_destination() && self.bucket.refused().is_none()).then(|| client.clone())
     }
 
-    /// Lets the [`WriteClient`] record the register and operation of a write that is about to be
-    /// sent under its original ballot, or as a replica. If that fails, nothing is sent.
-    async fn record_destination(
-        &mut self,
-        client: Arc<dyn WriteClient>,
-        commands: &[(u8, Command)],
-    ) {
-        let Some((_, Command::Accept { version, entry, .. })) = commands.first() else { return };
-        let is_first = self.staged.as_ref().is_some_and(|staged| {
-            staged.draft.operation == entry.operation
-                && (entry.order == entry.ballot || staged.draft.replica_order.is_some())
-        });
-        if !is_first {
-            return;
+    /// Does what must precede a round with the writer's own entry. If it fails, nothing is sent.
+    ///
+    /// 1. A backup must allow the entry (INV-BACKUP-2).
+    /// 2. The [`WriteClient`] may have to record the register and the operation, if the entry is
+    ///    sent under its original ballot, or as a replica.
+    async fn before_own_accept(&mut self, commands: &[(u8, Command)]) -> Result<(), StoreError> {
+        let Some((_, Command::Accept { version, entry, .. })) = commands.first() else {
+            return Ok(());
+        };
+        let own = self.staged.clone().filter(|it| it.draft.operation == entry.operation);
+        let Some(staged) = own else { return Ok(()) };
+        if self.backup_applies() {
+            let write = GatedWrite {
+                scope: self.bucket.stamp(),
+                epoch: self.ballots.epoch,
+                key: &self.route.key,
+                version: *version,
+                draft: &staged.draft,
+                replaces: &mut self.replaces,
+            };
+            BackupGate(&self.set).pass(write).await?;
         }
-        let began = self.drives().clock.monotonic_micros();
-        if let Err(error) = client.record_destination(*version, entry.operation).await {
-            self.bucket.decided(Err(error));
+        let is_first = entry.order == entry.ballot || staged.draft.replica_order.is_some();
+        if let Some(client) = self.recording_client().filter(|_| is_first) {
+            let began = self.drives().clock.monotonic_micros();
+            client.record_destination(*version, entry.operation).await?;
+            self.ballots.note_delay(self.set.drives.clock.monotonic_micros().saturating_sub(began));
         }
-        let took = self.drives().clock.monotonic_micros().saturating_sub(began);
-        self.ballots.note_delay(took);
+        Ok(())
     }
 
     /// Restores the shards that commands of a round need, if any do.

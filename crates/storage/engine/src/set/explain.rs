@@ -1,4 +1,4 @@
-//! Turns a machine's failure into a [`StoreError`], and decides whether a write is retried.
+//! Turns a machine's failure into a [`StoreError`], and supplies the facts for a write's retry.
 //!
 //! The *machine* is the state machine from `holdfast_register` that a coordinator runs. A write may
 //! be *withdrawn* when its bucket changes: it then succeeds only if it was already chosen, and is
@@ -6,7 +6,7 @@
 
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};
-use holdfast_types::{BucketPhase, BucketStamp, Keyspace, VersionId, note::without_note};
+use holdfast_types::{BucketPhase, BucketStamp, Keyspace, SetEpoch, VersionId, note::without_note};
 
 use super::coordinator::QuorumCoordinator;
 
@@ -19,8 +19,13 @@ impl<M: Machine> QuorumCoordinator<M> {
         is_stopped || self.failures.outdated.is_some()
     }
 
+    /// The set epoch that drives have named, if it is newer than that of the last ballot.
+    pub(super) fn newer_membership(&self) -> Option<SetEpoch> {
+        self.failures.outdated.filter(|current| *current > self.ballots.epoch)
+    }
+
     /// Whether so many drives are full that the others cannot acknowledge another attempt.
-    fn lacks_space(&self) -> bool {
+    pub(super) fn lacks_space(&self) -> bool {
         if self.failures.full.is_empty() {
             return false;
         }
@@ -31,16 +36,10 @@ impl<M: Machine> QuorumCoordinator<M> {
         with_space.count() < seen.quorum.acknowledged(data_shards)
     }
 
-    /// Returns the bucket stamp for a retry of a failed write, or `None` if it must not be retried.
+    /// Returns the bucket stamp for a retry of a failed write, or `None` if the bucket forbids it.
     /// The retry uses the newest set epoch, and a newer bucket epoch if the write's client allows
     /// that (INV-BUCKET-5). The same rules apply between the rounds of one attempt.
     pub(super) async fn retry_scope(&mut self, failure: Failure) -> Option<BucketStamp> {
-        // Do not check the space for an overtaken write. It ended with a seal, which needs no
-        // space, so only the next attempt shows whether the set is full.
-        let is_full = !matches!(failure, Failure::Overtaken) && self.lacks_space();
-        if is_full || self.bucket.refused().is_some() {
-            return None;
-        }
         if let Some(current) = self.failures.outdated {
             self.drives().refresh(current).await;
         }
@@ -122,11 +121,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             | Failure::Refused(_)
             | Failure::Contended { .. }
             | Failure::Short { .. }
-                if self.failures.outdated.is_some_and(|current| current > self.ballots.epoch) =>
+                if let Some(current) = self.newer_membership() =>
             {
-                StoreError::SetChanged {
-                    current: self.failures.outdated.expect("a drive reported a newer epoch"),
-                }
+                StoreError::SetChanged { current }
             }
             Failure::Unavailable { need, have } | Failure::Unknown { need, have }
                 if self.failures.reasons.full =>

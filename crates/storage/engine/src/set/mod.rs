@@ -9,9 +9,10 @@
 //! | `actor` | the owner of the set's membership, drive health, batches and repair schedule |
 //! | `read`, `resolve` | linearizable reads of a key; resolving an open register |
 //! | `write`, `update`, `seal` | unconditional writes; conditional writes; sealing a register |
+//! | `attempts` | the retries of both kinds of write |
 //! | `scan`, `version_scan` | ordered pages of a keyspace; pages of all versions of objects |
 //! | `digests` | comparing the pages of several drives without fetching them all |
-//! | `coordinator`, `explain` | the coordinator; the errors and retries that follow its failures |
+//! | `coordinator`, `explain` | the coordinator; the errors that follow its failures |
 //! | `coordinator_state` | a coordinator's ballots, rounds, read options and drive failures |
 //! | `draft`, `staged` | the content of a write; the same content encoded for its drives |
 //! | `settler` | sending Settle for chosen operations |
@@ -32,6 +33,7 @@
 //! | `key_locks` | serializing this process's writers of one key |
 
 pub(crate) mod actor;
+mod attempts;
 pub(crate) mod backup_gate;
 pub(crate) mod census;
 pub(crate) mod coordinator;
@@ -92,6 +94,7 @@ use self::{
         DeleteBatcher, SetActor,
         repairs::{RepairJob, ScheduleRepair},
     },
+    attempts::Attempts,
     backup_gate::BackupGateState,
     copy_batch::CopyBatches,
     draft::{Draft, DraftDecision, ScanResult},
@@ -104,7 +107,7 @@ use self::{
     settler::Chosen,
     thin::ThinVersion,
     update::Updating,
-    write::Writing,
+    write::write,
 };
 
 /// The generation in every ballot. It is a constant, and not the layout's generation. Otherwise a
@@ -330,7 +333,7 @@ impl Set {
             return Box::pin(DeleteBatcher::run(&self.coordination.actor, delete)).await;
         }
         // This avoids `write_on`, because each nested async function stores a copy of the draft.
-        Writing::new(self, scope, &route, to).run(draft).await
+        write(Attempts::new(self, scope, &route), to, draft).await
     }
 
     /// As [`Self::write`], on a route that the caller knows.
@@ -341,7 +344,7 @@ impl Set {
         to: Destination,
         draft: Draft,
     ) -> Result<VersionId, StoreError> {
-        Writing::new(self, scope, route, to).run(draft).await
+        write(Attempts::new(self, scope, route), to, draft).await
     }
 
     /// A conditional write: passes the register's current value, which may be a tombstone, to

@@ -33,7 +33,7 @@ use super::{
 
 /// The pauses between attempts to resolve an entry double up to this length, and add up to about
 /// 2.5 s.
-pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
 
 /// The most open tombstones that one read resolves before it reaches the latest version.
 const TOMBSTONES_MAX: u32 = 1_000;
