@@ -13,7 +13,7 @@
 //!                            |     |- none refused, fewer than A_v holders -> Unknown
 //!                            |     |- all refused: restart with a higher ballot
 //!                            |     `- some refused: note the traces, restart with a higher ballot
-//!                            `- Keep: seal the register if it has traces ---> Kept
+//!                            `- Keep: seal traces, unless a newer value has --> Kept
 //! ```
 //!
 //! A failed round leaves *traces* if any drive may have accepted its entry, which a reader could
@@ -39,7 +39,9 @@ use holdfast_types::{
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Destination, Drives, Failure, Round, Step},
-    finish::{FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen},
+    finish::{
+        FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen, is_undisturbed,
+    },
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{VersionWalk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, LateReplies, ViewRound, prepare, write},
@@ -435,8 +437,8 @@ impl Conditional {
                 true => OperationEffect::None,
                 false => effect(quorum, &round.answers, operation, &self.failed),
             };
-            let by_us =
-                matches!(&effect, OperationEffect::Took(ballots) if self.is_own(index, ballots));
+            let by_us = matches!(&effect, OperationEffect::Took(ballots)
+                if self.is_own(index, ballots) || self.was_adopted_in_time(&round, index, ballots));
             let holds = by_us || (!self.is_withdrawn && self.is_decision_current(&round, index));
             match (&head, effect) {
                 (Judgement::Found(head), _) if head.entry.operation == operation && holds => {
@@ -476,6 +478,20 @@ impl Conditional {
     /// Whether this machine itself sent an Accept of the attempt under one of `ballots`.
     fn is_own(&self, index: usize, ballots: &[Ballot]) -> bool {
         ballots.iter().any(|ballot| self.attempts[index].ballots.contains(ballot))
+    }
+
+    /// Whether another coordinator chose an attempt, under one of `ballots`, before anything else
+    /// was chosen for the key. The decision still held then, so that round counts as this machine's
+    /// own, whatever was written afterwards. It does not count for a withdrawn write.
+    fn was_adopted_in_time(&self, round: &ViewRound, index: usize, ballots: &[Ballot]) -> bool {
+        let Some(chosen) = ballots.iter().min().filter(|_| !self.is_withdrawn) else {
+            return false;
+        };
+        let decided = self.attempts[index].ballots.iter().filter(|it| *it < chosen).max();
+        let own = [self.attempts[index].entry.operation];
+        decided.is_some_and(|decided| {
+            is_undisturbed(self.drives.quorum, &round.answers, &own, *decided..=*chosen)
+        })
     }
 
     /// Whether the versions on which an attempt was decided are unchanged, because no other
@@ -610,10 +626,20 @@ impl Conditional {
         ballot: Ballot,
         current: Option<Candidate>,
     ) -> Step<DecideOutcome> {
-        if self.dirty {
+        if self.dirty && !current.as_ref().is_some_and(|it| self.is_sealed_by(it)) {
             return self.send_seal(round, ballot, current);
         }
         self.end(LateReplies::default(), Ok(Decided::Kept))
+    }
+
+    /// Whether `current` has sealed this write's traces: it is firm, in the same register, and was
+    /// first written above all of them. A writer that has lost a race then needs no round of its
+    /// own, which it would have to win against the same competitors.
+    fn is_sealed_by(&self, current: &Candidate) -> bool {
+        let last = self.attempts.iter().flat_map(|it| &it.ballots).max();
+        current.version == self.version
+            && current.is_firm(self.drives.quorum)
+            && last.is_some_and(|last| *last < current.entry.order)
     }
 
     /// Seals the written register, so that no trace of this write can be adopted any more. The seal

@@ -4,7 +4,7 @@
 //! of the operations that they accepted. A restart erases that memory, so this module also has
 //! checks that do not need it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use holdfast_types::{
     Ballot, OperationId, Quorum, VersionId,
@@ -252,6 +252,23 @@ pub(crate) fn is_unchanged_since(
         }
         Judgement::Unknown { .. } => false,
     }
+}
+
+/// Whether the replies to a Prepare show that, of all operations on the key, only `own` ones can
+/// have been chosen under a ballot in `between`. A write quorum would include one of any R drives,
+/// so it is enough that R drives with a complete memory accepted nothing else.
+pub(crate) fn is_undisturbed(
+    quorum: Quorum,
+    answers: &[Answer],
+    own: &[OperationId],
+    between: RangeInclusive<Ballot>,
+) -> bool {
+    let saw_nothing_else = |answer: &&Answer| {
+        let Answer::View(view) = answer else { return false };
+        let mut accepted = view.memory.iter().filter(|it| between.contains(&it.ballot));
+        view.counts && view.remembers && accepted.all(|it| own.contains(&it.operation))
+    };
+    answers.iter().filter(saw_nothing_else).count() >= quorum.read().into()
 }
 
 /// Whether a drive's reply is certain to show every ballot under which the drive has accepted

@@ -7,6 +7,7 @@ pub mod matrix;
 mod memory;
 mod overwrite;
 mod plain;
+mod races;
 mod restarts;
 mod retry;
 mod stories;

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// A 4 x 4 cluster with an engine at each node and a bucket `b`.
-async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {
+pub(super) async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {
     let cluster = Cluster::new(4, 4);
     let engine = |node: u16| cluster.engine(Some(NodeIndex(node)), u64::from(node) + 1, quiet());
     let engines: Vec<_> = (0..4).map(engine).collect();

@@ -5,6 +5,7 @@ mod beyond_repair;
 mod buckets;
 mod bulk;
 mod cached_documents;
+mod contention;
 mod copy;
 mod cut_short;
 mod deleted_buckets;

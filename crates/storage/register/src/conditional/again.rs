@@ -31,7 +31,10 @@ impl Conditional {
     /// `entry` has the same content as the last attempt. A new encoding needs a new operation ID.
     #[must_use]
     pub fn again(self, drives: Drives, entry: Entry, own: HolderMask) -> Self {
-        let mut machine = Self { drives, dirty: true, phase: ConditionalPhase::Ballot, ..self };
+        // The caller limits the number of retries, so each gets its own ballots.
+        let attempt = self.attempt.min(1);
+        let phase = ConditionalPhase::Ballot;
+        let mut machine = Self { drives, dirty: true, attempt, phase, ..self };
         let own = own.intersection(drives.up);
         let mut earlier = Vec::new();
         if let Some(shape) = machine.shape.take() {

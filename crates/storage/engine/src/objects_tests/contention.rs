@@ -1,0 +1,78 @@
+//! Clients at four nodes count up one object with `If-Match`, as the writers of a table or a lock
+//! do. Times are those of the paused clock, so they do not depend on the machine.
+
+use std::time::Duration;
+
+use futures::{TryStreamExt, future::join_all};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::{Conditions, EtagCondition, GetObject, PutObject},
+};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    body,
+    hot_key::{four_engines, with_jitter},
+    put_object,
+    versions::{KEY, set_versioning},
+};
+use crate::Engine;
+
+async fn read_counter(engine: &Engine) -> (usize, String) {
+    let get = GetObject { bucket: "b".to_owned(), key: KEY, ..GetObject::default() };
+    let read = engine.store.get_object(get).await.unwrap();
+    let bytes = read.body.try_collect::<Vec<_>>().await.unwrap().concat();
+    (String::from_utf8(bytes).unwrap().parse().unwrap(), read.info.meta.etag)
+}
+
+/// Tries once to add 1. Returns the result of the PUT, and how long it took.
+async fn increment(engine: &Engine) -> (Result<(), StoreError>, Duration) {
+    let (count, etag) = read_counter(engine).await;
+    let if_match = Some(EtagCondition::Tags(vec![etag]));
+    let conditions = Conditions { if_match, ..Conditions::default() };
+    let put = PutObject { bucket: "b".to_owned(), key: KEY, conditions, ..PutObject::default() };
+    let began = Instant::now();
+    let result = engine.store.put_object(put, body((count + 1).to_string().into())).await;
+    (result.map(drop), began.elapsed())
+}
+
+async fn race(is_versioned: bool) {
+    let (cluster, engines) = four_engines().await;
+    if is_versioned {
+        set_versioning(&engines[0], "Enabled").await.unwrap();
+    }
+    put_object(&engines[0], "k", "0".into(), None).await.unwrap();
+    // After a start, the drives' memory is incomplete for as long as clocks may differ.
+    sleep(Duration::from_secs(30)).await;
+    let client = async |client: usize| {
+        let mut results = Vec::new();
+        for _ in 0..150 {
+            results.push(increment(&engines[client % engines.len()]).await);
+        }
+        results
+    };
+    let began = Instant::now();
+    let results = with_jitter(&cluster, join_all((0..8).map(client))).await;
+    let (results, mut times): (Vec<_>, Vec<_>) = results.into_iter().flatten().unzip();
+    times.sort();
+    let median = times[times.len() / 2];
+    let slowest = times[times.len() - 1];
+    let won = results.iter().flatten().count();
+    println!("{won} won in {:?}, median {median:?}, slowest {slowest:?}", began.elapsed());
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    let unclear: Vec<_> =
+        errors.filter(|it| !matches!(it, StoreError::PreconditionFailed { .. })).collect();
+    assert!(unclear.is_empty(), "{unclear:?}");
+    assert_eq!(read_counter(&engines[0]).await.0, won, "each success counted once");
+    assert!(slowest < 20 * median, "median {median:?}, slowest {slowest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_conditional_writer_of_a_hot_key_starves() {
+    race(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_conditional_writer_of_a_hot_versioned_key_starves() {
+    race(true).await;
+}
