@@ -42,10 +42,10 @@ use crate::{
     finish::{
         FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen, is_undisturbed,
     },
-    judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
+    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{VersionWalk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, LateReplies, ViewRound, prepare, write},
-    state::HolderMask,
+    state::{HolderMask, RegisterState},
 };
 
 use self::phase::{AfterAdoption, ConditionalPhase};
@@ -125,6 +125,9 @@ pub struct Conditional {
     /// The last operation that this machine adopted before a decision. Adopting that operation
     /// again would add no shard.
     resolved: Option<OperationId>,
+    /// The register and operation of the value on which the caller last decided to write. A write
+    /// that takes a rank is not decided again once it has traces.
+    latest: Option<(VersionId, OperationId)>,
     /// Whether the register may have traces. If so, [`Decision::Keep`] seals it first.
     dirty: bool,
     is_withdrawn: bool,
@@ -163,6 +166,7 @@ impl Conditional {
             attempts: Vec::new(),
             shape: None,
             resolved: None,
+            latest: None,
             dirty: false,
             is_withdrawn: false,
             first: None,
@@ -213,6 +217,7 @@ impl Conditional {
         match std::mem::replace(&mut self.phase, parked) {
             ConditionalPhase::Deciding { round, ballot, current } => match decision {
                 Decision::Write { entry, own, keeps_order } => {
+                    self.latest = current.map(|it| (it.version, it.entry.operation));
                     self.send_own(ballot, entry, own, keeps_order)
                 }
                 Decision::Keep => self.keep(round, ballot, current),
@@ -480,17 +485,37 @@ impl Conditional {
         ballots.iter().any(|ballot| self.attempts[index].ballots.contains(ballot))
     }
 
-    /// Whether another coordinator chose an attempt, under one of `ballots`, before anything else
-    /// was chosen for the key. The decision still held then, so that round counts as this machine's
-    /// own, whatever was written afterwards. It does not count for a withdrawn write.
+    /// Whether another coordinator chose an attempt, under one of `ballots`, while its decision
+    /// still held. That round then counts as this machine's own, whatever was written afterwards.
+    /// It does not count for a withdrawn write.
     fn was_adopted_in_time(&self, round: &ViewRound, index: usize, ballots: &[Ballot]) -> bool {
         let Some(chosen) = ballots.iter().min().filter(|_| !self.is_withdrawn) else {
             return false;
         };
         let decided = self.attempts[index].ballots.iter().filter(|it| *it < chosen).max();
-        let own = [self.attempts[index].entry.operation];
+        let latest = self.latest;
+        // The latest version stays the same if it is adopted, or if another register is sealed.
+        let leaves_latest = |operation| {
+            let is_tombstone_elsewhere = |(version, register): (&VersionId, &RegisterState)| {
+                let held = register.of_operation(operation);
+                held.is_some_and(|held| held.entry.kind == EntryKind::Tombstone)
+                    && *version != self.version
+                    && latest.is_none_or(|latest| latest.0 != *version)
+            };
+            latest.is_some_and(|latest| latest.1 == operation)
+                || round.answers.iter().any(|answer| {
+                    matches!(answer, Answer::View(view)
+                        if view.registers.iter().any(is_tombstone_elsewhere))
+                })
+        };
+        let is_harmless = |operation| {
+            operation == self.attempts[index].entry.operation
+                || (self.subject == Subject::Latest
+                    && self.destination.is_ranked()
+                    && leaves_latest(operation))
+        };
         decided.is_some_and(|decided| {
-            is_undisturbed(self.drives.quorum, &round.answers, &own, *decided..=*chosen)
+            is_undisturbed(self.drives.quorum, &round.answers, *decided..=*chosen, is_harmless)
         })
     }
 

@@ -254,21 +254,27 @@ pub(crate) fn is_unchanged_since(
     }
 }
 
-/// Whether the replies to a Prepare show that, of all operations on the key, only `own` ones can
-/// have been chosen under a ballot in `between`. A write quorum would include one of any R drives,
-/// so it is enough that R drives with a complete memory accepted nothing else.
+/// Whether the replies to a Prepare show that only harmless operations on the key can have been
+/// chosen under a ballot in `between`. A write quorum includes one of any R drives, so an operation
+/// was not chosen under a ballot if R drives with a complete memory did not accept it.
 pub(crate) fn is_undisturbed(
     quorum: Quorum,
     answers: &[Answer],
-    own: &[OperationId],
     between: RangeInclusive<Ballot>,
+    is_harmless: impl Fn(OperationId) -> bool,
 ) -> bool {
-    let saw_nothing_else = |answer: &&Answer| {
-        let Answer::View(view) = answer else { return false };
-        let mut accepted = view.memory.iter().filter(|it| between.contains(&it.ballot));
-        view.counts && view.remembers && accepted.all(|it| own.contains(&it.operation))
+    let memories = answers.iter().filter_map(|answer| match answer {
+        Answer::View(view) if view.counts && view.remembers => Some(&view.memory),
+        _ => None,
+    });
+    let needed = usize::from(quorum.read());
+    let was_not_chosen = |ballot: Ballot| {
+        let lacking = memories.clone().filter(|it| it.iter().all(|it| it.ballot != ballot));
+        lacking.count() >= needed
     };
-    answers.iter().filter(saw_nothing_else).count() >= quorum.read().into()
+    let mut accepted = memories.clone().flatten().filter(|it| between.contains(&it.ballot));
+    memories.clone().count() >= needed
+        && accepted.all(|it| is_harmless(it.operation) || was_not_chosen(it.ballot))
 }
 
 /// Whether a drive's reply is certain to show every ballot under which the drive has accepted

@@ -131,7 +131,6 @@ pub fn decide(failure: Failure, facts: Facts) -> Next {
             Next::Retry(keeps_draft, Pause::For(wait))
         }
         Failure::Short { .. } => Next::Fail,
-        Failure::Unavailable { .. } if facts.lacks_space => Next::Fail,
         Failure::Unavailable { .. } if facts.needs_reshaping || facts.drives_changed => {
             Next::Retry(keeps_draft, Pause::For(wait))
         }

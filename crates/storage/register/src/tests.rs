@@ -473,6 +473,7 @@ fn a_failed_condition_seals_its_traces() {
     let mut other = view(&[(7, 50)]);
     for register in other.registers.iter_mut().map(|(_, register)| register) {
         register.entries[0].settled = true;
+        register.entries[0].entry.order = ballot(5);
     }
     machine.on_reply(Round(3), 1, Reply::View(other.clone()));
     let step = machine.on_reply(Round(3), 2, Reply::View(other));

@@ -274,7 +274,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// Picks the next ballot, under the newest set epoch.
     async fn draw(&mut self, above: Ballot, attempt: u32) -> Ballot {
         if attempt > 1 {
-            tokio::time::sleep(self.ballots.backoff(self.drives(), attempt)).await;
+            tokio::time::sleep(self.ballots.backoff(&self.set.drives, above, attempt)).await;
         }
         if let Some(current) = self.failures.outdated {
             self.drives().refresh(current).await;

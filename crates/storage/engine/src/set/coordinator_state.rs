@@ -29,6 +29,10 @@ const BACKOFF_MICROS: u64 = 2_000;
 /// The longest wait between ballots.
 const BACKOFF_MICROS_MAX: u64 = 500_000;
 
+/// The first ballot that a writer picks ahead of the clock to get its turn. An uncontended write may
+/// need the earlier ones, to pass a restarted drive's ceiling and to adopt an open entry.
+const TURN_FROM_ATTEMPT: u32 = 4;
+
 /// The state of the current ballot, and the constraints on the next one.
 pub(super) struct BallotState {
     /// The set epoch of all commands under the current ballot. An Accept must not rely on a promise
@@ -37,11 +41,15 @@ pub(super) struct BallotState {
     /// Every ballot is picked above this time. A move between pools sets it to the ballot time of
     /// the entry that it copies.
     pub(super) floor: HybridTime,
+    /// The current ballot.
+    last: Ballot,
     /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,
     /// How far ahead of the clock the next ballot is picked. `WriteClient::record_destination`
     /// delays the Accept, and the ballot should still be the key's highest after that delay.
     lead_micros: u32,
+    /// Whether this writer takes turns with its competitors, as [`Self::backoff`] describes.
+    pub(super) takes_turns: bool,
     /// Whether any ballot so far had to be far ahead of the clock. Requests then carry this flag,
     /// so that drives accept the ballot (INV-REG-7).
     ahead_of_clock: bool,
@@ -49,18 +57,42 @@ pub(super) struct BallotState {
 
 impl BallotState {
     pub(super) const fn new(epoch: SetEpoch) -> Self {
-        Self { epoch, floor: HybridTime(0), drawn_at: 0, lead_micros: 0, ahead_of_clock: false }
+        Self {
+            epoch,
+            floor: HybridTime(0),
+            last: Ballot::ZERO,
+            drawn_at: 0,
+            lead_micros: 0,
+            takes_turns: false,
+            ahead_of_clock: false,
+        }
     }
 
-    /// A random wait before the ballot of `attempt`, which must not be the first.
-    pub(super) fn backoff(&self, drives: &SetDrives, attempt: u32) -> Duration {
+    /// A random wait before the ballot of `attempt`, which must not be the first, and must exceed
+    /// `above`.
+    ///
+    /// Waits alone would favour new writers, which have none. A writer that *takes turns* therefore
+    /// picks its ballots further ahead of the clock the more often it has lost, so that drives
+    /// refuse new writers instead. It also waits until the clock has reached a competitor's ballot.
+    pub(super) fn backoff(&mut self, drives: &SetDrives, above: Ballot, attempt: u32) -> Duration {
         // If a writer retries before its competitor can finish, they keep outbidding each other.
         // The limit on the wait therefore grows with the time that the last ballot took.
         let took = drives.clock.monotonic_micros().saturating_sub(self.drawn_at);
         let doublings = (attempt - 1).min(BACKOFF_DOUBLINGS_MAX);
         let most =
             (BACKOFF_MICROS << doublings).max(took * u64::from(attempt)).min(BACKOFF_MICROS_MAX);
-        Duration::from_micros(drives.random.next_u64() % most)
+        let mut wait = drives.random.next_u64() % most;
+        if self.takes_turns {
+            let ahead = above.time.micros().saturating_sub(drives.clock.wall_micros());
+            // A ballot that is further ahead is a restarted drive's ceiling, or from a fast clock.
+            if above != self.last && ahead <= BACKOFF_MICROS_MAX {
+                wait += ahead;
+            }
+            if attempt >= TURN_FROM_ATTEMPT {
+                self.lead_micros = self.lead_micros.max(most as u32);
+            }
+        }
+        Duration::from_micros(wait)
     }
 
     /// The time that the next ballot has to exceed, if the machine needs one above `above`.
@@ -74,6 +106,7 @@ impl BallotState {
 
     /// Makes `drawn` the current ballot.
     pub(super) fn note_drawn(&mut self, drives: &SetDrives, drawn: Drawn) {
+        self.last = drawn.ballot;
         self.drawn_at = drives.clock.monotonic_micros();
         self.ahead_of_clock |= drawn.ahead_of_clock;
     }

@@ -140,6 +140,7 @@ impl Updating<'_, IndexedDecider<'_>> {
         });
         let is_first = attempts.facts.attempt == 1;
         coordinator.staged = staged;
+        coordinator.ballots.takes_turns = true;
         coordinator.ballots.floor = self.original.unwrap_or_default().ballot_time;
         coordinator.batched = self.is_batched().then(|| Box::new(BatchedWrite::new(is_first)));
         coordinator

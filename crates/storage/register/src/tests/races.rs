@@ -39,7 +39,8 @@ fn remembering(accepts: &[(u128, u64)]) -> KeyView {
         ballot: ballot(*tick),
         at: drive().now,
     };
-    KeyView { memory: accepts.iter().map(remembered).collect(), ..view(&[]) }
+    let memory = accepts.iter().map(remembered).collect();
+    KeyView { memory, promise: ballot(50), ..view(&[]) }
 }
 
 /// An older value under a higher ballot is not enough, because only one drive may have that ballot.
@@ -56,13 +57,17 @@ fn a_loser_needs_no_seal_below_a_newer_value() {
     }
 }
 
-/// Another coordinator adopts the version at tick 30, and a newer version is written.
+/// Another coordinator adopts the version at tick 30, and another version's register is written.
 #[test]
-fn an_adopted_version_succeeds_only_if_nothing_was_written_before_its_adoption() {
-    for (newer, succeeds) in [(40, true), (20, false)] {
-        let mut reply = remembering(&[(1, 30), (2, newer)]);
+fn an_adopted_version_succeeds_only_if_the_latest_version_was_unchanged_until_its_adoption() {
+    for (tick, kind, succeeds) in
+        [(40, EntryKind::Put, true), (20, EntryKind::Put, false), (20, EntryKind::Tombstone, true)]
+    {
+        let mut reply = remembering(&[(1, 30), (2, tick)]);
+        let mut other = settled(2, tick, tick);
+        other.entries[0].entry.kind = kind;
         reply.registers.insert(VersionId::of(ballot(10)), settled(1, 10, 30));
-        reply.registers.insert(VersionId::of(ballot(newer)), settled(2, newer, newer));
+        reply.registers.insert(VersionId::of(ballot(tick)), other);
         let (_, step) = after_race(Destination::NewVersion, &reply);
         assert_eq!(matches!(step, Step::Done(Ok(Decided::Written(_)))), succeeds, "{step:?}");
         assert_eq!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), !succeeds, "{step:?}");

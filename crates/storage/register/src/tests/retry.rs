@@ -32,9 +32,9 @@ const TABLE: &str = "
     set full       | fail    new       fail      draft     draft   draft  draft draft
     set last       | fail    fail/409  fail      fail/409  fail    fail   fail  fail
     drives         | machine new       fail      draft/409 draft   fail   draft draft
-    drives full    | fail    new       fail      draft/409 draft   fail   draft fail
+    drives full    | fail    new       fail      draft/409 draft   fail   draft draft
     shape          | machine new       fail      new/409   new     fail   new   new
-    shape full     | fail    new       fail      new/409   new     fail   new   fail
+    shape full     | fail    new       fail      new/409   new     fail   new   new
     duplicate      | fail    new       fail      draft/409 draft   fail   draft fail";
 
 const FACTS: [&str; 10] = [
