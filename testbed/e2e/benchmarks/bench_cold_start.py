@@ -127,8 +127,6 @@ class Site:
             "AWS_CA_BUNDLE": self.ca,
             "AWS_EC2_METADATA_DISABLED": "true",
             "RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING": "0",
-            # On a narrow link or a busy machine, single connections stall for seconds.
-            "RUNAI_STREAMER_S3_REQUEST_TIMEOUT_MS": "60000",
             "RUNAI_STREAMER_LOG_LEVEL": "WARNING",
             "RUNAI_STREAMER_LOG_TO_STDERR": "1",
         }

@@ -43,6 +43,8 @@ pub struct Faults {
     drop_answers: AtomicUsize,
     /// Microseconds each block of a shard stream takes.
     block_delay: AtomicU64,
+    /// Held while a block is delayed.
+    link: Mutex<Option<Arc<tokio::sync::Mutex<()>>>>,
     hides_purge_floor: AtomicBool,
 }
 
@@ -188,6 +190,12 @@ impl MemoryNode {
     /// Each block of a shard stream takes this long.
     pub fn set_block_delay(&self, drive: DriveId, delay: Duration) {
         self.cell(drive).faults.block_delay.store(delay.as_micros() as u64, SeqCst);
+    }
+
+    /// The delayed blocks of all drives that get the same `link` pass it one after the other.
+    #[cfg(test)]
+    pub fn set_link(&self, drive: DriveId, link: Arc<tokio::sync::Mutex<()>>) {
+        *self.cell(drive).faults.link.lock() = Some(link);
     }
 
     /// Uploads never come to their end, as when the node is paused.
@@ -387,6 +395,8 @@ impl Node for MemoryNode {
             async move {
                 let delay = cell.faults.block_delay.load(SeqCst);
                 if delay > 0 {
+                    let link = cell.faults.link.lock().clone().unwrap_or_default();
+                    let _turn = link.lock().await;
                     tokio::time::sleep(Duration::from_micros(delay)).await;
                 }
                 if cell.faults.down.load(SeqCst) {

@@ -32,6 +32,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::knobs::Knobs;
 
+use super::link_load::LinkLoad;
+
 /// Each streamed upload needs a *slot*. A node has one slot per this many bytes of its memory for
 /// bodies. Slots limit the memory that the pools do not count: streams to other nodes, and the
 /// buffers of decoders and hashes.
@@ -104,6 +106,7 @@ pub(crate) struct Admission {
     /// GETs that are reading from the drives.
     readers: AtomicUsize,
     read_ahead_bytes: usize,
+    pub(super) link: LinkLoad,
     /// Whether an object was read or written since this was last cleared.
     has_served: AtomicBool,
     short_reads: Arc<FairPool>,
@@ -159,6 +162,7 @@ impl Admission {
         let slots = (bytes / BYTES_PER_SLOT).max(slots_min).min(knobs.peer_uploads_max);
         Self {
             operations: AtomicUsize::new(0),
+            link: LinkLoad::default(),
             readers: AtomicUsize::new(0),
             read_ahead_bytes: bytes / READ_AHEAD_SHARE,
             has_served: AtomicBool::new(false),

@@ -14,6 +14,8 @@ const BURST_BLOCKS: u64 = 64;
 pub(crate) struct HedgeBudget {
     /// How many more ordinary blocks must be read to make up for the hedges so far.
     debt: AtomicU64,
+    /// When the drive in each slot last delivered a block, in microseconds on the monotonic clock.
+    delivered_at: [AtomicU64; 16],
 }
 
 impl HedgeBudget {
@@ -22,6 +24,15 @@ impl HedgeBudget {
     pub(super) fn earn(&self, blocks: u64) {
         let repay = |debt: u64| (debt > 0).then(|| debt.saturating_sub(blocks));
         let _ = self.debt.fetch_update(Relaxed, Relaxed, repay);
+    }
+
+    pub(super) fn record_delivery(&self, slot: usize, now_micros: u64) {
+        self.delivered_at[slot].store(now_micros, Relaxed);
+    }
+
+    /// Whether the drive in `slot` has delivered a block to any GET since `micros`.
+    pub(super) fn has_delivered_since(&self, slot: usize, micros: u64) -> bool {
+        self.delivered_at[slot].load(Relaxed) > micros
     }
 
     /// Pays for extra blocks, if the budget is not used up.

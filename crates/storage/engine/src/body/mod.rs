@@ -19,6 +19,7 @@
 //! | `hashed` | turns stored bytes into a body for another write |
 //! | `hedge_budget` | limits the reads of spare shards |
 //! | `lease` | frees uploads that no entry refers to |
+//! | `link_load` | limits the bytes that GETs have in flight on a slow network |
 //! | `restore` | computes missing shards from the others |
 //! | `stored_object` | reads whole stripes for warming a disk cache |
 //! | `reupload`, `source` | restart an upload that lost a node, and replay its bytes |
@@ -33,6 +34,7 @@ mod incoming;
 pub(crate) mod inline;
 mod intake;
 pub(crate) mod lease;
+mod link_load;
 mod read_ahead;
 mod receive;
 pub(crate) mod restore;

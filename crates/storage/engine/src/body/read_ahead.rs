@@ -230,11 +230,10 @@ impl BodyReader {
     /// Reads `run` into the buffer, and waits until the client has taken it. Returns `false` if the
     /// client does not keep up.
     async fn read(&self, run: Vec<Piece>, buffer: &Buffer) -> Result<bool, StoreError> {
-        let Bodies { cache, hedges, admission, .. } = &self.bodies;
-        let _counted = admission.reader();
+        let _counted = self.bodies.admission.reader();
         let mut readers = run
             .iter()
-            .map(|piece| StripeReader::new(&self.register, cache, hedges, &self.candidate, piece));
+            .map(|piece| StripeReader::new(&self.register, &self.bodies, &self.candidate, piece));
         let mut next = readers.next();
         let mut stripe = 0;
         while let Some(mut reader) = next.take() {

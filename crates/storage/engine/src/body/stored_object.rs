@@ -55,11 +55,10 @@ impl StoredObject {
         let offset = |stripe: u64| geometry.size.min(stripe * geometry.stripe_bytes());
         let piece =
             Piece { operation, geometry, range: offset(stripes.start)..offset(stripes.end) };
-        let Bodies { cache, hedges, admission, .. } = &self.bodies;
         let began = task::after(std::time::Duration::ZERO);
-        let reader = StripeReader::new(&self.register, cache, hedges, &self.candidate, &piece);
+        let reader = StripeReader::new(&self.register, &self.bodies, &self.candidate, &piece);
         let fetched = reader.fetch_all().await?;
-        if admission.has_readers() {
+        if self.bodies.admission.has_readers() {
             tokio::time::sleep(task::since(began)).await;
         }
         Ok(fetched)

@@ -9,6 +9,8 @@
 //! - If only part of a stripe is wanted, only the data blocks with wanted bytes are fetched. If one
 //!   of them is late or fails, the stripe is decoded from any k blocks.
 //! - A range of at most half a block may be fetched as *excerpts*: only the wanted bytes.
+//! - While the network has no room (`link_load`), a stripe is *rationed*: its blocks are fetched
+//!   and delivered one at a time.
 //!
 //! `read_ahead` decides how far to read ahead of the client.
 
@@ -35,7 +37,7 @@ use holdfast_drive_api::{DriveError, Excerpt, node::BlockStream};
 use holdfast_engine_api::StoreError;
 use holdfast_erasure::decode_stripe;
 use holdfast_register::Candidate;
-use holdfast_types::{Geometry, OperationId};
+use holdfast_types::{Geometry, OperationId, limits};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -48,9 +50,12 @@ use crate::{
 };
 
 use super::{
+    Bodies,
+    admission::Admission,
     buffer::{Buffer, buffer},
     cache::{CacheLookup, ReadCache, StripeKey},
     hedge_budget::HedgeBudget,
+    link_load::QUEUE_TIME,
     stored::{RegisterLocator, StoredBody, affects_only_one_block},
 };
 
@@ -132,6 +137,9 @@ pub(super) struct StripeReader {
     body: Arc<StoredBody>,
     cache: Arc<ReadCache>,
     hedges: Arc<HedgeBudget>,
+    admission: Arc<Admission>,
+    /// Whether the current stripe is fetched one block at a time.
+    is_rationed: bool,
     /// The stripe after the last one that the cache supplied, if it supplied any.
     after_hit: Option<u64>,
     /// The wanted bytes of the body.
@@ -141,8 +149,8 @@ pub(super) struct StripeReader {
     last: u64,
     /// The next stripe, if it was read ahead.
     ahead: Option<Result<Vec<Bytes>, StoreError>>,
-    /// While a stripe is delivered block by block: the number of its data blocks that are already
-    /// in the buffer.
+    /// While the client waits for a stripe: the number of its data blocks that are already in the
+    /// buffer.
     delivered_blocks: Option<u8>,
     /// The k sources of the next stripe.
     ready: Vec<ShardStream>,
@@ -165,8 +173,7 @@ impl StripeReader {
     /// A reader of one piece of a candidate's body.
     pub(super) fn new(
         register: &RegisterLocator,
-        cache: &Arc<ReadCache>,
-        hedges: &Arc<HedgeBudget>,
+        bodies: &Bodies,
         candidate: &Candidate,
         piece: &Piece,
     ) -> Self {
@@ -182,8 +189,10 @@ impl StripeReader {
         let ready = chosen.map(ShardStream::of).collect();
         Self {
             body: Arc::new(StoredBody { register: register.clone(), operation, geometry }),
-            cache: cache.clone(),
-            hedges: hedges.clone(),
+            cache: bodies.cache.clone(),
+            hedges: bodies.hedges.clone(),
+            admission: bodies.admission.clone(),
+            is_rationed: false,
             after_hit: None,
             stripe: range.start / geometry.stripe_bytes(),
             last: (range.end - 1) / geometry.stripe_bytes(),
@@ -212,7 +221,9 @@ impl StripeReader {
 
     /// Reads the next stripe and keeps it, while the previous piece is still being delivered.
     pub(super) async fn read_ahead(&mut self, buffer: &Buffer) {
-        self.ahead = Some(self.read_stripe(self.stripe, buffer).await);
+        if self.admission.link.has_room() {
+            self.ahead = Some(self.read_stripe(self.stripe, buffer).await);
+        }
     }
 
     /// The blocks of every stripe, from the drives and without any cache.
@@ -228,8 +239,7 @@ impl StripeReader {
     /// Puts the next stripe's wanted bytes into the buffer.
     pub(super) async fn deliver_stripe(&mut self, buffer: &Buffer) -> Result<(), StoreError> {
         let stripe = self.stripe;
-        let is_large = self.stripe_bytes() >= self.body.drives().knobs.large_stripe_bytes;
-        self.delivered_blocks = is_large.then_some(0);
+        self.delivered_blocks = Some(0);
         let mut chunks = match self.ahead.take() {
             Some(ahead) => ahead?,
             None => self.read_stripe(stripe, buffer).await?,
@@ -243,12 +253,12 @@ impl StripeReader {
         Ok(())
     }
 
-    /// Delivers the next verified blocks of a large stripe before the stripe is complete.
+    /// Delivers the next verified blocks of a large or rationed stripe before it is complete.
     ///
-    /// Nothing is delivered until enough streams are open. Drives keep the shards of open streams,
-    /// so an overwrite cannot then cut the response short. Nor is anything delivered early after a
-    /// shard has failed or while a drive is down, so that the client gets an error status if the
-    /// stripe cannot be decoded.
+    /// A large stripe waits until enough streams are open. Drives keep the shards of open streams,
+    /// so an overwrite cannot then cut the response short. A rationed stripe is pinned instead.
+    /// Nothing is delivered early after a shard has failed, nor of a large stripe while a drive is
+    /// down, so that the client gets an error status if the stripe cannot be decoded.
     fn deliver_early(
         &mut self,
         stripe: u64,
@@ -258,8 +268,12 @@ impl StripeReader {
     ) {
         let Some(delivered) = self.delivered_blocks else { return };
         let needed = self.needed(stripe);
-        let is_degraded = !self.failures.is_empty() || self.body.drives().health.down_count() > 0;
-        if is_degraded || usize::from(opened.load(Relaxed)) < needed.len() {
+        let drives = self.body.drives();
+        let is_due = self.is_rationed
+            || (self.stripe_bytes() >= drives.knobs.large_stripe_bytes
+                && drives.health.down_count() == 0
+                && usize::from(opened.load(Relaxed)) >= needed.len());
+        if !is_due || !self.failures.is_empty() {
             return;
         }
         let first = needed.start + delivered;
@@ -409,7 +423,19 @@ impl StripeReader {
     ) -> Result<Vec<Bytes>, StoreError> {
         self.reinstate_late_sources(stripe);
         self.hedges.earn(needed.len() as u64);
+        let admission = self.admission.clone();
+        let is_streaming = |source: &ShardStream| {
+            source.stream.as_ref().is_some_and(|open| open.next == stripe && stripe <= open.last)
+        };
+        self.is_rationed = self.delivered_blocks.is_some()
+            && !self.ready.iter().any(is_streaming)
+            && !admission.link.has_room();
+        if self.is_rationed && (needed.len() > 1 || stripe < self.last) {
+            buffer.ask_for_pins();
+        }
+        let awaited = admission.link.await_bytes(self.bytes_in_flight(stripe, &needed));
         let payloads = self.gather(stripe, needed.clone(), buffer).await?;
+        drop(awaited);
         let needed = usize::from(needed.start)..usize::from(needed.end);
         if let Some(data) = payloads[needed.clone()].iter().cloned().collect() {
             return Ok(data);
@@ -425,9 +451,24 @@ impl StripeReader {
         Ok(data[needed].to_vec())
     }
 
+    /// About how many bytes the drives send at once if `stripe` is fetched.
+    fn bytes_in_flight(&self, stripe: u64, needed: &Range<u8>) -> u64 {
+        let geometry = self.body.geometry;
+        let block = u64::from(geometry.payload_len(stripe));
+        if self.is_rationed {
+            return block;
+        }
+        let window = 2 * limits::CHUNK_BYTES as u64 + self.body.drives().knobs.extra_window_bytes;
+        let later = ((self.stream_end(stripe) - stripe) * block).min(window.saturating_sub(block));
+        needed.len() as u64 * block + u64::from(geometry.data_shards) * later
+    }
+
     /// The last block of a stream that is opened for `stripe`. After a cache hit, other readers
     /// are probably fetching the next stripes, so streams start short and double in length.
     fn stream_end(&self, stripe: u64) -> u64 {
+        if self.is_rationed {
+            return stripe;
+        }
         self.after_hit.map_or(self.last, |after_hit| self.last.min(2 * stripe - after_hit))
     }
 
@@ -505,25 +546,24 @@ impl StripeReader {
         self.spares.extend(self.resting.drain(..));
         let mut payloads: Vec<Option<Bytes>> = vec![None; usize::from(self.body.drives().n())];
         let mut running: FuturesUnordered<BlockFetch> = FuturesUnordered::new();
-        // The sources that are read only if a needed block is late or fails.
-        let mut idle = Vec::new();
         let opened = Arc::new(AtomicU8::new(0));
-        let ready = std::mem::take(&mut self.ready);
-        let lean = needed.clone().all(|shard| ready.iter().any(|source| source.shard == shard));
-        for source in ready {
-            if lean && !needed.contains(&source.shard) {
-                idle.push(source);
-            } else {
+        // The sources that are not read yet. Those that a lean read does not need come last, and
+        // are read only if a needed block is late or fails.
+        let mut idle = std::mem::take(&mut self.ready);
+        let lean = needed.clone().all(|shard| idle.iter().any(|source| source.shard == shard));
+        idle.sort_unstable_by_key(|source| (!needed.contains(&source.shard), source.shard));
+        let timeout = self.body.drives().deadline(Wait::Spare(ReplyKind::Block));
+        let mut enough = if lean { needed.len() } else { k };
+        let mut timeouts = 0;
+        loop {
+            let missing = enough.saturating_sub(self.ready.len());
+            let at_once = if self.is_rationed { missing.min(1) } else { missing };
+            for source in idle.drain(..at_once.saturating_sub(running.len()).min(idle.len())) {
                 let last = if lean { self.last_needed(source.shard) } else { self.last };
                 let last = last.clamp(stripe, self.stream_end(stripe));
                 running.push(fetch(self.body.clone(), source, stripe..=last, opened.clone()));
             }
-        }
-        let timeout = self.body.drives().deadline(Wait::Spare(ReplyKind::Block));
-        let mut enough = if lean { needed.len() } else { k };
-        let mut calm = HEDGE_DEFERRALS_MAX;
-        loop {
-            if self.ready.len() >= enough {
+            if missing == 0 {
                 let here = |source: &ShardStream| payloads[usize::from(source.shard)].is_some();
                 assert!(self.ready.iter().all(here), "every source has delivered its payload");
                 self.ready.append(&mut idle);
@@ -533,11 +573,19 @@ impl StripeReader {
             self.deliver_early(stripe, &payloads, &opened, buffer);
             let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
-                    calm = HEDGE_DEFERRALS_MAX;
+                    timeouts = 0;
                     self.take(fetched, &mut payloads)
                 }
-                Err(()) if calm > 0 && !self.may_hedge(stripe, &running, idle.len(), buffer) => {
-                    calm -= 1;
+                Err(())
+                    if !self.may_hedge(
+                        stripe,
+                        &running,
+                        idle.len(),
+                        (timeouts, timeout),
+                        buffer,
+                    ) =>
+                {
+                    timeouts += 1;
                     true
                 }
                 Err(()) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
@@ -561,16 +609,25 @@ impl StripeReader {
         }
     }
 
-    /// Whether slightly late blocks justify reading a spare and the `idle` sources. The client's
-    /// buffer must be empty. The hedge is free if the same few shards were also late the last time.
-    /// Otherwise the set's [`HedgeBudget`] must pay for the blocks that the new streams read ahead.
+    /// Whether late blocks justify reading a spare and the `idle` sources, after this many earlier
+    /// `timeouts`. Blocks that are very late always do. Otherwise the client's buffer must be
+    /// empty. The hedge is free if the same few shards were also late the last time. Otherwise the
+    /// set's [`HedgeBudget`] must pay for the blocks that the new streams read ahead.
+    ///
+    /// Blocks that are only queued on the link get just the free hedge, because any hedge lengthens
+    /// that queue.
     fn may_hedge(
         &mut self,
         stripe: u64,
         running: &FuturesUnordered<BlockFetch>,
         idle: usize,
+        (timeouts, timeout): (u32, Duration),
         buffer: &Buffer,
     ) -> bool {
+        let is_queued = self.is_queued(running, timeouts, timeout);
+        if timeouts >= HEDGE_DEFERRALS_MAX && !is_queued {
+            return true;
+        }
         if buffer.buffered_bytes() > 0 {
             return false;
         }
@@ -579,7 +636,28 @@ impl StripeReader {
         let are_few = running.len() <= usize::from(self.body.geometry.data_shards.div_ceil(3));
         let stands_out = are_few && earlier < stripe && late & !late_then == 0;
         let blocks = (self.stream_end(stripe) + 1 - stripe).min(BLOCKS_AHEAD);
-        stands_out || self.hedges.try_spend(blocks * (idle as u64 + 1))
+        stands_out || (!is_queued && self.hedges.try_spend(blocks * (idle as u64 + 1)))
+    }
+
+    /// Whether late blocks are probably queued behind others: the link's queue is long enough, and
+    /// no late drive has been silent for longer than such a queue takes.
+    fn is_queued(
+        &self,
+        running: &FuturesUnordered<BlockFetch>,
+        timeouts: u32,
+        timeout: Duration,
+    ) -> bool {
+        let drives = self.body.drives();
+        let now = drives.clock.monotonic_micros();
+        let ago = |time: Duration| now.saturating_sub(time.as_micros() as u64);
+        let waited = timeout * (timeouts + 1);
+        let lately = waited.min(timeout * (HEDGE_DEFERRALS_MAX + 1));
+        let delivers = |fetch: &BlockFetch| {
+            self.hedges.has_delivered_since(self.body.slot_of(fetch.shard), ago(QUEUE_TIME))
+        };
+        waited < drives.deadline(Wait::Stuck)
+            && (waited < QUEUE_TIME || running.iter().all(delivers))
+            && self.admission.link.explains(waited, ago(lately))
     }
 
     /// Handles the result of a fetch. Returns `false` if the fetch failed.
@@ -589,6 +667,9 @@ impl StripeReader {
         match result {
             Ok((source, payload)) => {
                 drives.health.sample(slot, ReplyKind::Block, took);
+                let now = drives.clock.monotonic_micros();
+                self.hedges.record_delivery(slot, now);
+                self.admission.link.record_delivery(payload.len(), now);
                 // `payloads` is empty if the block belongs to an earlier stripe.
                 if let Some(place) = payloads.get_mut(usize::from(shard)) {
                     *place = Some(payload);
@@ -633,7 +714,7 @@ impl StripeReader {
 /// How many more timeouts a late block is given before a hedge, if `may_hedge` refuses one. A
 /// stripe has about a dozen blocks, so one is slightly late every few stripes, and only a much
 /// longer delay is worth an extra read.
-const HEDGE_DEFERRALS_MAX: u8 = 3;
+const HEDGE_DEFERRALS_MAX: u32 = 3;
 
 /// About this many blocks are read as soon as a stream is opened.
 const BLOCKS_AHEAD: u64 = 16;

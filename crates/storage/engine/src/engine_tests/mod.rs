@@ -22,6 +22,7 @@ mod read_pipeline;
 mod reads;
 mod restarts;
 mod set_actor;
+mod slow_link;
 mod small_ranges;
 mod stop_check;
 mod thin;

@@ -1,0 +1,124 @@
+//! [`LinkLoad`] keeps the bytes that GETs have asked the drives for within what the network
+//! delivers in a second.
+//!
+//! Clients give up a request that is silent for a few seconds. A GET normally asks for megabytes at
+//! once, so on a saturated link, dozens of GETs would all be silent for longer than that. A GET
+//! that finds no room here fetches one block at a time instead, and passes each on at once.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::task;
+
+/// The room before anything was delivered. It takes a link of 100 Mbit/s 1.3 s, and one of
+/// 100 Gbit/s 1.3 ms. What a link delivered earlier does not count, because others share it.
+const ROOM_BYTES_MIN: u64 = 16 << 20;
+
+/// The delivered bytes are counted over one to two periods of this length.
+const PERIOD: Duration = Duration::from_millis(500);
+
+/// About the longest time that a block is queued on a saturated link.
+pub(super) const QUEUE_TIME: Duration = PERIOD.saturating_mul(3);
+
+/// The load that the GETs of one process put on its network.
+#[derive(Default)]
+pub(crate) struct LinkLoad {
+    awaited_bytes: AtomicU64,
+    delivered_bytes: AtomicU64,
+    /// The time of the last delivery, in microseconds on the monotonic clock.
+    delivered_at: AtomicU64,
+    /// The beginnings of the previous period and of the current one.
+    periods: Mutex<Option<[Mark; 2]>>,
+}
+
+/// The value of [`LinkLoad::delivered_bytes`] at some time.
+#[derive(Clone, Copy)]
+struct Mark {
+    at: Instant,
+    bytes: u64,
+}
+
+/// Bytes that count as awaited until this is dropped.
+pub(super) struct Awaited<'a> {
+    link: &'a LinkLoad,
+    bytes: u64,
+}
+
+impl LinkLoad {
+    /// Whether another GET may ask for all that it wants.
+    pub(super) fn has_room(&self) -> bool {
+        let awaited = self.awaited_bytes.load(Relaxed);
+        awaited < ROOM_BYTES_MIN || awaited < self.recently_delivered().0
+    }
+
+    /// Whether the queue on the link explains that a block has taken `waited`, which it does up to
+    /// twice the time that the awaited bytes should take. A link that has delivered nothing since
+    /// `since_micros` has no queue.
+    pub(super) fn explains(&self, waited: Duration, since_micros: u64) -> bool {
+        let (delivered, time) = self.recently_delivered();
+        let awaited = u128::from(self.awaited_bytes.load(Relaxed));
+        self.delivered_at.load(Relaxed) > since_micros
+            && waited.as_micros() * u128::from(delivered) <= 2 * awaited * time.as_micros()
+    }
+
+    pub(super) fn await_bytes(&self, bytes: u64) -> Awaited<'_> {
+        self.awaited_bytes.fetch_add(bytes, Relaxed);
+        Awaited { link: self, bytes }
+    }
+
+    pub(super) fn record_delivery(&self, bytes: usize, now_micros: u64) {
+        self.delivered_at.store(now_micros, Relaxed);
+        self.delivered_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// The bytes that were delivered lately, and the time that they took.
+    fn recently_delivered(&self) -> (u64, Duration) {
+        let mut periods = self.periods.lock();
+        let now =
+            Mark { at: task::after(Duration::ZERO), bytes: self.delivered_bytes.load(Relaxed) };
+        let [previous, current] = periods.get_or_insert([now; 2]);
+        if now.at - current.at >= PERIOD {
+            *previous = if now.at - current.at < 2 * PERIOD { *current } else { now };
+            *current = now;
+        }
+        (now.bytes - previous.bytes, now.at - previous.at)
+    }
+}
+
+impl Drop for Awaited<'_> {
+    fn drop(&mut self) {
+        self.link.awaited_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_room_follows_what_the_link_has_just_delivered() {
+        let link = LinkLoad::default();
+        let awaited = link.await_bytes(100 << 20);
+        assert!(!link.has_room());
+        link.record_delivery(150 << 20, 1);
+        assert!(link.has_room());
+        tokio::time::sleep(PERIOD).await;
+        link.record_delivery(50 << 20, 2);
+        assert!(link.has_room());
+        // The awaited bytes should take half a period.
+        assert!(link.explains(PERIOD, 1) && !link.explains(2 * PERIOD, 1));
+        assert!(!link.explains(PERIOD, 2), "the link has stopped");
+        tokio::time::sleep(PERIOD).await;
+        assert!(!link.has_room(), "the first period no longer counts");
+        link.record_delivery(1 << 30, 3);
+        tokio::time::sleep(10 * PERIOD).await;
+        assert!(!link.has_room(), "nor does anything before a pause");
+        drop(awaited);
+        assert!(link.has_room());
+    }
+}
