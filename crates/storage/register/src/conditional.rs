@@ -42,7 +42,7 @@ use crate::{
     finish::{
         FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen, is_undisturbed,
     },
-    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_without},
+    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_without, versions_held},
     latest::{VersionWalk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, LateReplies, ViewRound, prepare, write},
     state::{HolderMask, RegisterState},
@@ -458,7 +458,12 @@ impl Conditional {
             }
         }
         match (unknown, idle) {
-            (true, true) => self.fail(self.drives.quorum.read(), round.counting()),
+            (true, true) => {
+                // A retry reads further down, where it may find that an operation was only a seal.
+                let oldest = versions_held(&round.answers).into_iter().max();
+                self.through = self.through.max(oldest.unwrap_or_default());
+                self.fail(self.drives.quorum.read(), round.counting())
+            }
             (true, false) => self.wait(round, ballot, Step::Wait),
             // Wait for all replies. A seal sent now would have to restore the previous value's
             // shard for every drive that has not replied.

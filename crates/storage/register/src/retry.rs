@@ -67,7 +67,7 @@ pub enum Next {
     /// Report a conflict with other writers. Nothing was written.
     Conflict,
     /// Pause, and make another attempt.
-    Retry(Retry, Pause),
+    Retry(Retry, RetryPause),
 }
 
 /// What the next attempt keeps of the failed one.
@@ -85,7 +85,7 @@ pub enum Retry {
 
 /// The wait before the next attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pause {
+pub enum RetryPause {
     /// This long.
     For(Duration),
     /// A random time below this limit, so that the writers of a key take turns.
@@ -101,7 +101,7 @@ pub enum Pause {
 #[must_use]
 pub fn decide(failure: Failure, facts: Facts) -> Next {
     let wait = WAIT.pause(facts.attempt);
-    let race = Pause::Below(RACE.pause(facts.attempt));
+    let race = RetryPause::Below(RACE.pause(facts.attempt));
     let keeps_draft = if facts.needs_reshaping { Retry::NewOperation } else { Retry::SameDraft };
     let gives_up = if facts.is_conditional { Next::Conflict } else { Next::Fail };
     match failure {
@@ -116,23 +116,25 @@ pub fn decide(failure: Failure, facts: Facts) -> Next {
 
         Failure::Unknown { .. } if facts.is_last || facts.lacks_space => Next::Fail,
         Failure::Unknown { .. } if facts.prefers_duplicate => Next::Fail,
-        Failure::Unknown { .. } => Next::Retry(Retry::SameMachine, Pause::For(wait)),
+        Failure::Unknown { .. } => Next::Retry(Retry::SameMachine, RetryPause::For(wait)),
 
         // The other failures wrote nothing. If the bucket has changed, the request starts again.
         _ if facts.bucket_changed => Next::Fail,
-        _ if facts.set_changed && !facts.is_last => Next::Retry(keeps_draft, Pause::For(wait)),
+        _ if facts.set_changed && !facts.is_last => Next::Retry(keeps_draft, RetryPause::For(wait)),
         Failure::Contended { .. } if facts.is_conditional => Next::Conflict,
         _ if facts.is_last => Next::Fail,
         Failure::Contended { .. } => Next::Retry(keeps_draft, race),
-        Failure::Refused(Refusal::Crowded) => Next::Retry(keeps_draft, Pause::AfterSweep(wait)),
+        Failure::Refused(Refusal::Crowded) => {
+            Next::Retry(keeps_draft, RetryPause::AfterSweep(wait))
+        }
         Failure::Refused(_) => Next::Fail,
         // The entry's writer is probably about to finish or replace it.
         Failure::Short { .. } if facts.attempt < SHORT_ATTEMPTS_MAX => {
-            Next::Retry(keeps_draft, Pause::For(wait))
+            Next::Retry(keeps_draft, RetryPause::For(wait))
         }
         Failure::Short { .. } => Next::Fail,
         Failure::Unavailable { .. } if facts.needs_reshaping || facts.drives_changed => {
-            Next::Retry(keeps_draft, Pause::For(wait))
+            Next::Retry(keeps_draft, RetryPause::For(wait))
         }
         Failure::Unavailable { .. } => Next::Fail,
     }

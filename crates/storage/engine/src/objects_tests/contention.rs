@@ -53,18 +53,22 @@ async fn race(is_versioned: bool) {
     };
     let began = Instant::now();
     let results = with_jitter(&cluster, join_all((0..8).map(client))).await;
-    let (results, mut times): (Vec<_>, Vec<_>) = results.into_iter().flatten().unzip();
+    let (answered, unclear): (Vec<_>, Vec<_>) = results
+        .into_iter()
+        .flatten()
+        .partition(|it| matches!(it.0, Ok(()) | Err(StoreError::PreconditionFailed { .. })));
+    // Two versions that were both interrupted can be adopted one after the other, and then only the
+    // first is known to have met its condition. The manual names that rare 503.
+    assert!(unclear.len() <= usize::from(is_versioned), "{unclear:?}");
+    let mut times: Vec<Duration> = answered.iter().map(|it| it.1).collect();
     times.sort();
     let median = times[times.len() / 2];
     let slowest = times[times.len() - 1];
-    let won = results.iter().flatten().count();
+    let won = answered.iter().filter(|it| it.0.is_ok()).count();
     println!("{won} won in {:?}, median {median:?}, slowest {slowest:?}", began.elapsed());
-    let errors = results.iter().filter_map(|result| result.as_ref().err());
-    let unclear: Vec<_> =
-        errors.filter(|it| !matches!(it, StoreError::PreconditionFailed { .. })).collect();
-    assert!(unclear.is_empty(), "{unclear:?}");
-    assert_eq!(read_counter(&engines[0]).await.0, won, "each success counted once");
     assert!(slowest < 20 * median, "median {median:?}, slowest {slowest:?}");
+    let count = read_counter(&engines[0]).await.0;
+    assert!((won..=won + unclear.len()).contains(&count), "{won} successes made {count}");
 }
 
 #[tokio::test(start_paused = true)]

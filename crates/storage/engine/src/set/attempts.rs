@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Drives, Failure, Machine, ResolveMode, Target,
-    retry::{self, Facts, Next, Pause, Retry},
+    retry::{self, Facts, Next, Retry, RetryPause},
 };
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, OperationId, VersionId};
 use tokio::time::Instant;
@@ -42,7 +42,7 @@ pub(super) struct Attempts<'a> {
     pub(super) facts: Facts,
     /// Set when the first attempt begins. Uploads and waits for a backup postpone it.
     deadline: Option<Instant>,
-    cause: UnknownCause,
+    pub(super) cause: UnknownCause,
     /// Whether an attempt was overtaken, and its operation was sealed.
     was_overtaken: bool,
     /// Passed on from one attempt's coordinator to the next.
@@ -186,13 +186,13 @@ impl<'a> Attempts<'a> {
         self.report(error)
     }
 
-    async fn pause(&self, pause: Pause, version: VersionId) {
+    async fn pause(&self, pause: RetryPause, version: VersionId) {
         let wait = match pause {
-            Pause::For(wait) => wait,
-            Pause::Below(most) => {
+            RetryPause::For(wait) => wait,
+            RetryPause::Below(most) => {
                 Duration::from_micros(self.set.drives.random.next_u64() % most.as_micros() as u64)
             }
-            Pause::AfterSweep(wait) => {
+            RetryPause::AfterSweep(wait) => {
                 self.set.settle_crowded(self.scope, self.route, version).await;
                 wait
             }

@@ -29,8 +29,8 @@ const BACKOFF_MICROS: u64 = 2_000;
 /// The longest wait between ballots.
 const BACKOFF_MICROS_MAX: u64 = 500_000;
 
-/// The first ballot that a writer picks ahead of the clock to get its turn. An uncontended write may
-/// need the earlier ones, to pass a restarted drive's ceiling and to adopt an open entry.
+/// The first ballot that a writer picks ahead of the clock to get its turn. An uncontended write
+/// may need the earlier ones, to pass a restarted drive's ceiling and to adopt an open entry.
 const TURN_FROM_ATTEMPT: u32 = 4;
 
 /// The state of the current ballot, and the constraints on the next one.

@@ -61,7 +61,7 @@ impl<D> Updating<'_, D> {
     }
 }
 
-type Answers = DecisionResults<usize, StoreError>;
+type IndexedResults = DecisionResults<usize, StoreError>;
 type IndexedDecision = Result<DraftDecision<usize>, StoreError>;
 
 /// A caller's closure, with each of its results replaced by an index. This lets all callers share
@@ -81,13 +81,13 @@ impl Updating<'_, IndexedDecider<'_>> {
         // Wait for drives before taking the lock, so that this does not block the key's other
         // writers.
         attempts.wait_until_writable().await?;
-        let _lock = if self.is_batched() {
+        let mut lock = if self.is_batched() {
             None
         } else {
             let lock = set.coordination.locks.take(self.key, set.drives.knobs.call).await;
             Some(lock.ok_or(StoreError::ConditionalConflict)?)
         };
-        let mut answers = Answers::default();
+        let mut answers = IndexedResults::default();
         let mut resumed = None;
         loop {
             let mut coordinator = self.begin(&mut attempts, resumed);
@@ -110,6 +110,8 @@ impl Updating<'_, IndexedDecider<'_>> {
                         Box::pin(attempts.after_failure(coordinator, failure, version)).await?;
                 }
             }
+            // Asking again may take until the deadline, and the key's other writers need not wait.
+            lock.take_if(|_| attempts.cause.was_undetermined);
             if let Some(staged) = &attempts.staged {
                 answers.reshape(staged.draft.operation);
             }
@@ -151,7 +153,7 @@ impl Updating<'_, IndexedDecider<'_>> {
         &mut self,
         coordinator: &mut QuorumCoordinator<Conditional>,
         attempts: &mut Attempts<'_>,
-        answers: &mut Answers,
+        answers: &mut IndexedResults,
     ) -> Result<DecideOutcome, StoreError> {
         let mut step = coordinator.machine.start();
         loop {
@@ -210,7 +212,7 @@ impl Updating<'_, IndexedDecider<'_>> {
 /// are up now, because drives may hold shards from the earlier decision.
 async fn stage(
     attempts: &mut Attempts<'_>,
-    answers: &mut Answers,
+    answers: &mut IndexedResults,
     draft: Draft,
     answer: usize,
 ) -> Result<Arc<Staged>, StoreError> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::retry::{Facts, Next, Pause, Retry, decide, is_last_attempt};
+use crate::retry::{Facts, Next, Retry, RetryPause, decide, is_last_attempt};
 
 const FAILURES: [Failure; 8] = [
     Failure::Unknown { need: 3, have: 2 },
@@ -123,9 +123,10 @@ fn the_pauses_of_a_write_fit_into_its_deadline() {
         let pause = |attempt| {
             let is_last = is_last_attempt(attempt, false);
             match decide(failure, Facts { attempt, is_last, ..Facts::default() }) {
-                Next::Retry(_, Pause::For(it) | Pause::Below(it) | Pause::AfterSweep(it)) => {
-                    Some(it)
-                }
+                Next::Retry(
+                    _,
+                    RetryPause::For(it) | RetryPause::Below(it) | RetryPause::AfterSweep(it),
+                ) => Some(it),
                 Next::Fail | Next::Conflict => None,
             }
         };
