@@ -33,12 +33,12 @@ pub(crate) struct LinkLoad {
     /// The time of the last delivery, in microseconds on the monotonic clock.
     delivered_at: AtomicU64,
     /// The beginnings of the previous period and of the current one.
-    periods: Mutex<Option<[Mark; 2]>>,
+    periods: Mutex<Option<[DeliveryMark; 2]>>,
 }
 
 /// The value of [`LinkLoad::delivered_bytes`] at some time.
 #[derive(Clone, Copy)]
-struct Mark {
+struct DeliveryMark {
     at: Instant,
     bytes: u64,
 }
@@ -79,8 +79,10 @@ impl LinkLoad {
     /// The bytes that were delivered lately, and the time that they took.
     fn recently_delivered(&self) -> (u64, Duration) {
         let mut periods = self.periods.lock();
-        let now =
-            Mark { at: task::after(Duration::ZERO), bytes: self.delivered_bytes.load(Relaxed) };
+        let now = DeliveryMark {
+            at: task::after(Duration::ZERO),
+            bytes: self.delivered_bytes.load(Relaxed),
+        };
         let [previous, current] = periods.get_or_insert([now; 2]);
         if now.at - current.at >= PERIOD {
             *previous = if now.at - current.at < 2 * PERIOD { *current } else { now };

@@ -14,6 +14,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `admission` | limits the memory of all bodies |
+//! | `block_fetch` | fetches one block of one shard |
 //! | `cache` | keeps stripes for later reads |
 //! | `data` | holds a received body until its entry is written |
 //! | `hashed` | turns stored bytes into a body for another write |
@@ -25,6 +26,7 @@
 //! | `reupload`, `source` | restart an upload that lost a node, and replay its bytes |
 
 pub(crate) mod admission;
+mod block_fetch;
 mod buffer;
 pub(crate) mod cache;
 pub(crate) mod data;

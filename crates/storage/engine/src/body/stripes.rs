@@ -16,24 +16,18 @@
 
 use std::{
     collections::VecDeque,
-    ops::{Range, RangeInclusive},
-    pin::{Pin, pin},
+    ops::Range,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU8, Ordering::Relaxed},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, try_join_all},
-    stream::FuturesUnordered,
-};
+use futures::{FutureExt, StreamExt, future::try_join_all, stream::FuturesUnordered};
 use holdfast_disk_cache::StripeBlocks;
-use holdfast_drive_api::{DriveError, Excerpt, node::BlockStream};
 use holdfast_engine_api::StoreError;
 use holdfast_erasure::decode_stripe;
 use holdfast_register::Candidate;
@@ -52,6 +46,7 @@ use crate::{
 use super::{
     Bodies,
     admission::Admission,
+    block_fetch::{BlockFetch, Fetched, ShardStream, fetch, fetch_excerpt},
     buffer::{Buffer, buffer},
     cache::{CacheLookup, ReadCache, StripeKey},
     hedge_budget::HedgeBudget,
@@ -84,45 +79,6 @@ pub(super) fn pieces(candidate: &Candidate, range: &Range<u64>) -> Vec<Piece> {
     let bytes: u64 = found.iter().map(|piece| piece.range.end - piece.range.start).sum();
     assert_eq!(bytes, range.end - range.start, "the pieces cover the requested range");
     found
-}
-
-/// One shard's stream of blocks.
-struct ShardStream {
-    shard: u8,
-    /// Opened at the first fetch.
-    stream: Option<OpenStream>,
-    /// Times out the wait for each block.
-    timer: ReusedTimer,
-}
-
-/// An open stream of blocks.
-struct OpenStream {
-    /// The number of the next block. `last` is that of the stream's last block.
-    next: u64,
-    last: u64,
-    blocks: BlockStream,
-}
-
-impl ShardStream {
-    fn of(shard: u8) -> Self {
-        Self { shard, stream: None, timer: ReusedTimer::default() }
-    }
-}
-
-type Fetched = (u8, Duration, Result<(ShardStream, Bytes), DriveError>);
-
-/// A block that is being fetched.
-struct BlockFetch {
-    shard: u8,
-    fetched: BoxFuture<'static, Fetched>,
-}
-
-impl Future for BlockFetch {
-    type Output = Fetched;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Fetched> {
-        self.fetched.poll_unpin(context)
-    }
 }
 
 /// A source whose block was late.
@@ -346,7 +302,7 @@ impl StripeReader {
 
     /// Closes the streams, because a cache has supplied the blocks that they would send.
     fn use_cached(&mut self, stripe: u64, blocks: Vec<Bytes>, buffer: &Buffer) -> Vec<Bytes> {
-        self.ready.iter_mut().for_each(|source| source.stream = None);
+        self.ready.iter_mut().for_each(ShardStream::close);
         self.after_hit = Some(stripe + 1);
         self.pin_later_stripes(stripe, buffer);
         blocks
@@ -424,11 +380,8 @@ impl StripeReader {
         self.reinstate_late_sources(stripe);
         self.hedges.earn(needed.len() as u64);
         let admission = self.admission.clone();
-        let is_streaming = |source: &ShardStream| {
-            source.stream.as_ref().is_some_and(|open| open.next == stripe && stripe <= open.last)
-        };
         self.is_rationed = self.delivered_blocks.is_some()
-            && !self.ready.iter().any(is_streaming)
+            && !self.ready.iter().any(|source| source.is_at(stripe))
             && !admission.link.has_room();
         if self.is_rationed && (needed.len() > 1 || stripe < self.last) {
             buffer.ask_for_pins();
@@ -533,6 +486,12 @@ impl StripeReader {
         }
     }
 
+    fn reinstate_resting_shards(&mut self) {
+        let rested: Vec<usize> = self.resting.iter().map(|s| self.body.slot_of(*s)).collect();
+        self.failures.retain(|(slot, _)| !rested.contains(slot));
+        self.spares.extend(self.resting.drain(..));
+    }
+
     /// Fetches verified payloads of one stripe, by shard index: the `needed` ones, or else any k.
     async fn gather(
         &mut self,
@@ -541,9 +500,7 @@ impl StripeReader {
         buffer: &Buffer,
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let k = usize::from(self.body.geometry.data_shards);
-        let rested: Vec<usize> = self.resting.iter().map(|s| self.body.slot_of(*s)).collect();
-        self.failures.retain(|(slot, _)| !rested.contains(slot));
-        self.spares.extend(self.resting.drain(..));
+        self.reinstate_resting_shards();
         let mut payloads: Vec<Option<Bytes>> = vec![None; usize::from(self.body.drives().n())];
         let mut running: FuturesUnordered<BlockFetch> = FuturesUnordered::new();
         let opened = Arc::new(AtomicU8::new(0));
@@ -571,6 +528,7 @@ impl StripeReader {
                 return Ok(payloads);
             }
             self.deliver_early(stripe, &payloads, &opened, buffer);
+            let has_spare = !(self.spares.is_empty() && self.late.is_empty() && idle.is_empty());
             let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
                     timeouts = 0;
@@ -588,14 +546,11 @@ impl StripeReader {
                     timeouts += 1;
                     true
                 }
-                Err(()) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
-                    // No spare is left, so wait for the running fetches.
+                Err(()) if !has_spare => {
                     let Some(fetched) = running.next().await else { return Err(self.too_few()) };
                     self.take(fetched, &mut payloads)
                 }
-                Ok(None) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
-                    return Err(self.too_few());
-                }
+                Ok(None) if !has_spare => return Err(self.too_few()),
                 Err(()) | Ok(None) => false,
             };
             if !well {
@@ -721,71 +676,6 @@ const BLOCKS_AHEAD: u64 = 16;
 
 /// Larger stripes are decoded on a blocking thread, so that they do not stall a runtime worker.
 const HEAVY_BYTES: u64 = 256 << 10;
-
-/// Fetches and verifies the first of `blocks` from a source. Unless the source's stream is at that
-/// block, a new stream is opened for all of `blocks`. `opened` is incremented once the stream is
-/// open.
-fn fetch(
-    body: Arc<StoredBody>,
-    source: ShardStream,
-    blocks: RangeInclusive<u64>,
-    opened: Arc<AtomicU8>,
-) -> BlockFetch {
-    let shard = source.shard;
-    let fetched = async move {
-        let clock = &body.drives().clock;
-        let begun = clock.monotonic_micros();
-        let idle = body.drives().deadline(Wait::Stream);
-        let ShardStream { stream, mut timer, .. } = source;
-        let fetched = timer.timeout(idle, fetch_block(&body, shard, stream, blocks, &opened)).await;
-        let took = clock.monotonic_micros().saturating_sub(begun);
-        let fetched = fetched.unwrap_or_else(|| Err(body.late(shard)));
-        let fetched = fetched
-            .map(|(stream, block)| (ShardStream { shard, stream: Some(stream), timer }, block));
-        (shard, Duration::from_micros(took), fetched)
-    };
-    BlockFetch { shard, fetched: fetched.boxed() }
-}
-
-async fn fetch_block(
-    body: &StoredBody,
-    shard: u8,
-    stream: Option<OpenStream>,
-    blocks: RangeInclusive<u64>,
-    open_streams: &AtomicU8,
-) -> Result<(OpenStream, Bytes), DriveError> {
-    let (stripe, last) = blocks.into_inner();
-    let mut opened = match stream {
-        Some(opened) if opened.next == stripe && stripe <= opened.last => opened,
-        _ => {
-            let blocks = body.open_blocks(shard, stripe, last).await?;
-            OpenStream { next: stripe, last, blocks }
-        }
-    };
-    open_streams.fetch_add(1, Relaxed);
-    let block = body.next_block(shard, stripe, &mut opened.blocks).await?;
-    opened.next += 1;
-    Ok((opened, block))
-}
-
-/// The bytes of a data shard's block that are within the `wanted` bytes of its stripe.
-async fn fetch_excerpt(
-    body: &StoredBody,
-    shard: u8,
-    stripe: u64,
-    wanted: &Range<u64>,
-) -> Result<Bytes, DriveError> {
-    let payload = u64::from(body.geometry.payload_len(stripe));
-    let within = |at: u64| at.saturating_sub(u64::from(shard) * payload).min(payload) as u32;
-    let offset = within(wanted.start);
-    let excerpt = Excerpt { offset, len: within(wanted.end) - offset };
-    let drives = body.drives();
-    let begun = drives.clock.monotonic_micros();
-    let bytes = body.read_excerpt(shard, stripe, excerpt).await?;
-    let took = Duration::from_micros(drives.clock.monotonic_micros().saturating_sub(begun));
-    drives.health.sample(body.slot_of(shard), ReplyKind::Block, took);
-    Ok(bytes)
-}
 
 /// Trims consecutive `pieces`, which begin at the offset `start` of the body, to the `wanted`
 /// range.
