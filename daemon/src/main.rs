@@ -5,7 +5,8 @@ use std::{collections::HashMap, ffi::OsString, path::Path, process::ExitCode, sy
 use holdfast_daemon::{
     config::{
         Config, DEFAULT_DATA,
-        cli::{Cli, DaemonCommand, SalvageArgs},
+        cache::CacheSettings,
+        cli::{CacheArgs, Cli, DaemonCommand, SalvageArgs},
         environment::Environment,
         generated_secrets,
         minio::{self, Translated},
@@ -41,7 +42,10 @@ fn main() -> ExitCode {
         output::flush();
         return code;
     }
-    let ended = start(cli);
+    let ended = match &cli.command {
+        Some(DaemonCommand::Cache(args)) => start_cache(&cli, args),
+        _ => start(cli),
+    };
     output::flush();
     let failure = match ended {
         Ok(ExitReason::Restart) => {
@@ -72,6 +76,33 @@ fn start_salvage(mut cli: Cli, args: &SalvageArgs) -> Result<ExitCode, FatalErro
         ["KMS_", "CLUSTER_SECRET", "CERTS_DIR"].iter().any(|kept| setting.starts_with(kept))
     });
     salvage::run(args, &read(&cli, &translated)?.1)
+}
+
+/// Runs a cache. It reads none of MinIO's settings.
+fn start_cache(cli: &Cli, args: &CacheArgs) -> Result<ExitReason, FatalError> {
+    let is_open = |setting: &str| cli.leaves_open(setting);
+    let Environment { settings: env, notes, .. } =
+        Environment::settle(variables(), is_open, |path| std::fs::read_to_string(path))?;
+    let base =
+        std::env::current_dir().map_err(|e| machine("cannot read the working directory", e))?;
+    let settings = CacheSettings::read(args, &env, &base.to_string_lossy())?;
+    allocator::adapt_to_memory(settings.memory_bytes);
+    let handed_over = handover::leave_root(None, Arc::new(SystemClock::default()))?;
+    output::queue_panics();
+    let runtimes = Runtimes::start(settings.runtimes);
+    let runtimes = runtimes.map_err(|e| machine("cannot start threads", e))?;
+    let within = runtimes.first.enter();
+    let telemetry = telemetry::start(&env, settings.listen.port, settings.connector())?;
+    drop(within);
+    handed_over.iter().for_each(|line| tracing::info!("{line}"));
+    notes.iter().chain(&settings.warnings).for_each(|note| tracing::warn!("{note}"));
+    let outcome = runtimes.first.block_on(async {
+        let stop = stop_signal().map_err(|e| machine("cannot install signal handlers", e))?;
+        run::cache::run(&LinuxPlatform::new(&env), settings, &env, stop, runtimes.others()).await
+    });
+    telemetry.end();
+    runtimes.abandon();
+    outcome.map(|()| ExitReason::Signal)
 }
 
 /// Runs the process. What it refuses is told with the lines of the files to mend.

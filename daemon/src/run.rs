@@ -3,6 +3,7 @@
 //! INV-START-ORDER: the port is bound before anything is formatted. Peers and clients reach the
 //! drives only after the layout is known and this node's drives are open.
 
+pub mod cache;
 mod disk_cache;
 mod gateway;
 mod minio_import;
@@ -182,8 +183,11 @@ pub async fn run(
     let process = Process::new(platform, config, env, check, other_runtimes)?;
     let _health_url = process.platform.owns_process().then(|| {
         tls::keep_renewing(process.certs.clone(), &process.workers);
-        container::publish_health_url(&process.config, process.client_scheme())
-            .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
+        container::publish_health_url(&container::health_url(
+            &process.config,
+            process.client_scheme(),
+        ))
+        .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
     });
     // A process that is stopped during startup has nothing to undo. The watchdog must be fed during
     // startup too, because systemd keeps watching a process that restarted itself with `exec`.

@@ -73,7 +73,9 @@ pub use config::{GatewayConfig, OwnerName};
 pub use context::{InternalCaller, is_bucket_name};
 pub use holdfast_jobs::bucket_names;
 pub use holdfast_services::{ClusterSecrets, CredentialSource, RootCredentials};
-pub use ops::{bucket::is_new_bucket_name, replica_headers, replica_record};
+pub use ops::{
+    bucket::is_new_bucket_name, content_id::CONTENT_ID_HEADER, replica_headers, replica_record,
+};
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};

@@ -21,6 +21,13 @@ pub struct Listen {
     pub port: u16,
 }
 
+impl Listen {
+    /// Whether only this machine can reach the address.
+    pub(super) fn is_loopback(self) -> bool {
+        self.ip.is_some_and(|ip| ip.to_canonical().is_loopback())
+    }
+}
+
 impl fmt::Display for Listen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.ip {

@@ -32,7 +32,7 @@ impl Cli {
         minio_flags.extend(match &cli.command {
             None => cli.server.volumes.clone(),
             Some(DaemonCommand::Server(args)) => args.volumes.clone(),
-            Some(DaemonCommand::Gateway(_) | DaemonCommand::Salvage(_)) => Vec::new(),
+            Some(_) => Vec::new(),
         });
         let common = cli.common();
         minio_flags.extend(common.address.clone());
@@ -41,8 +41,8 @@ impl Cli {
     }
 }
 
-/// The definition of the command line, in which the long help of the program, of `server` and of
-/// `gateway` also lists all settings.
+/// The definition of the command line, in which the long help of the program and of its roles
+/// also lists all settings.
 fn command_with_help() -> Command {
     let settings = holdfast_settings::help();
     let with_settings = |command: Command| {
@@ -54,6 +54,7 @@ fn command_with_help() -> Command {
         .max_term_width(holdfast_settings::HELP_COLUMNS)
         .mut_subcommand("server", with_settings)
         .mut_subcommand("gateway", with_settings)
+        .mut_subcommand("cache", with_settings)
 }
 
 /// The index of `server` or `gateway`, if only the flags listed here precede it.

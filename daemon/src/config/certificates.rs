@@ -7,17 +7,6 @@ use holdfast_tls::Certs;
 
 use super::{Config, Listen, Role, console::ConsoleAddress};
 
-pub(super) fn parse_plain_http(text: &str) -> Result<bool, FatalError> {
-    match text.to_ascii_lowercase().as_str() {
-        "on" => Ok(true),
-        "off" => Ok(false),
-        _ => Err(FatalError::new(
-            format!("invalid settings: HOLDFAST_ALLOW_PLAIN_HTTP is {text}"),
-            "use on or off",
-        )),
-    }
-}
-
 impl Config {
     /// Reads the certificates directory; `None` without TLS. A gateway needs only the CAs, and
     /// serves plain HTTP if it has no certificate.
@@ -54,7 +43,6 @@ impl Config {
             ConsoleAddress::Fixed(at) | ConsoleAddress::Preferred(at) => Some(at),
             ConsoleAddress::Off | ConsoleAddress::Invalid => None,
         };
-        let is_loopback = |at: &Listen| at.ip.is_some_and(|ip| ip.to_canonical().is_loopback());
-        std::iter::once(self.listen).chain(console).find(|at| !is_loopback(at))
+        std::iter::once(self.listen).chain(console).find(|at| !at.is_loopback())
     }
 }

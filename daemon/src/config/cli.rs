@@ -27,7 +27,7 @@ impl Cli {
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         match &self.command {
-            None | Some(DaemonCommand::Salvage(_)) => &self.server.common,
+            None | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_)) => &self.server.common,
             Some(DaemonCommand::Server(args)) => &args.common,
             Some(DaemonCommand::Gateway(args)) => &args.common,
         }
@@ -53,7 +53,9 @@ impl Cli {
     /// Removes and returns the value of `--certs-dir`.
     pub fn take_certs_dir(&mut self) -> Option<PathBuf> {
         let common = match &mut self.command {
-            None | Some(DaemonCommand::Salvage(_)) => &mut self.server.common,
+            None | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_)) => {
+                &mut self.server.common
+            }
             Some(DaemonCommand::Server(args)) => &mut args.common,
             Some(DaemonCommand::Gateway(args)) => &mut args.common,
         };
@@ -70,6 +72,7 @@ impl Cli {
             Some(DaemonCommand::Server(args)) => (args.volumes.is_empty(), false),
             Some(DaemonCommand::Gateway(args)) => (false, args.nodes.is_empty()),
             Some(DaemonCommand::Salvage(_)) => (false, false),
+            Some(DaemonCommand::Cache(args)) => return args.leaves_open(setting),
         };
         match setting {
             "VOLUMES" => volumes,
@@ -79,6 +82,7 @@ impl Cli {
             "CONSOLE_ADDRESS" => common.console_address.is_none(),
             "CERTS_DIR" => common.certs_dir.is_none(),
             "DOMAIN" => common.domain.is_empty(),
+            "UPSTREAM" => false,
             // These are for `adminctl` and for tests.
             "CA" | "ENDPOINT" | "SESSION_TOKEN" | "FAULTS" | "SABOTAGE" => false,
             _ => true,
@@ -93,6 +97,11 @@ pub enum DaemonCommand {
     Server(ServerArgs),
     /// Run a gateway, which has no drives and serves S3 from the drives of the cluster's nodes.
     Gateway(GatewayArgs),
+    /// Run a cache for this machine's clients, in front of Holdfast or MinIO.
+    ///
+    /// It serves S3 and the model hub from memory, and from a disk if HOLDFAST_CACHE_DIR and
+    /// HOLDFAST_CACHE_SIZE are set. It needs no credentials: the store authorizes every request.
+    Cache(CacheArgs),
     /// Copy objects from the drives of a stopped or damaged cluster into a directory.
     ///
     /// It needs no running node and no quorum, never writes to the drives, and can be repeated.
@@ -152,6 +161,33 @@ pub struct GatewayArgs {
     /// Nodes of the cluster, such as http://node{1...8}:9000. One reachable node is enough
     #[arg(long, value_name = "URL", num_args = 1..)]
     pub nodes: Vec<String>,
+}
+
+/// A cache in front of a store.
+#[derive(Args, Debug, Clone, Default)]
+pub struct CacheArgs {
+    /// Nodes of one store, or its load balancer, such as https://node{1...8}:9000
+    #[arg(long, value_name = "URL", num_args = 1..)]
+    pub upstream: Vec<String>,
+    /// Address and port to listen on [default: 127.0.0.1:9000]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub address: Option<String>,
+    /// A directory with CAs/ for the store's certificates. With public.crt and private.key too,
+    /// clients get TLS
+    #[arg(long, short = 'S', value_name = "DIR")]
+    pub certs_dir: Option<PathBuf>,
+}
+
+impl CacheArgs {
+    fn leaves_open(&self, setting: &str) -> bool {
+        match setting {
+            "UPSTREAM" => self.upstream.is_empty(),
+            "ADDRESS" => self.address.is_none(),
+            "CERTS_DIR" => self.certs_dir.is_none(),
+            "ALLOW_PLAIN_HTTP" | "LOG" | "MEMORY" | "READ_CACHE" | "RUNTIMES" => true,
+            _ => setting.starts_with("CACHE_"),
+        }
+    }
 }
 
 /// The arguments of `salvage`.

@@ -122,6 +122,10 @@ impl Environment {
                 "start `holdfastd gateway`, or set HOLDFAST_VOLUMES",
             ));
         }
+        if self.get("HOLDFAST_UPSTREAM").is_some() {
+            let cause = format!("{no_volumes}; HOLDFAST_UPSTREAM is set, but only caches use it");
+            return Err(FatalError::new(cause, "start `holdfastd cache`, or set HOLDFAST_VOLUMES"));
+        }
         if let Some(name) = self.unknown_names.first() {
             return Err(FatalError::new(
                 format!("{no_volumes}; {name} is set, but it is not a known setting"),

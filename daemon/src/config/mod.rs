@@ -4,6 +4,7 @@
 mod address;
 mod arguments;
 pub mod audit;
+pub mod cache;
 mod certificates;
 pub mod cli;
 pub mod console;
@@ -57,13 +58,12 @@ use holdfast_providers::{ldap::LdapSettings, openid::OpenIdSettings};
 
 use self::{
     audit::AuditSettings,
-    certificates::parse_plain_http,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
     kms::KmsSettings,
     numbers::{
-        parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_runtimes,
-        parse_scale, parse_uploads_expiry,
+        parse_arbiters, parse_memory, parse_plain_http, parse_read_cache, parse_requests,
+        parse_runtimes, parse_scale, parse_uploads_expiry,
     },
     secrets::{cluster_secret, root_keys},
 };
@@ -384,7 +384,9 @@ fn role<'a>(
     is_directory: &dyn Fn(&str) -> bool,
 ) -> Result<Role, FatalError> {
     match &cli.command {
-        None | Some(DaemonCommand::Salvage(_)) => server(&cli.server, env, base, is_directory),
+        None | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_)) => {
+            server(&cli.server, env, base, is_directory)
+        }
         Some(DaemonCommand::Server(args)) => server(args, env, base, is_directory),
         Some(DaemonCommand::Gateway(args)) => gateway(args, env),
     }

@@ -1,4 +1,4 @@
-//! Parses the numeric settings. Each error names the setting and suggests valid values.
+//! Parses numbers and switches. Each error names the setting and suggests valid values.
 
 use std::time::Duration;
 
@@ -80,6 +80,17 @@ pub(super) fn parse_uploads_expiry(text: &str) -> Result<Option<Duration>, Fatal
         )
     })?;
     Ok(Some(expiry).filter(|expiry| !expiry.is_zero()))
+}
+
+pub(super) fn parse_plain_http(text: &str) -> Result<bool, FatalError> {
+    match text.to_ascii_lowercase().as_str() {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err(FatalError::new(
+            format!("invalid settings: HOLDFAST_ALLOW_PLAIN_HTTP is {text}"),
+            "use on or off",
+        )),
+    }
 }
 
 pub(super) fn parse_scale(text: &str) -> Result<u32, FatalError> {

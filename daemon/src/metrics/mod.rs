@@ -15,6 +15,7 @@
 //! uploads are counted in the background.
 
 mod access;
+pub(crate) mod cache;
 mod cluster;
 mod disk_cache;
 mod drives;
@@ -269,12 +270,13 @@ impl Metrics {
         all.extend(disk_cache::families(sources.engine.disk_cache()));
         all.extend(disk_cache::of_warming(self.cache_agent.as_deref()));
         all.extend(drives::families(sources, &measured.seats));
-        all.extend(process::families(sources, &measured.process));
+        let memory_bytes = sources.sizes.current().machine.memory_bytes;
+        all.extend(process::families(&measured.process, sources.began_at, memory_bytes));
         all
     }
 }
 
-fn text_response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+pub(crate) fn text_response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let mut answer = Response::new(Full::new(text.into()));
     *answer.status_mut() = status;
     let headers = answer.headers_mut();

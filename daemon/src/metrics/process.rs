@@ -5,10 +5,7 @@ use std::fs;
 use holdfast_node::system::open_files;
 use rustix::param::{clock_ticks_per_second, page_size};
 
-use super::{
-    MetricSources,
-    exposition::{MetricFamily, labels},
-};
+use super::exposition::{MetricFamily, labels};
 use crate::observe::output;
 
 /// The process's resource usage. A value that Linux does not report is 0.
@@ -94,7 +91,11 @@ fn open_descriptors() -> u64 {
 }
 
 /// The metrics of the process's resource usage, and of the version that it runs.
-pub fn families(sources: &MetricSources, process: &ProcessStats) -> Vec<MetricFamily> {
+pub fn families(
+    process: &ProcessStats,
+    began_at_micros: u64,
+    memory_bytes: u64,
+) -> Vec<MetricFamily> {
     let version = labels([("version", env!("CARGO_PKG_VERSION"))]);
     vec![
         MetricFamily::gauge("holdfast_build_info", "Always 1. The label contains the version.")
@@ -103,7 +104,7 @@ pub fn families(sources: &MetricSources, process: &ProcessStats) -> Vec<MetricFa
             "holdfast_process_start_time_seconds",
             "Start time of the process in seconds since the Unix epoch.",
         )
-        .alone(sources.began_at as f64 / 1e6),
+        .alone(began_at_micros as f64 / 1e6),
         MetricFamily::counter(
             "holdfast_process_cpu_seconds_total",
             "CPU time of the process in seconds.",
@@ -116,7 +117,7 @@ pub fn families(sources: &MetricSources, process: &ProcessStats) -> Vec<MetricFa
             "holdfast_process_max_memory_bytes",
             "Memory budget of the node in bytes.",
         )
-        .alone(sources.sizes.current().machine.memory_bytes),
+        .alone(memory_bytes),
         MetricFamily::gauge("holdfast_process_open_fds", "Open file descriptors.")
             .alone(process.open_files),
         MetricFamily::gauge("holdfast_process_max_fds", "Limit on open file descriptors.")

@@ -17,29 +17,34 @@ use std::{
 
 use holdfast_placement::Scheme;
 
-use crate::config::{Config, Role};
+use crate::config::{Config, Listen, Role};
 
-/// Publishes the URL for as long as the returned socket is open.
+/// Publishes `url` for as long as the returned socket is open.
 ///
 /// # Errors
 /// When the system has no `/proc` or allows no such socket.
-pub(crate) fn publish_health_url(config: &Config, scheme: Scheme) -> io::Result<UnixDatagram> {
+pub(crate) fn publish_health_url(url: &str) -> io::Result<UnixDatagram> {
     // The name includes the PID namespace, because containers on the host's network see each
     // other's sockets.
     let namespace = fs::read_link("/proc/self/ns/pid")?;
-    let name = format!("holdfastd,{},{}", namespace.display(), health_url(config, scheme));
+    let name = format!("holdfastd,{},{url}", namespace.display());
     UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(name)?)
 }
 
-fn health_url(config: &Config, scheme: Scheme) -> String {
-    let ip = config.listen.ip.filter(|ip| !ip.is_unspecified());
-    let address =
-        SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), config.listen.port);
+/// The URL at which this machine reaches a listener.
+pub(crate) fn local_url(listen: Listen, scheme: Scheme) -> String {
+    let ip = listen.ip.filter(|ip| !ip.is_unspecified());
+    let address = SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), listen.port);
+    format!("{}://{address}", scheme.name())
+}
+
+/// The health check of a node or a gateway.
+pub(crate) fn health_url(config: &Config, scheme: Scheme) -> String {
     // Docker Swarm adds a container to DNS only when it is healthy, and replaces an unhealthy one.
     // The health of a cluster's node therefore must not depend on its peers. A single node has no
     // peers, and is healthy only once it serves, so that Docker Compose's `depends_on` waits until
     // S3 works.
     let is_single = matches!(config.role, Role::Server { .. }) && config.node_urls().len() < 2;
     let probe = if is_single { "serving" } else { "live" };
-    format!("{}://{address}/_health/{probe}", scheme.name())
+    format!("{}/_health/{probe}", local_url(config.listen, scheme))
 }

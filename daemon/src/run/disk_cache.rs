@@ -4,11 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::CacheAgent;
-use holdfast_disk_cache::DiskCache;
+use holdfast_disk_cache::{DiskCache, DiskCacheConfig};
 use holdfast_engine::Engine;
-use holdfast_jobs::{Worker, WorkerError};
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_node::failure::FatalError;
+use holdfast_types::seam::Clock;
 
 use super::{Process, sizes::memory_bytes};
 
@@ -24,18 +25,30 @@ const QUEUE_BYTES_MAX: u64 = 4 << 30;
 pub(super) fn start(process: &Process) -> Result<Option<Arc<DiskCache>>, FatalError> {
     let Some(config) = process.config.disk_cache.clone() else { return Ok(None) };
     let queue_bytes = memory_bytes(&*process.platform, &process.config) / QUEUE_SHARE;
-    let cache = DiskCache::start(config, queue_bytes.min(QUEUE_BYTES_MAX), process.clock.clone());
+    let free_percent = process.config.cache_free_percent;
+    open(config, free_percent, queue_bytes, process.clock.clone(), &process.workers).map(Some)
+}
+
+/// Starts a cache, and the worker that logs its problems.
+pub(super) fn open(
+    config: DiskCacheConfig,
+    free_percent: Option<u8>,
+    queue_bytes: u64,
+    clock: Arc<dyn Clock>,
+    workers: &Arc<WorkerRunner>,
+) -> Result<Arc<DiskCache>, FatalError> {
+    let cache = DiskCache::start(config, queue_bytes.min(QUEUE_BYTES_MAX), clock);
     let cache = Arc::new(cache.map_err(|error| {
         FatalError::new(
             format!("cannot start the disk cache: {error}"),
             "raise this user's thread limit (`ulimit -u`)",
         )
     })?);
-    if let Some(percent) = process.config.cache_free_percent {
+    if let Some(percent) = free_percent {
         cache.leave_free(percent);
     }
-    process.workers.start_after_pause(DiskCacheMonitor(cache.clone()));
-    Ok(Some(cache))
+    workers.start_after_pause(DiskCacheMonitor(cache.clone()));
+    Ok(cache)
 }
 
 /// Lets reads use the cache, and starts the agent that carries out `adminctl cache warm`.

@@ -40,7 +40,7 @@ pub(super) async fn node_sizes(
 }
 
 /// The process's memory limit: the smaller of the operator's setting and the available memory.
-fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
+pub(super) fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
     match set {
         Some(bytes) if bytes > found.bytes => {
             tracing::warn!(

@@ -171,7 +171,7 @@ async fn may_stop(health: &ClusterHealth) -> Response<Full<Bytes>> {
     plain(StatusCode::PRECONDITION_FAILED, why)
 }
 
-fn is_signed<B>(request: &Request<B>) -> bool {
+pub(super) fn is_signed<B>(request: &Request<B>) -> bool {
     let signed = request.headers().get(header::AUTHORIZATION);
     signed.is_some_and(|value| value.as_bytes().starts_with(b"AWS"))
         || request.uri().query().is_some_and(|query| query.contains("X-Amz-Signature="))

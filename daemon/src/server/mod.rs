@@ -9,10 +9,12 @@
 //! | `gathered_body` | several pieces of a response in one vectored write |
 //! | `header_case` | the letter case of response headers |
 //! | `console`, `console_redirect` | the web console's listener, and the redirect to it |
+//! | `cache` | the routes of `holdfastd cache` |
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |
 //! | [`tls`] | TLS at the listener and towards peers, renewal of certificates |
 
+pub(crate) mod cache;
 pub mod connections;
 pub(crate) mod console;
 mod console_redirect;

@@ -1,4 +1,5 @@
-//! Routes requests to S3, the fabric, health checks, metrics, the model hub or the web console.
+//! Routes requests to S3, the fabric, health checks, metrics, the model hub, the web console or a
+//! cache.
 
 use std::{
     convert::Infallible,
@@ -30,6 +31,7 @@ use tower::Service;
 use crate::{
     metrics::{ListenerLoad, Metrics, MetricsPage},
     server::{
+        cache::CacheRoutes,
         connections::{ActiveRequest, ClientConnection, UnreadRefusal},
         console_redirect::ConsoleRedirect,
         health::{HealthCheck, plain},
@@ -37,7 +39,7 @@ use crate::{
     },
 };
 
-/// The body of a response from the gateway, the console or hub, the fabric, or the router itself.
+/// The body of a response from the gateway, the console, hub or cache, the fabric, or the router.
 type ResponseBody =
     Either<Either<GatewayBody, ConsoleBody>, Either<tonic::body::Body, Full<Bytes>>>;
 
@@ -103,6 +105,8 @@ pub struct RequestRouter {
     hub: OnceLock<Hub>,
     /// Set only in the router of the console's port, where the console serves every request.
     console: OnceLock<Console>,
+    /// Set only in `holdfastd cache`, where it serves every request.
+    cache: OnceLock<CacheRoutes>,
     redirect: OnceLock<ConsoleRedirect>,
     ready: Arc<AtomicBool>,
     /// Set while the import of `HOLDFAST_IMPORT_FROM` is unfinished. Applications get 503 then,
@@ -126,6 +130,7 @@ impl RequestRouter {
             metrics: OnceLock::new(),
             hub: OnceLock::new(),
             console: OnceLock::new(),
+            cache: OnceLock::new(),
             redirect: OnceLock::new(),
             ready: Arc::default(),
             is_importing: AtomicBool::new(false),
@@ -139,6 +144,13 @@ impl RequestRouter {
     pub(crate) fn for_console(console: Console) -> Arc<Self> {
         let router = Self::new(None);
         router.console.get_or_init(|| console);
+        router
+    }
+
+    /// A router for `holdfastd cache`.
+    pub(crate) fn for_cache(cache: CacheRoutes) -> Arc<Self> {
+        let router = Self::new(None);
+        router.cache.get_or_init(|| cache);
         router
     }
 
@@ -282,6 +294,12 @@ impl RequestRouter {
     async fn serve(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         if let Some(console) = self.console.get() {
             return console.handle(request).await.map(|body| Either::Left(Either::Right(body)));
+        }
+        if let Some(cache) = self.cache.get() {
+            return match cache.own_response(&request) {
+                Some(own) => own.map(|body| Either::Right(Either::Right(body))),
+                None => cache.proxy.handle(request).await.map(|it| Either::Left(Either::Right(it))),
+            };
         }
         let (ready, gateway) = (self.ready.load(Ordering::SeqCst), self.gateway.get());
         let is_key = |gateway: &GatewayService| gateway.has_bucket_in_host(&request);

@@ -8,6 +8,7 @@
 mod acl;
 mod authorization_hook;
 pub(crate) mod bucket;
+pub(crate) mod content_id;
 mod copy;
 mod cors;
 mod delete;

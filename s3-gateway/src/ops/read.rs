@@ -12,7 +12,7 @@ use holdfast_engine_api::{
     attributes::encode_tags,
     meta::{Checksum, ObjectMeta, REDIRECT},
 };
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Frame, SizeHint};
 use s3s::{Body, S3Request, S3Response, S3Result, dto::*};
 
@@ -25,7 +25,12 @@ use crate::{
         minio_extensions,
         original_headers::{AskedExpires, OriginalHeaders},
     },
-    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata, replica_record},
+    ops::{
+        Gateway,
+        content_id::{CONTENT_ID_HEADER, CachedCopy},
+        encryption::Encrypting,
+        object_lock, object_metadata, replica_record,
+    },
 };
 
 /// Builds the store's request from the input of a GET or HEAD, whose fields have the same names.
@@ -76,7 +81,11 @@ pub(crate) async fn get(
     let input = request.input;
     let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
     let get = asked!(input, conditions, key_access);
-    let read = |get| gateway.store.get_object(get);
+    let cached = CachedCopy::of(&request.headers, &get);
+    let read = |get| match cached.as_ref().filter(|cached| cached.exists()) {
+        None => gateway.store.get_object(get),
+        Some(cached) => Box::pin(read_unless_cached(gateway, get, cached)),
+    };
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
     let length = read.range.end - read.range.start;
     let meta = &read.info.meta;
@@ -91,9 +100,31 @@ pub(crate) async fn get(
     };
     output.version_id = gateway.read_version(read.info.version).await;
     described!(output, read, wanted, input.checksum_mode.is_some());
-    output.body =
+    let mut response = S3Response::with_headers(output, headers);
+    if let Some(cached) = cached {
+        response.headers.insert(CONTENT_ID_HEADER, cached.id_of(&read.info));
+        if cached.is_current(&read.info) {
+            response.extensions.insert(StatusCode::NOT_MODIFIED);
+            return Ok(response);
+        }
+    }
+    response.output.body =
         Some(Body::http_body_unsync(OutgoingBody { source: read.body, left: length }).into());
-    Ok(S3Response::with_headers(output, headers))
+    Ok(response)
+}
+
+/// Reads only the metadata if the cache has the object's bytes. An encrypted object is still
+/// opened, so that a key that cannot be used fails this GET like any other (INV-CACHE-4).
+async fn read_unless_cached(
+    gateway: &Gateway,
+    get: api::GetObject,
+    cached: &CachedCopy,
+) -> Result<ObjectRead, StoreError> {
+    let head = gateway.store.head_object(get.clone()).await?;
+    if head.info.meta.encryption.is_none() && cached.is_current(&head.info) {
+        return Ok(head);
+    }
+    gateway.store.get_object(get).await
 }
 
 pub(crate) async fn head(

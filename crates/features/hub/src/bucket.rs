@@ -277,7 +277,7 @@ impl ServedBucket {
     ) -> Result<ObjectResponse, CallError> {
         let response = self.gateway.handle(request).await;
         let status = response.status();
-        if status.is_success() {
+        if status.is_success() || status == http::StatusCode::NOT_MODIFIED {
             return Ok(response);
         }
         Err(ErrorDocument::read(status, &read_document(response).await?).into_error(role, status))

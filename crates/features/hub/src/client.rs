@@ -67,7 +67,7 @@ impl HubClient {
         self.signer.as_ref().map(|signer| signer.credentials.access_key.as_str())
     }
 
-    /// A status other than 2xx is an error.
+    /// A status other than 2xx and 304 is an error.
     pub(crate) async fn send(
         &self,
         method: Method,

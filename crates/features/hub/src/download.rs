@@ -3,11 +3,12 @@
 //! A commit's *list* is the stored document that names its files. *Pull-through* fetches missing
 //! files from another hub, the *upstream*.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use futures::TryStreamExt as _;
-use holdfast_hub_format::{CommitFile, is_commit};
+use holdfast_hub_format::{CommitFile, Repository, is_commit};
 use holdfast_remote::s3::{CallError, ServerRole};
+use holdfast_s3_gateway::CONTENT_ID_HEADER;
 use holdfast_sigv4::sign::escape_path;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::StreamBody;
@@ -26,7 +27,14 @@ use crate::{
 
 /// The headers of the S3 response that are passed on to the client. All others are dropped. A
 /// stored `Content-Encoding` would make clients change the bytes.
-const PASSED: [&str; 4] = ["accept-ranges", "content-length", "content-range", "x-amz-request-id"];
+const PASSED: [&str; 6] = [
+    "accept-ranges",
+    "content-length",
+    "content-range",
+    "x-amz-request-id",
+    "x-amz-server-side-encryption",
+    CONTENT_ID_HEADER,
+];
 
 pub(crate) async fn serve(
     access: &RepoAccess<'_>,
@@ -67,6 +75,25 @@ fn range_of<'a>(client: &'a HubClient, file: &CommitFile) -> Option<&'a str> {
 
 fn quoted_hash(file: &CommitFile) -> String {
     format!("\"{}\"", file.content_hash())
+}
+
+/// Whether the client's `If-None-Match` names the file.
+fn has_file(client: &HubClient, file: &CommitFile) -> bool {
+    let tags = client.request.headers.get(header::IF_NONE_MATCH).and_then(|it| it.to_str().ok());
+    let mut tags = tags.into_iter().flat_map(|tags| tags.split(',')).map(str::trim);
+    tags.any(|tag| tag == "*" || tag.trim_start_matches("W/") == quoted_hash(file))
+}
+
+/// The ID under which `holdfastd cache` keeps a stored file. It is the same in all commits with the
+/// file. It includes the repository, because the writer of a list can claim any hash. A plain
+/// directory has no content hashes, so its files get `None`, and keep the IDs of their objects.
+fn content_id(
+    repository: &Repository,
+    snapshot: &RepoSnapshot,
+    file: &CommitFile,
+) -> Option<String> {
+    let has_hashes = snapshot.list_etag.is_some();
+    has_hashes.then(|| format!("{}@{}", repository.url_path(), file.content_hash()))
 }
 
 async fn read(
@@ -148,30 +175,39 @@ async fn read_copy(
         let key = access.repository.commit_key(&snapshot.commit);
         let bucket = client.bucket.clone();
         let repository = access.repository.clone();
-        let snapshot = snapshot.clone();
+        let listed = snapshot.clone();
         let search = async move {
             let store = &**bucket.store();
-            Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &snapshot.list).await?))
+            Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &listed.list).await?))
         };
         if let Some(copies) = access.node.first_copies(key, Box::pin(search)).await
             && let Some(first) = copies.get(file.content_hash()).filter(|it| it.key != own.0)
             && client.may("s3:GetObject", own.0).await.unwrap_or(false)
-            && let Ok(response) = read_object(client, (&first.key, &first.etag), file, range).await
+            && let Ok(response) =
+                read_object(access, snapshot, (&first.key, &first.etag), file, range).await
         {
             return Ok(response);
         }
     }
-    read_object(client, own, file, range).await
+    read_object(access, snapshot, own, file, range).await
 }
 
 async fn read_object(
-    client: &HubClient,
+    access: &RepoAccess<'_>,
+    snapshot: &RepoSnapshot,
     (key, etag): (&str, &str),
     file: &CommitFile,
     range: Option<&str>,
 ) -> Result<Response<HubBody>, CallError> {
+    let client = access.client;
+    // Only a stored file gets a content ID, so a cache never keeps bytes that are not verified yet.
+    let cached_id = client.request.headers.get(CONTENT_ID_HEADER).and_then(|id| id.to_str().ok());
+    let content_id = cached_id.and_then(|_| content_id(access.repository, snapshot, file));
+    let is_cached = content_id.is_some() && content_id.as_deref() == cached_id;
     let mut headers = vec![("if-match", etag)];
     headers.extend(range.map(|range| ("range", range)));
+    headers.extend(cached_id.filter(|_| content_id.is_none()).map(|id| (CONTENT_ID_HEADER, id)));
+    headers.extend((is_cached || has_file(client, file)).then_some(("if-none-match", etag)));
     let object = client.send(client.request.method.clone(), key, &[], &headers).await?;
     let (head, body) = object.into_parts();
     let mut response = file_response(client, file, HubBody::new(body));
@@ -180,6 +216,13 @@ async fn read_object(
         if let Some(value) = head.headers.get(name) {
             response.headers_mut().insert(name, value.clone());
         }
+    }
+    if let Some(content_id) = &content_id {
+        set_header(&mut response, CONTENT_ID_HEADER, content_id);
+    }
+    let selected = range.filter(|_| is_cached).and_then(|header| range::select(header, file.size));
+    if let Some(range) = selected.filter(|range| !range.is_empty()) {
+        set_content_range(&mut response, &range, file);
     }
     Ok(response)
 }
@@ -199,7 +242,7 @@ async fn read_unstored(
         return Err(denied(&key));
     }
     let range = range.and_then(|header| range::select(header, file.size));
-    if range.as_ref().is_some_and(std::ops::Range::is_empty) {
+    if range.as_ref().is_some_and(Range::is_empty) {
         let message = format!("the range is outside the {} bytes of {path}", file.size);
         return Err(HubError::new(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidRange", message));
     }
@@ -215,10 +258,14 @@ async fn read_unstored(
     set_header(&mut response, "accept-ranges", "bytes");
     if let Some(range) = wanted.range {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        let bytes = format!("bytes {}-{}/{}", range.start, range.end - 1, file.size);
-        set_header(&mut response, "content-range", &bytes);
+        set_content_range(&mut response, &range, file);
     }
     Ok(Some(response))
+}
+
+fn set_content_range(response: &mut Response<HubBody>, range: &Range<u64>, file: &CommitFile) {
+    let bytes = format!("bytes {}-{}/{}", range.start, range.end - 1, file.size);
+    set_header(response, "content-range", &bytes);
 }
 
 fn file_response(client: &HubClient, file: &CommitFile, body: HubBody) -> Response<HubBody> {

@@ -75,8 +75,15 @@ const DRIVES: SettingGroup = SettingGroup {
         )
         .flag("--nodes"),
         Setting::new(
+            "HOLDFAST_UPSTREAM",
+            NONE,
+            "For `holdfastd cache`, the URLs of the [store's \
+             nodes](serving-models.md#a-cache-on-each-gpu-node), or of its load balancer",
+        )
+        .flag("--upstream"),
+        Setting::new(
             "HOLDFAST_ADDRESS",
-            "`:9000`",
+            "`:9000`; for a cache, `127.0.0.1:9000`",
             "The listen address for clients and other nodes",
         )
         .flag("--address")
@@ -91,8 +98,9 @@ const DRIVES: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_ALLOW_PLAIN_HTTP",
             "`off`",
-            "`on` lets a [gateway without a certificate](tls.md#plain-http-at-a-gateway) listen \
-             on other addresses than loopback, although the nodes use TLS",
+            "`on` lets a cache or a [gateway without a \
+             certificate](tls.md#plain-http-at-a-gateway) listen on other addresses than \
+             loopback, although the nodes use TLS",
         ),
         Setting::new(
             "HOLDFAST_DOMAIN",
@@ -503,14 +511,16 @@ const MEMORY: SettingGroup = SettingGroup {
         ),
         Setting::new(
             "HOLDFAST_READ_CACHE",
-            "A sixteenth of the memory; `off` below 2 GiB of memory",
+            "A sixteenth of the memory; `off` below 2 GiB of memory. A cache takes nearly a \
+             fifth, from 16 MiB to 4 GiB",
             "The size of the [read cache](serving-models.md#read-cache), such as `4GiB`, or \
              `off`. A value above a quarter of the memory is reduced to that, with a warning",
         ),
         Setting::new(
             "HOLDFAST_CACHE_DIR",
             NONE,
-            "The directory of a gateway's [disk cache](serving-models.md#disk-cache)",
+            "The directory for the [disk cache](serving-models.md#disk-cache) of a cache or a \
+             gateway",
         ),
         Setting::new(
             "HOLDFAST_CACHE_SIZE",

@@ -1,0 +1,108 @@
+//! What names an object's bytes. Cached bytes are found only by this name, so nothing is ever
+//! invalidated.
+
+use std::{ops::Range, time::Duration};
+
+use http::{HeaderMap, StatusCode, header};
+use ring::digest::{Context, SHA256};
+
+use crate::limits::BLOCK_BYTES;
+
+/// Holdfast's name for the bytes of an object. A request has the name of the cached bytes, or
+/// [`NOTHING_CACHED`]. `s3-gateway/src/ops/content_id.rs` is the other side.
+pub(crate) const CONTENT_ID: &str = "x-holdfast-content-id";
+pub(crate) const NOTHING_CACHED: &str = "none";
+
+/// The headers that name an object's bytes in a store without [`CONTENT_ID`]. An ETag alone is not
+/// enough, because MD5 can be made to collide.
+const VALIDATORS: [&str; 3] = ["etag", "last-modified", "x-amz-version-id"];
+
+/// `Last-Modified` counts seconds, so an object can change again under the same date until it is
+/// this old (RFC 9110, 8.8.2.2). The second of these seconds is for the clocks of the nodes.
+const STRONG_DATE_AGE: Duration = Duration::from_secs(2);
+
+/// The bytes of one version of an object. There is at least one.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NamedContent {
+    pub(crate) id: [u8; 32],
+    pub(crate) size: u64,
+    /// Whether the upstream stores it encrypted.
+    pub(crate) is_encrypted: bool,
+}
+
+impl NamedContent {
+    /// The content and the range that a response carries; `None` if it must not be cached. `name`
+    /// is the requested object.
+    pub(crate) fn of_response(
+        name: &str,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> Option<(Self, Range<u64>)> {
+        let (range, size) = range_and_size(status, headers)?;
+        let is_encrypted = headers.contains_key("x-amz-server-side-encryption");
+        if headers.contains_key("x-amz-server-side-encryption-customer-algorithm") {
+            return None;
+        }
+        let value = |name: &str| headers.get(name).map_or(&[][..], |value| value.as_bytes());
+        let [etag, modified, version] = VALIDATORS.map(value);
+        let encoding = value("content-encoding");
+        let id = if headers.contains_key(CONTENT_ID) {
+            digest(&[value(CONTENT_ID), encoding])
+        } else if etag.starts_with(b"\"") && has_strong_date(headers) {
+            digest(&[name.as_bytes(), etag, modified, version, encoding])
+        } else {
+            return None;
+        };
+        Some((Self { id, size, is_encrypted }, range))
+    }
+
+    /// The block that has the byte at `offset`.
+    pub(crate) fn block_at(&self, offset: u64) -> Range<u64> {
+        piece_at(offset, &(0..self.size))
+    }
+
+    pub(crate) fn is_block(&self, piece: &Range<u64>) -> bool {
+        *piece == self.block_at(piece.start)
+    }
+}
+
+/// The piece of `range` that has the byte at `offset`.
+pub(crate) fn piece_at(offset: u64, range: &Range<u64>) -> Range<u64> {
+    let block_start = offset - offset % BLOCK_BYTES;
+    block_start.max(range.start)..(block_start + BLOCK_BYTES).min(range.end)
+}
+
+/// The SHA-256 of a list of fields.
+pub(crate) fn digest(fields: &[&[u8]]) -> [u8; 32] {
+    let mut context = Context::new(&SHA256);
+    for field in fields {
+        context.update(&(field.len() as u64).to_be_bytes());
+        context.update(field);
+    }
+    context.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+fn range_and_size(status: StatusCode, headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
+    let text = |name| headers.get(name)?.to_str().ok();
+    // No object is this large, and sums of such offsets cannot overflow.
+    let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 60);
+    let length = number(text(header::CONTENT_LENGTH)?).filter(|length| *length > 0)?;
+    match status {
+        StatusCode::OK => Some((0..length, length)),
+        StatusCode::PARTIAL_CONTENT => {
+            let (range, size) =
+                text(header::CONTENT_RANGE)?.strip_prefix("bytes ")?.split_once('/')?;
+            let (first, last) = range.split_once('-')?;
+            let range = number(first)?..number(last)? + 1;
+            let size = number(size)?;
+            (range.start + length == range.end && range.end <= size).then_some((range, size))
+        }
+        _ => None,
+    }
+}
+
+fn has_strong_date(headers: &HeaderMap) -> bool {
+    let date = |name| httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok();
+    let dates = date(header::LAST_MODIFIED).zip(date(header::DATE));
+    dates.is_some_and(|(modified, now)| modified + STRONG_DATE_AGE <= now)
+}

@@ -1,0 +1,146 @@
+//! Keeps pieces in the [`DiskCache`].
+//!
+//! The blocks of an object are one body there, with a single data shard. A fragment is a body of
+//! its own, which serves later requests for the same range.
+//!
+//! An object that the upstream encrypts is encrypted here too, with AES-256-GCM and a secret that
+//! only this process has in its memory. A restarted cache therefore fetches such objects again.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_disk_cache::{CachedBody, DiskCache, StripeBlocks};
+use holdfast_types::{Geometry, OperationId, geometry::CHECKSUM_BYTES};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+
+use crate::{
+    content::{NamedContent, digest, piece_at},
+    limits::BLOCK_BYTES,
+    memory::CachedPiece,
+};
+
+pub(crate) struct DiskBlocks {
+    pub(crate) cache: Arc<DiskCache>,
+    pub(crate) secret: [u8; 32],
+}
+
+impl DiskBlocks {
+    /// Whether [`Self::read`] would probably succeed.
+    pub(crate) fn may_have(&self, content: NamedContent, piece: &Range<u64>) -> bool {
+        let block = content.block_at(piece.start);
+        [&block, piece].iter().any(|stored| self.cache.may_have(&self.locate(content, stored)))
+    }
+
+    /// The piece's whole block, or else the piece itself.
+    pub(crate) async fn read(
+        &self,
+        content: NamedContent,
+        piece: &Range<u64>,
+    ) -> Option<CachedPiece> {
+        let block = content.block_at(piece.start);
+        match self.read_exact(content, &block).await {
+            None if block != *piece => self.read_exact(content, piece).await,
+            found => found,
+        }
+    }
+
+    async fn read_exact(&self, content: NamedContent, piece: &Range<u64>) -> Option<CachedPiece> {
+        let place = Some(self.locate(content, piece)).filter(|it| self.cache.may_have(it))?;
+        let mut bytes = self.cache.read(&place).await?.pop()?;
+        if content.is_encrypted {
+            let mut buffer = bytes.to_vec();
+            let opened = self.key(content).open_in_place(nonce(piece), Aad::empty(), &mut buffer);
+            let length = opened.ok()?.len();
+            bytes = Bytes::from(buffer).slice(..length);
+        }
+        Some(CachedPiece { start: piece.start, bytes })
+    }
+
+    /// Offers a piece to the disk, unless it is there. `wanted` is the range of the request.
+    pub(crate) fn fill(&self, content: NamedContent, piece: &CachedPiece, wanted: &Range<u64>) {
+        let range = piece.range();
+        let place = self.locate(content, &range);
+        if self.cache.may_have(&place) {
+            return;
+        }
+        let payload = if content.is_encrypted {
+            let mut buffer = Vec::with_capacity(piece.bytes.len() + AES_256_GCM.tag_len());
+            buffer.extend_from_slice(&piece.bytes);
+            self.key(content)
+                .seal_in_place_append_tag(nonce(&range), Aad::empty(), &mut buffer)
+                .expect("a block is within the cipher's size limit");
+            buffer.into()
+        } else {
+            piece.bytes.clone()
+        };
+        self.cache.fill(&place, &[payload], &stored_range(content, &span(content, &range), wanted));
+    }
+
+    /// Counts a piece that came from the upstream.
+    pub(crate) fn record_miss(&self, content: NamedContent, piece: &Range<u64>) {
+        self.cache.record_miss(&self.locate(content, piece));
+    }
+
+    /// Notes that a client has taken `range`, which is not empty.
+    pub(crate) fn record_read(&self, content: NamedContent, range: &Range<u64>) {
+        let edges = [range.start, range.end - 1].map(|at| span(content, &piece_at(at, range)));
+        let mut spans = Vec::from(edges);
+        spans.insert(1, 0..content.size);
+        spans.sort_by_key(|span| (span.start, span.end));
+        spans.dedup();
+        for span in spans {
+            let CachedBody { operation, geometry } = self.body(content, &span);
+            self.cache.record_read(operation, geometry, &stored_range(content, &span, range));
+        }
+    }
+
+    fn locate(&self, content: NamedContent, piece: &Range<u64>) -> StripeBlocks {
+        let span = span(content, piece);
+        self.body(content, &span).whole_stripe((piece.start - span.start) / BLOCK_BYTES)
+    }
+
+    fn body(&self, content: NamedContent, span: &Range<u64>) -> CachedBody {
+        let secret: &[u8] = if content.is_encrypted { &self.secret } else { &[] };
+        let name = digest(&[b"body", secret, &content.id, &span.start.to_be_bytes()]);
+        let length = span.end - span.start;
+        let geometry = Geometry {
+            data_shards: 1,
+            total_shards: 1,
+            block_bytes: (BLOCK_BYTES + tag_bytes(content)) as u32 + CHECKSUM_BYTES,
+            size: length + length.div_ceil(BLOCK_BYTES) * tag_bytes(content),
+        };
+        let name = *name.first_chunk().expect("a digest is longer than an ID");
+        CachedBody { operation: OperationId::from_bytes(name), geometry }
+    }
+
+    fn key(&self, content: NamedContent) -> LessSafeKey {
+        let key = digest(&[b"key", &self.secret, &content.id]);
+        LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("the key has 32 bytes"))
+    }
+}
+
+/// The bytes of the object that belong to the same body as `piece`.
+fn span(content: NamedContent, piece: &Range<u64>) -> Range<u64> {
+    if content.is_block(piece) { 0..content.size } else { piece.clone() }
+}
+
+/// Where the bytes at `range` of the object are in the body of `span`.
+fn stored_range(content: NamedContent, span: &Range<u64>, range: &Range<u64>) -> Range<u64> {
+    let stored = |offset: u64| {
+        let offset = offset.clamp(span.start, span.end) - span.start;
+        offset + offset / BLOCK_BYTES * tag_bytes(content)
+    };
+    stored(range.start)..stored(range.end)
+}
+
+fn tag_bytes(content: NamedContent) -> u64 {
+    if content.is_encrypted { AES_256_GCM.tag_len() as u64 } else { 0 }
+}
+
+/// A key belongs to one content, so a nonce is only ever used again for the same plaintext.
+fn nonce(piece: &Range<u64>) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[..8].copy_from_slice(&piece.start.to_be_bytes());
+    nonce[8..].copy_from_slice(&((piece.end - piece.start) as u32).to_be_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}

@@ -1,0 +1,54 @@
+//! The errors that the cache itself returns, in the formats of S3 and of the hub.
+
+use holdfast_remote::StreamedBody;
+use http::{HeaderValue, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, Full};
+use quick_xml::escape::escape;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProxyError {
+    #[error(
+        "the cache cannot reach the store, which must authorize every request, even for cached \
+         data: {0}; check the store and the cache's --upstream"
+    )]
+    Unreachable(String),
+    #[error("the cache's {0} request slots are busy; retry, or raise its HOLDFAST_MEMORY")]
+    Busy(usize),
+    #[error("the cache's --upstream leads back to the cache; set it to the store's URL")]
+    Loop,
+    #[error("the cache cannot forward this request: {0}")]
+    BadRequest(String),
+}
+
+impl ProxyError {
+    pub(crate) fn into_response(self, is_for_hub: bool) -> Response<StreamedBody> {
+        let (status, code) = match self {
+            Self::Unreachable(_) => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+            Self::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
+            Self::Loop => (StatusCode::LOOP_DETECTED, "LoopDetected"),
+            Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
+        };
+        let message = self.to_string();
+        let (content_type, text) = if is_for_hub {
+            ("application/json", serde_json::json!({ "error": message }).to_string())
+        } else {
+            let xml = format!(
+                "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+                 <Error><Code>{code}</Code><Message>{}</Message></Error>\n",
+                escape(&message)
+            );
+            ("application/xml", xml)
+        };
+        let mut response = Response::new(Full::from(text).map_err(Into::into).boxed_unsync());
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+        // The response to a HEAD has no body. The hub's clients show the first of these headers,
+        // and MinIO's the second.
+        let name = if is_for_hub { "x-error-message" } else { "x-minio-error-desc" };
+        if let Ok(message) = HeaderValue::try_from(message) {
+            headers.insert(name, message);
+        }
+        response
+    }
+}

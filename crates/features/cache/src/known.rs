@@ -1,0 +1,71 @@
+//! What the cache knows of an object from an earlier response, and the response that Holdfast's 304
+//! stands for.
+//!
+//! The cache never adds `If-None-Match`. MinIO's releases of 2023 answer it with 304 before they
+//! check the caller's permissions, even for an anonymous caller, and no store's 304 has the headers
+//! that can change under an ETag. A store without content IDs therefore gets the request as it is,
+//! and the cache drops the body that it does not need.
+
+use std::ops::Range;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+
+use crate::{
+    content::{CONTENT_ID, NamedContent},
+    request::{CacheableGet, ForwardedRequest},
+};
+
+/// The content ID, and the headers that a 304 may lack. They change only with that ID.
+const KEPT_HEADERS: [&str; 3] = [CONTENT_ID, "accept-ranges", "content-type"];
+
+pub(crate) struct KnownObject {
+    pub(crate) content: NamedContent,
+    headers: HeaderMap,
+}
+
+impl KnownObject {
+    pub(crate) fn new(content: NamedContent, response: &HeaderMap) -> Self {
+        // The values are copied, because they would keep the connection's whole buffer in memory.
+        let copy = |name| {
+            let value = HeaderValue::from_bytes(response.get(name)?.as_bytes()).ok()?;
+            Some((HeaderName::from_static(name), value))
+        };
+        Self { content, headers: KEPT_HEADERS.into_iter().filter_map(copy).collect() }
+    }
+
+    pub(crate) fn header_bytes(&self) -> usize {
+        self.headers.values().map(HeaderValue::len).sum()
+    }
+
+    /// The request that gives 304 if the object is still this one; `None` without a content ID.
+    pub(crate) fn conditional(&self, request: &ForwardedRequest) -> Option<ForwardedRequest> {
+        let id = self.headers.get(CONTENT_ID)?.clone();
+        let mut request = request.clone();
+        request.headers.insert(CONTENT_ID, id);
+        Some(request)
+    }
+
+    /// The head and the range of the response that a 304 with these headers stands for. `None` if
+    /// the 304 does not name this content.
+    pub(crate) fn confirm(
+        &self,
+        get: &CacheableGet,
+        fresh: &HeaderMap,
+    ) -> Option<(Response<()>, Range<u64>)> {
+        if fresh.get(CONTENT_ID)? != self.headers.get(CONTENT_ID)? {
+            return None;
+        }
+        let mut head = Response::new(());
+        let mut range = 0..self.content.size;
+        // The hub ignores some ranges.
+        if fresh.contains_key(header::CONTENT_RANGE) {
+            range = get.select(self.content.size)?;
+            *head.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        let headers = head.headers_mut();
+        headers.clone_from(&self.headers);
+        headers.extend(fresh.clone());
+        headers.insert(header::CONTENT_LENGTH, (range.end - range.start).into());
+        Some((head, range))
+    }
+}

@@ -1,0 +1,50 @@
+//! `holdfastd cache`: a caching proxy for S3 and the model hub, in front of Holdfast or MinIO.
+//!
+//! The store behind the cache is the *upstream*. The cache has no credentials and checks no
+//! signature. It forwards every request with the client's own signature, and serves cached bytes
+//! only after the upstream has accepted that request and named those bytes (INV-CACHE-4). It
+//! connects only to the upstream's nodes, and never follows a redirect.
+//!
+//! ```text
+//! request --> not a plain GET of an object -------------------------------> passes through
+//!    |
+//!    +--> GET, with the ID of the cached bytes --304--------------------> cached pieces
+//!           |                                                              ^    ^
+//!           +--200, 206--> cached or on their way? --yes: drop the body----+    |
+//!                                  +--no--> shared fetch -----------------------+
+//! ```
+//!
+//! An object is cut into *blocks*. A *piece* is the part of one block that lies in a range. A piece
+//! that is less than its block is a *fragment*.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `service` | [`CacheProxy`]: the path of a request |
+//! | `reader` | the body of a cached response |
+//! | `fetch` | upstream bodies that several readers share |
+//! | `blocks`, `memory`, `disk` | where pieces are kept |
+//! | `known` | what a conditional request asks, and the response that a 304 stands for |
+//! | `content` | what names an object's bytes |
+//! | `upload` | requests with a long body |
+//! | `upstream` | the choice of a node, failover and health checks |
+//! | `request` | the request as it is forwarded, and whether it may be cached |
+//! | `error` | the cache's own error responses |
+//! | `limits` | sizes and timeouts |
+
+mod blocks;
+mod content;
+mod disk;
+mod error;
+mod fetch;
+mod known;
+mod limits;
+mod memory;
+mod reader;
+mod request;
+mod service;
+mod upload;
+mod upstream;
+
+pub use limits::ProxyMemory;
+pub use memory::MemoryCacheStats;
+pub use service::{CacheProxy, ProxyStats};

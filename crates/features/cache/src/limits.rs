@@ -1,0 +1,70 @@
+//! Sizes and timeouts.
+
+use std::time::Duration;
+
+/// The size of a block. It divides the 8 MiB parts of AWS's clients. Smaller blocks would cost more
+/// disk reads, and larger ones more memory for each reader.
+pub(crate) const BLOCK_BYTES: u64 = 512 << 10;
+
+/// How many pieces a reader requests from the disk before it needs them.
+pub(crate) const READ_AHEAD_PIECES: usize = 2;
+
+/// A reader joins a fetch only if that is at most this far behind it. The reader's client gets no
+/// byte while the fetch catches up.
+pub(crate) const JOIN_DISTANCE_BYTES: u64 = 2 * BLOCK_BYTES;
+
+/// The most memory that a request holds: its read-ahead or its fetch, the buffers of its two
+/// connections, and what the allocator wastes on them.
+const REQUEST_BYTES: u64 = 4 << 20;
+
+/// The memory that is not divided: the program, and freed blocks that the allocator still holds.
+const RESERVED_BYTES: u64 = 128 << 20;
+
+/// A response body up to this size is read even if its bytes are cached. Dropping it would close
+/// its connection, and most of it would arrive anyway.
+pub(crate) const DROPPED_BODY_BYTES_MIN: u64 = 128 << 10;
+
+/// A request body up to this size is buffered, so that it can use a pooled connection.
+pub(crate) const BUFFERED_BODY_BYTES_MAX: u64 = 64 << 10;
+
+/// The time limit for receiving such a body.
+pub(crate) const BUFFERED_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a request waits for memory. It is less than the 60 s after which AWS's clients give up.
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a request waits for the response to an equal request, in order to share its body.
+pub(crate) const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A reader gives up after this many fetches in a row that bring it no byte.
+pub(crate) const REFETCHES_MAX: u32 = 3;
+
+/// The shares of the process's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProxyMemory {
+    /// Cached blocks.
+    pub blocks_bytes: u64,
+    /// Blocks that wait for the disk. They cannot be read from there yet, so this share is smaller
+    /// than that of the cached blocks, which still has them.
+    pub disk_queue_bytes: u64,
+    /// The headers of known objects.
+    pub headers_bytes: u64,
+    /// The limit on concurrent requests. Further requests wait.
+    pub requests: usize,
+}
+
+impl ProxyMemory {
+    /// Divides `memory_bytes`. `blocks_bytes` is the operator's setting, which is kept between
+    /// 16 MiB, the least that lets readers share a fetch, and a fifth of the memory.
+    #[must_use]
+    pub fn of(memory_bytes: u64, blocks_bytes: Option<u64>) -> Self {
+        let shared_bytes = memory_bytes.saturating_sub(RESERVED_BYTES);
+        let blocks_bytes = blocks_bytes.unwrap_or(4 << 30).min(shared_bytes / 5).max(16 << 20);
+        Self {
+            blocks_bytes,
+            disk_queue_bytes: blocks_bytes / 2,
+            headers_bytes: (memory_bytes / 64).min(256 << 20),
+            requests: (shared_bytes / 2 / REQUEST_BYTES).clamp(1, 16_384) as usize,
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! A client's request as it is forwarded, and whether its response may be cached.
+
+use std::{net::IpAddr, ops::Range};
+
+use holdfast_sigv4::text::decode_query;
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, header,
+    request::Parts,
+    uri::{Authority, PathAndQuery},
+};
+
+use crate::error::ProxyError;
+
+/// Headers that concern one connection (RFC 9110, 7.6.1). `Transfer-Encoding` stays in a request,
+/// because some clients sign it.
+const HOP_BY_HOP: [&str; 6] =
+    ["connection", "keep-alive", "proxy-authorization", "proxy-connection", "te", "upgrade"];
+
+/// The vendors' headers that a cached GET may have. Any other one may change the response, as
+/// those of SSE-C and of MinIO's extensions do.
+const CACHED_VENDOR_HEADERS: [&str; 8] = [
+    "x-amz-api-version",
+    "x-amz-checksum-mode",
+    "x-amz-content-sha256",
+    "x-amz-date",
+    "x-amz-expected-bucket-owner",
+    "x-amz-request-payer",
+    "x-amz-security-token",
+    "x-amz-user-agent",
+];
+
+/// The conditions that only the upstream can evaluate.
+const UNCACHED_CONDITIONS: [&str; 4] =
+    ["if-modified-since", "if-none-match", "if-range", "if-unmodified-since"];
+
+/// The query parameters that do not change the body of a successful response, in lower case.
+const NEUTRAL_PARAMETERS: [&str; 14] = [
+    "awsaccesskeyid",
+    "download",
+    "expires",
+    "signature",
+    "x-amz-algorithm",
+    "x-amz-checksum-mode",
+    "x-amz-content-sha256",
+    "x-amz-credential",
+    "x-amz-date",
+    "x-amz-expires",
+    "x-amz-security-token",
+    "x-amz-signature",
+    "x-amz-signedheaders",
+    "x-id",
+];
+
+/// The head of a request for the upstream. It names no server, except in `Host`, which is only
+/// passed on because the signature covers it.
+#[derive(Clone)]
+pub(crate) struct ForwardedRequest {
+    pub(crate) method: Method,
+    pub(crate) target: PathAndQuery,
+    pub(crate) headers: HeaderMap,
+}
+
+/// A GET whose response may be cached.
+pub(crate) struct CacheableGet {
+    pub(crate) request: ForwardedRequest,
+    /// The object's name: the host, if that can name a bucket, and the path.
+    pub(crate) name: String,
+    /// The name, and the version if the request has one.
+    pub(crate) variant: String,
+    pub(crate) range: Option<RequestedRange>,
+}
+
+/// A `Range` header with a single range.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RequestedRange {
+    Between { first: u64, last: u64 },
+    Suffix(u64),
+}
+
+impl ForwardedRequest {
+    pub(crate) fn new(parts: Parts) -> Result<Self, ProxyError> {
+        let Parts { method, uri, headers, .. } = parts;
+        let target = uri.path_and_query().filter(|target| target.as_str().starts_with('/'));
+        let Some(target) = target.filter(|_| method != Method::CONNECT).cloned() else {
+            return Err(ProxyError::BadRequest(
+                "it has no path; use the cache as the endpoint, not as an HTTP proxy".to_owned(),
+            ));
+        };
+        let mut request = Self { method, target, headers };
+        // HTTP/2 has its host here, and so has an absolute URL in HTTP/1.1 (RFC 9112, 3.2.2).
+        if let Some(Ok(host)) = uri.authority().map(|host| HeaderValue::from_str(host.as_str())) {
+            request.headers.insert(header::HOST, host);
+        }
+        for name in HOP_BY_HOP {
+            if request.headers.contains_key(name) && !request.signs(name) {
+                request.headers.remove(name);
+            }
+        }
+        Ok(request)
+    }
+
+    /// Whether a Signature Version 4 covers a header. Version 2 covers none that the cache changes.
+    pub(crate) fn signs(&self, name: &str) -> bool {
+        let in_header = self.headers.get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
+        in_header.into_iter().chain(self.target.query()).any(|text| {
+            let Some((_, rest)) = text.split_once("SignedHeaders=") else { return false };
+            let list = decode_query(rest.split([',', '&']).next().unwrap_or_default());
+            list.split(|byte| *byte == b';').any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+        })
+    }
+
+    /// This request, if it is a plain GET of an object or of one range.
+    pub(crate) fn cacheable(&self) -> Option<CacheableGet> {
+        let is_plain = self.method == Method::GET
+            && self.headers.keys().all(is_cacheable_header)
+            && self.headers.len() == self.headers.keys_len();
+        if !is_plain {
+            return None;
+        }
+        let range = match self.headers.get(header::RANGE) {
+            Some(value) => Some(RequestedRange::parse(value.to_str().ok()?)?),
+            None => None,
+        };
+        let name = format!("{}{}", self.bucket_host()?, self.target.path());
+        let mut variant = name.clone();
+        for pair in self.target.query().unwrap_or_default().split_terminator('&') {
+            match pair.split('=').next()?.to_ascii_lowercase().as_str() {
+                "versionid" => variant = format!("{variant} {pair}"),
+                other if NEUTRAL_PARAMETERS.contains(&other) => {}
+                _ => return None,
+            }
+        }
+        Some(CacheableGet { request: self.clone(), name, variant, range })
+    }
+
+    /// The host, or nothing if it cannot name a bucket. Clients that write the cache's address in
+    /// different ways then share their data.
+    fn bucket_host(&self) -> Option<String> {
+        let authority = Authority::try_from(self.headers.get(header::HOST)?.as_bytes()).ok()?;
+        let host = authority.host();
+        let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        let is_plain = (is_address || host == "localhost") && authority.as_str().starts_with(host);
+        Some(if is_plain { String::new() } else { authority.to_string() })
+    }
+}
+
+/// Prepares the headers of the upstream's response for the client's connection.
+pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    for name in HOP_BY_HOP.into_iter().chain(["transfer-encoding"]) {
+        headers.remove(name);
+    }
+}
+
+fn is_cacheable_header(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    let is_of_vendor = ["x-amz-", "x-minio-", "x-holdfast-"].iter().any(|it| name.starts_with(it));
+    if is_of_vendor {
+        CACHED_VENDOR_HEADERS.contains(&name)
+    } else {
+        !UNCACHED_CONDITIONS.contains(&name)
+    }
+}
+
+impl RequestedRange {
+    fn parse(text: &str) -> Option<Self> {
+        let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('+'));
+        match text.strip_prefix("bytes=")?.split_once('-')? {
+            ("", length) => Some(Self::Suffix(number(length)?)),
+            (first, "") => Some(Self::Between { first: number(first)?, last: u64::MAX }),
+            (first, last) => Some(Self::Between { first: number(first)?, last: number(last)? }),
+        }
+    }
+}
+
+impl CacheableGet {
+    /// The requested bytes of an object of this size; `None` if it has none of them.
+    pub(crate) fn select(&self, size: u64) -> Option<Range<u64>> {
+        let range = match self.range {
+            None => 0..size,
+            Some(RequestedRange::Suffix(length)) => size.saturating_sub(length)..size,
+            Some(RequestedRange::Between { first, last }) => {
+                first..size.min(last.saturating_add(1))
+            }
+        };
+        (!range.is_empty()).then_some(range)
+    }
+}

@@ -1,0 +1,275 @@
+//! [`CacheProxy`], and the path of a request.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_disk_cache::DiskCache;
+use holdfast_remote::{Connector, StreamedBody};
+use holdfast_types::fifo_cache::FifoCache;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use parking_lot::Mutex;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+
+use crate::{
+    blocks::PieceStore,
+    content::{CONTENT_ID, NOTHING_CACHED, NamedContent},
+    disk::DiskBlocks,
+    error::ProxyError,
+    fetch::{FetchClaim, SharedFetches},
+    known::KnownObject,
+    limits::{
+        BUFFERED_BODY_BYTES_MAX, BUFFERED_BODY_TIMEOUT, DROPPED_BODY_BYTES_MIN, ProxyMemory,
+        QUEUE_TIMEOUT,
+    },
+    memory::{MemoryBlocks, MemoryCacheStats},
+    reader::{PlannedRead, ReaderSources},
+    request::{CacheableGet, ForwardedRequest},
+    upload,
+    upstream::{UpstreamBody, UpstreamNodes},
+};
+
+/// The response header that names the [`CacheResult`].
+const RESULT_HEADER: &str = "x-holdfast-cache";
+
+/// The memory that a known object takes beside its name and its headers' values.
+const KNOWN_OVERHEAD_BYTES: usize = 1024;
+
+/// Serves the requests of the cache's clients.
+pub struct CacheProxy {
+    sources: Arc<ReaderSources>,
+    /// By [`CacheableGet::variant`].
+    known: Mutex<FifoCache<String, Arc<KnownObject>>>,
+    slots: Arc<Semaphore>,
+    slots_max: usize,
+    results: [AtomicU64; CacheResult::NAMES.len()],
+}
+
+/// The metrics of a cache, except those of its disk.
+#[derive(Clone, Debug)]
+pub struct ProxyStats {
+    /// The number of requests with each result: `hit`, `miss`, `pass` and `error`.
+    pub requests: Vec<(&'static str, u64)>,
+    /// The requests in progress.
+    pub requests_active: usize,
+    /// Their limit. Further requests wait.
+    pub requests_max: usize,
+    /// The URL of each node of the upstream, whether it is up, and the body bytes that it has sent.
+    pub upstreams: Vec<(String, bool, u64)>,
+    /// The blocks in memory.
+    pub memory: MemoryCacheStats,
+}
+
+#[derive(Clone, Copy)]
+enum CacheResult {
+    /// The bytes were cached, or on their way for another request.
+    Hit,
+    Miss,
+    /// The request or its response cannot be cached.
+    Pass,
+    /// The cache returned an error of its own.
+    Error,
+}
+
+impl CacheResult {
+    const NAMES: [&str; 4] = ["hit", "miss", "pass", "error"];
+}
+
+type ProxyOutcome = Result<(CacheResult, Response<StreamedBody>), ProxyError>;
+
+/// A request whose bytes are available, if the object is still the known one.
+struct ExpectedHit {
+    known: Arc<KnownObject>,
+    conditional: ForwardedRequest,
+    read: PlannedRead,
+}
+
+impl CacheProxy {
+    /// Starts the health checks of `upstreams`, which are the URLs of the nodes of one store.
+    ///
+    /// # Errors
+    /// If the system has no random numbers.
+    pub fn start(
+        upstreams: Vec<Uri>,
+        connector: Connector,
+        memory: ProxyMemory,
+        disk: Option<Arc<DiskCache>>,
+    ) -> io::Result<Self> {
+        let mut secret = [0; 32];
+        let mut id = [0; 8];
+        for bytes in [&mut secret[..], &mut id[..]] {
+            SystemRandom::new().fill(bytes).map_err(|_| io::Error::other("getrandom failed"))?;
+        }
+        let sources = ReaderSources {
+            blocks: PieceStore {
+                memory: Mutex::new(MemoryBlocks::new(memory.blocks_bytes)),
+                disk: disk.map(|cache| DiskBlocks { cache, secret }),
+            },
+            fetches: SharedFetches::default(),
+            upstream: UpstreamNodes::start(upstreams, connector, u64::from_be_bytes(id)),
+        };
+        Ok(Self {
+            sources: Arc::new(sources),
+            known: Mutex::new(FifoCache::new(memory.headers_bytes as usize)),
+            slots: Arc::new(Semaphore::new(memory.requests)),
+            slots_max: memory.requests,
+            results: Default::default(),
+        })
+    }
+
+    /// Responds to a request.
+    pub fn handle(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<StreamedBody>> {
+        Box::pin(async move {
+            let is_for_hub = request.uri().path().starts_with("/_hub/");
+            let outcome = self.admit_and_forward(request).await;
+            let (result, mut response) = outcome
+                .unwrap_or_else(|error| (CacheResult::Error, error.into_response(is_for_hub)));
+            self.results[result as usize].fetch_add(1, Relaxed);
+            let name = HeaderValue::from_static(CacheResult::NAMES[result as usize]);
+            response.headers_mut().insert(RESULT_HEADER, name);
+            response
+        })
+    }
+
+    /// Why no request can be served; `None` while a node of the upstream is up.
+    #[must_use]
+    pub fn outage(&self) -> Option<String> {
+        let nodes = self.sources.upstream.nodes.iter();
+        let problems = nodes.map(|node| Some(format!("{}: {}", node.name(), node.problem()?)));
+        let first = problems.collect::<Option<Vec<_>>>()?.into_iter().next()?;
+        Some(ProxyError::Unreachable(first).to_string())
+    }
+
+    /// The current metrics.
+    #[must_use]
+    pub fn stats(&self) -> ProxyStats {
+        let counts = self.results.iter().map(|count| count.load(Relaxed));
+        let nodes = self.sources.upstream.nodes.iter();
+        ProxyStats {
+            requests: CacheResult::NAMES.into_iter().zip(counts).collect(),
+            requests_active: self.slots_max - self.slots.available_permits(),
+            requests_max: self.slots_max,
+            upstreams: nodes
+                .map(|it| (it.name(), it.problem().is_none(), it.received_bytes.load(Relaxed)))
+                .collect(),
+            memory: self.sources.blocks.memory.lock().stats,
+        }
+    }
+
+    async fn admit_and_forward(&self, request: Request<Incoming>) -> ProxyOutcome {
+        let (parts, body) = request.into_parts();
+        if self.sources.upstream.has_sent(&parts.headers) {
+            return Err(ProxyError::Loop);
+        }
+        let request = ForwardedRequest::new(parts)?;
+        // A HEAD needs no buffers, and the hub's clients give it only ten seconds.
+        let slot = if request.method == Method::HEAD { None } else { Some(self.admit().await?) };
+        let (result, response) = self.forward(request, body).await?;
+        let hold_slot = move |frame| {
+            let _ = &slot;
+            frame
+        };
+        Ok((result, response.map(|body| body.map_frame(hold_slot).boxed_unsync())))
+    }
+
+    async fn admit(&self) -> Result<OwnedSemaphorePermit, ProxyError> {
+        let slot = timeout(QUEUE_TIMEOUT, self.slots.clone().acquire_owned()).await;
+        slot.ok().and_then(Result::ok).ok_or(ProxyError::Busy(self.slots_max))
+    }
+
+    async fn forward(&self, request: ForwardedRequest, body: Incoming) -> ProxyOutcome {
+        let upstream = &self.sources.upstream;
+        let response = match body.size_hint().exact() {
+            Some(0) => match request.cacheable() {
+                Some(get) => return self.get(get).await,
+                None => upstream.send(&request, Bytes::new()).await?,
+            },
+            Some(..=BUFFERED_BODY_BYTES_MAX) => {
+                let whole = timeout(BUFFERED_BODY_TIMEOUT, body.collect()).await;
+                let incomplete = || ProxyError::BadRequest("its body is incomplete".to_owned());
+                let whole = whole.ok().and_then(Result::ok).ok_or_else(incomplete)?;
+                upstream.send(&request, whole.to_bytes()).await?
+            }
+            _ => upload::send(upstream, &request, body.map_err(Into::into).boxed_unsync()).await?,
+        };
+        Ok(pass(response))
+    }
+
+    /// INV-CACHE-4: every path to a body leads through the upstream's response to this request.
+    async fn get(&self, mut get: CacheableGet) -> ProxyOutcome {
+        let ReaderSources { upstream, fetches, .. } = &*self.sources;
+        get.request.headers.insert(CONTENT_ID, HeaderValue::from_static(NOTHING_CACHED));
+        let (hit, _claim) = self.look_up(&get).await;
+        let first = hit.as_ref().map_or(&get.request, |hit| &hit.conditional);
+        let mut response = upstream.send(first, Bytes::new()).await?;
+        if let Some(hit) = hit.filter(|_| response.status() == StatusCode::NOT_MODIFIED) {
+            if let Some((head, range)) = hit.known.confirm(&get, response.headers()) {
+                let body = self.sources.clone().body(get, PlannedRead { range, ..hit.read });
+                return Ok((CacheResult::Hit, head.map(|()| body)));
+            }
+            // A proxy in between has removed the content ID, or has answered itself.
+            response = upstream.send(&get.request, Bytes::new()).await?;
+        }
+        let found = NamedContent::of_response(&get.name, response.status(), response.headers());
+        let Some((content, range)) = found else { return Ok(pass(response)) };
+        let known = KnownObject::new(content, response.headers());
+        let (head, body) = response.into_parts();
+        // The bytes may be here although the request did not say so: in front of a store without
+        // content IDs, after a restart, or under another name.
+        let is_long = range.end - range.start > DROPPED_BODY_BYTES_MIN;
+        let cached = is_long.then(|| self.sources.plan(content, range.clone())).flatten();
+        let result = if cached.is_some() { CacheResult::Hit } else { CacheResult::Miss };
+        let read = cached.unwrap_or_else(|| {
+            let fetch = Some(fetches.start(content, range.clone(), range.start, body));
+            PlannedRead { content, range, fetch }
+        });
+        let bytes = known.header_bytes() + 2 * get.variant.len() + KNOWN_OVERHEAD_BYTES;
+        self.known.lock().insert(get.variant.clone(), Arc::new(known), bytes);
+        Ok((result, Response::from_parts(head, self.sources.clone().body(get, read))))
+    }
+
+    /// Finds the request's bytes, or claims their fetch. If another request has the claim, this
+    /// waits for its response: once to learn about the object, and once for the same range.
+    async fn look_up(&self, get: &CacheableGet) -> (Option<ExpectedHit>, Option<FetchClaim<'_>>) {
+        for _ in 0..2 {
+            if let Some(hit) = self.expect_hit(get) {
+                return (Some(hit), None);
+            }
+            let is_known = self.known.lock().get(&get.variant).is_some();
+            let name = format!("{} {:?}", get.variant, get.range.filter(|_| is_known));
+            if let Some(claim) = self.sources.fetches.claim(name).await {
+                return (self.expect_hit(get), Some(claim));
+            }
+        }
+        (self.expect_hit(get), None)
+    }
+
+    fn expect_hit(&self, get: &CacheableGet) -> Option<ExpectedHit> {
+        let known = self.known.lock().get(&get.variant)?.clone();
+        let read = self.sources.plan(known.content, get.select(known.content.size)?)?;
+        Some(ExpectedHit { conditional: known.conditional(&get.request)?, known, read })
+    }
+}
+
+fn pass(response: Response<UpstreamBody>) -> (CacheResult, Response<StreamedBody>) {
+    let stream = |UpstreamBody { incoming, node }| {
+        let counted = incoming.map_frame(move |frame| {
+            node.received_bytes.fetch_add(frame.data_ref().map_or(0, Bytes::len) as u64, Relaxed);
+            frame
+        });
+        counted.map_err(Into::into).boxed_unsync()
+    };
+    (CacheResult::Pass, response.map(stream))
+}

@@ -1,0 +1,161 @@
+//! What is cached, and how often it crosses the link.
+
+use std::fs;
+
+use futures::future::join_all;
+use http_body_util::BodyExt as _;
+
+use crate::{
+    rig::{Cache, MEMORY, MIB, Reply, Rig, noise, signed, until},
+    store::{FLAVORS, Flavor, Object, listen},
+};
+
+/// Signed, unaligned ranges fill the cache for the same ranges, for others, and after a restart.
+#[tokio::test]
+async fn unaligned_ranges_cross_the_link_once() {
+    for flavor in FLAVORS {
+        let mut rig = Rig::start(flavor, 1).await;
+        let model = noise(1, 9 * MIB + 77);
+        rig.store.put("/b/model", &model);
+        assert_eq!(rig.cache.load("/b/model", &model, 1_300_001).await, ["miss"]);
+        rig.flush().await;
+        assert_eq!(rig.cache.load("/b/model", &model, 1_300_001).await, ["hit"]);
+        assert_eq!(rig.cache.load("/b/model", &model, 200_900).await, ["hit"]);
+        assert_eq!(rig.cache.fetched(), model.len());
+        if flavor == Flavor::Holdfast {
+            assert_eq!(rig.store.take_body_bytes(), model.len(), "a hit has no body");
+        }
+        rig.restart().await;
+        assert_eq!(rig.cache.load("/b/model", &model, 2 * MIB).await, ["hit"]);
+        assert_eq!(rig.cache.fetched(), 0);
+    }
+}
+
+/// A loader with tensor parallelism reads only its share of a file on each machine.
+#[tokio::test]
+async fn a_range_without_neighbours_is_kept_on_the_disk() {
+    let mut rig = Rig::start(Flavor::Minio, 1).await;
+    let model = noise(2, 4 * MIB);
+    rig.store.put("/b/model", &model);
+    for expected in ["miss", "hit", "hit"] {
+        let reply = rig.cache.get("/b/model", &[("range", "bytes=70001-2000000")]).await;
+        assert!(reply.body == model[70_001..=2_000_000]);
+        assert_eq!(reply.result(), expected);
+        rig.restart().await;
+    }
+}
+
+/// The store sends one chunk of each body, and the rest only once every client has its first bytes.
+#[tokio::test]
+async fn concurrent_readers_share_one_fetch_and_get_bytes_at_once() {
+    for flavor in FLAVORS {
+        let rig = Rig::start(flavor, 2).await;
+        let model = noise(3, 3 * MIB);
+        rig.store.put("/b/model", &model);
+        rig.store.flows.send_replace(false);
+        let ranges = [("bytes=9-1500000", 9..1_500_001), ("bytes=1500001-", 1_500_001..3 * MIB)];
+        let readers = ranges.iter().cycle().take(40).map(async |(header, range)| {
+            let request = signed("ann", "/b/model", &[("range", header)]);
+            let mut response = rig.cache.open(request).await;
+            let first = response.body.frame().await.unwrap().unwrap().into_data().unwrap();
+            (first, response, model.slice(range.clone()))
+        });
+        let mut readers = join_all(readers).await;
+        assert_eq!(rig.store.state.lock().requests.len(), 40, "the store sees every request");
+        // Any of these may have started a fetch.
+        readers.drain(..10);
+        rig.store.flows.send_replace(true);
+        for (first, response, expected) in readers {
+            let rest = Reply::read(response).await.unwrap().body;
+            assert!([first, rest].concat() == expected);
+        }
+        assert_eq!(rig.cache.fetched(), model.len() - 9);
+        assert!(flavor == Flavor::Minio || rig.store.take_body_bytes() == model.len() - 9);
+    }
+}
+
+/// The model is larger than the memory and the sockets' buffers, and there is no disk.
+#[tokio::test]
+async fn a_reader_that_pauses_delays_no_other_and_continues_later() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let cache = Cache::start(listen().await, &[rig.nodes[0].address], MEMORY, None).await;
+    let model = noise(4, 32 * MIB);
+    rig.store.put("/b/model", &model);
+    rig.store.flows.send_replace(false);
+    let paused = cache.open(signed("ann", "/b/model", &[])).await;
+    let eager = cache.open(signed("bob", "/b/model", &[])).await;
+    rig.store.flows.send_replace(true);
+    assert!(Reply::read(eager).await.unwrap().body == model);
+    assert!(Reply::read(paused).await.unwrap().body == model);
+    assert!(rig.store.take_body_bytes() < 2 * model.len(), "only the rest is fetched again");
+    assert!(cache.proxy.stats().memory.used_bytes <= MEMORY.blocks_bytes);
+}
+
+#[tokio::test]
+async fn requests_beyond_the_memory_wait_for_a_slot() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let memory = holdfast_cache::ProxyMemory { requests: 2, ..MEMORY };
+    let cache = Cache::start(listen().await, &[rig.nodes[0].address], memory, None).await;
+    let model = noise(5, MIB);
+    rig.store.put("/b/model", &model);
+    rig.store.flows.send_replace(false);
+    let release = async {
+        until("two requests", || rig.store.state.lock().requests.len() >= 2).await;
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        assert_eq!(rig.store.state.lock().requests.len(), 2);
+        rig.store.flows.send_replace(true);
+    };
+    let (replies, ()) = tokio::join!(join_all((0..8).map(|_| cache.get("/b/model", &[]))), release);
+    assert!(replies.iter().all(|reply| reply.body == model));
+}
+
+/// Each of these gets the store's own status and headers, although the object is cached.
+#[tokio::test]
+async fn conditions_and_options_get_the_stores_response() {
+    for flavor in FLAVORS {
+        let rig = Rig::start(flavor, 1).await;
+        rig.store.put("/b/k", &noise(6, MIB));
+        rig.cache.get("/b/k", &[]).await;
+        let rows: [(&str, &[(&str, &str)], u16, &str); 12] = [
+            ("/b/k", &[], 200, "hit"),
+            ("/b/k?x-id=GetObject", &[("if-match", "\"0\"")], 200, "hit"),
+            ("/b/k", &[("if-match", "\"other\"")], 412, "pass"),
+            ("/b/k", &[("if-none-match", "\"0\"")], 304, "pass"),
+            ("/b/k", &[("if-none-match", "")], 200, "hit"),
+            ("/b/k", &[("if-range", "\"0\"")], 200, "pass"),
+            ("/b/k", &[("x-amz-server-side-encryption-customer-key", "k")], 200, "pass"),
+            ("/b/k", &[("range", "bytes=2000000-")], 416, "pass"),
+            ("/b/k?partNumber=1", &[], 200, "pass"),
+            ("/b/k?response-content-type=a", &[], 200, "pass"),
+            ("/b/k?versionId=1", &[], 200, "hit"),
+            ("/b/k", &[("x-amz-checksum-mode", "ENABLED")], 200, "hit"),
+        ];
+        for (target, headers, status, result) in rows {
+            let reply = rig.cache.get(target, headers).await;
+            assert_eq!((reply.status, reply.result()), (status, result), "{target} {headers:?}");
+        }
+        let reply = rig.cache.get("/b/k", &[("x-amz-checksum-mode", "ENABLED")]).await;
+        assert_eq!((reply.result(), reply.header("x-amz-checksum-crc32")), ("hit", Some("1")));
+        assert_eq!(rig.cache.get("/b/k", &[]).await.header("x-amz-checksum-crc32"), None);
+    }
+}
+
+#[tokio::test]
+async fn an_encrypted_object_is_not_readable_on_the_disk() {
+    let secret = noise(7, 9 * MIB + 5);
+    for (flavor, is_encrypted) in FLAVORS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut rig = Rig::start(flavor, 1).await;
+        let etag = "\"e\"".to_owned();
+        let object = Object { bytes: secret.clone(), etag, is_encrypted, ..Object::default() };
+        rig.store.write("/b/k", object);
+        rig.store.state.lock().now += 10;
+        rig.cache.load("/b/k", &secret, 1_300_001).await;
+        rig.flush().await;
+        assert_eq!(rig.cache.load("/b/k", &secret, 1_300_001).await, ["hit"]);
+        assert_eq!(rig.cache.fetched(), secret.len());
+        let has_plaintext = |file| fs::read(file).unwrap().starts_with(&secret[..32]);
+        assert_eq!(rig.files().into_iter().any(has_plaintext), !is_encrypted);
+        rig.restart().await;
+        assert_eq!(rig.cache.load("/b/k", &secret, 2 * MIB).await == ["hit"], !is_encrypted);
+    }
+}

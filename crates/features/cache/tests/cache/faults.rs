@@ -1,0 +1,101 @@
+//! Nodes that fail, and a disk that loses data.
+
+use std::fs;
+
+use futures::future::join_all;
+use http::Method;
+
+use crate::{
+    rig::{MIB, Reply, Rig, noise, signed, until},
+    store::{FLAVORS, Flavor},
+};
+
+#[tokio::test]
+async fn a_stopped_node_and_a_frozen_node_fail_no_request() {
+    let mut rig = Rig::start(Flavor::Holdfast, 3).await;
+    let model = noise(1, 6000);
+    rig.store.put("/b/k", &model);
+    rig.nodes.pop();
+    rig.store.state.lock().frozen.insert(rig.nodes[1].address);
+    rig.cache.load("/b/k", &model, 100).await;
+    for number in 0..10 {
+        let mut request = signed("ann", &format!("/b/{number}"), &[]).map(|_| noise(2, 100_000));
+        *request.method_mut() = Method::PUT;
+        assert_eq!(rig.cache.send(request).await.status, 200);
+    }
+    let up = || rig.cache.proxy.stats().upstreams.iter().map(|it| it.1).collect::<Vec<_>>();
+    assert_eq!((up(), rig.cache.proxy.outage()), (vec![true, false, false], None));
+    rig.store.state.lock().frozen.clear();
+    until("the node is back", || up() == [true, true, false]).await;
+}
+
+/// INV-CACHE-4: without the store, not even cached data is served.
+#[tokio::test]
+async fn nothing_is_served_while_the_store_is_down() {
+    let mut rig = Rig::start(Flavor::Holdfast, 1).await;
+    rig.store.put("/b/k", &noise(3, 1000));
+    rig.cache.get("/b/k", &[]).await;
+    let address = rig.nodes.remove(0).address.to_string();
+    tokio::task::yield_now().await;
+    for (target, start) in [("/b/k", "<?xml"), ("/_hub/api/models/a/b", "{\"error\"")] {
+        let reply = rig.cache.get(target, &[]).await;
+        let text = String::from_utf8_lossy(&reply.body);
+        assert_eq!(reply.status, 503);
+        assert!(text.starts_with(start) && text.contains(&address), "{text}");
+    }
+    assert!(rig.cache.proxy.outage().is_some());
+}
+
+#[tokio::test]
+async fn readers_of_a_fetch_that_breaks_share_the_next_one() {
+    for flavor in FLAVORS {
+        let rig = Rig::start(flavor, 1).await;
+        let model = noise(4, 3 * MIB);
+        rig.store.put("/b/k", &model);
+        rig.store.state.lock().cut_after = Some(30);
+        rig.store.flows.send_replace(false);
+        let open = |_| rig.cache.open(signed("ann", "/b/k", &[("range", "bytes=5-")]));
+        let responses = join_all((0..8).map(open)).await;
+        rig.store.take_body_bytes();
+        rig.store.flows.send_replace(true);
+        for reply in join_all(responses.into_iter().map(Reply::read)).await {
+            assert!(reply.unwrap().body == model[5..]);
+        }
+        assert_eq!(rig.store.take_body_bytes(), model.len() - 5);
+    }
+}
+
+/// A response never continues with the bytes of another version.
+#[tokio::test]
+async fn a_fetch_that_breaks_after_an_overwrite_aborts_the_response() {
+    for flavor in FLAVORS {
+        let rig = Rig::start(flavor, 1).await;
+        rig.store.put("/b/k", &noise(5, MIB));
+        rig.store.state.lock().cut_after = Some(3);
+        rig.store.flows.send_replace(false);
+        let response = rig.cache.open(signed("ann", "/b/k", &[])).await;
+        rig.store.put("/b/k", &noise(6, MIB));
+        rig.store.flows.send_replace(true);
+        assert!(Reply::read(response).await.is_err());
+    }
+}
+
+/// INV-CACHE-3.
+#[tokio::test]
+async fn corrupt_files_are_fetched_and_written_again() {
+    let mut rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(7, 6 * MIB);
+    rig.store.put("/b/k", &model);
+    rig.cache.load("/b/k", &model, MIB).await;
+    rig.restart().await;
+    for file in rig.files() {
+        fs::write(&file, vec![1; fs::read(&file).unwrap().len()]).unwrap();
+    }
+    for _ in 0..2 {
+        rig.cache.load("/b/k", &model, MIB).await;
+        rig.restart().await;
+    }
+    assert!(rig.disk.stats().errors > 0);
+    assert_eq!(rig.cache.load("/b/k", &model, MIB).await, ["hit"]);
+    assert_eq!(rig.cache.fetched(), 0);
+}

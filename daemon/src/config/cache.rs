@@ -1,0 +1,202 @@
+//! The settings of `holdfastd cache`.
+
+use std::{
+    collections::HashMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use holdfast_disk_cache::DiskCacheConfig;
+use holdfast_node::failure::FatalError;
+use holdfast_placement::notation;
+use holdfast_remote::{Connector, ProxySettings, TrustedCas};
+use holdfast_tls::Certs;
+use http::Uri;
+
+use super::{
+    address::{self, Listen},
+    cli::CacheArgs,
+    disk_cache,
+    numbers::{parse_memory, parse_plain_http, parse_read_cache, parse_runtimes},
+};
+
+/// A cache serves only its own machine unless the operator gives it another address.
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9000";
+
+/// All settings of a cache.
+#[derive(Debug)]
+pub struct CacheSettings {
+    /// The address for clients.
+    pub listen: Listen,
+    /// Memory that the process may use; `None` for all that the machine or container has.
+    pub memory_bytes: Option<u64>,
+    /// The number of tokio runtimes; `None` to derive it from the processors.
+    pub runtimes: Option<usize>,
+    /// Lines for the log.
+    pub warnings: Vec<String>,
+    pub(crate) upstreams: Vec<Uri>,
+    pub(crate) read_cache_bytes: Option<u64>,
+    pub(crate) disk_cache: Option<DiskCacheConfig>,
+    pub(crate) cache_free_percent: Option<u8>,
+    certs_dir: Option<PathBuf>,
+    allows_plain_http: bool,
+    cas: TrustedCas,
+}
+
+impl CacheSettings {
+    /// Checks the flags and the environment. `base` is the absolute working directory.
+    ///
+    /// # Errors
+    /// [`FatalError`] for the first invalid setting.
+    pub fn read(
+        args: &CacheArgs,
+        env: &HashMap<String, String>,
+        base: &str,
+    ) -> Result<Self, FatalError> {
+        let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
+        let address = args.address.as_deref().or(env("HOLDFAST_ADDRESS"));
+        let certs_dir = args.certs_dir.clone().or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from));
+        let certs_dir = certs_dir.map(|dir| Path::new(base).join(dir));
+        let secrets = holdfast_settings::secrets().filter(|secret| env(secret.name).is_some());
+        let warn = |name| format!("{name} is set, but a cache needs no secret; remove it here");
+        Ok(Self {
+            upstreams: upstreams(args, env("HOLDFAST_UPSTREAM"))?,
+            listen: address::parse(address.unwrap_or(DEFAULT_ADDRESS))?,
+            memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
+            runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
+            warnings: secrets.map(|secret| warn(secret.name)).collect(),
+            read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
+            disk_cache: disk_cache::read(env, base)?,
+            cache_free_percent: disk_cache::read_free_percent(env)?,
+            allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
+                .map_or(Ok(false), parse_plain_http)?,
+            cas: TrustedCas::read(certs_dir.as_deref(), |name| env(name).map(str::to_owned)),
+            certs_dir,
+        })
+    }
+
+    /// The connector for the store. It uses no proxy, because a proxy would replace the signed
+    /// `Host` of a plain HTTP request.
+    #[must_use]
+    pub fn connector(&self) -> Connector {
+        Connector::new(self.cas.clone(), ProxySettings::default())
+    }
+
+    /// The certificate for clients; `None` for plain HTTP. A store with TLS takes every request for
+    /// secure, so plain HTTP then leaves the machine only if the operator allows it.
+    pub(crate) fn open_certs(&self) -> Result<Option<Arc<Certs>>, FatalError> {
+        let has_key = |dir: &&Path| {
+            ["public.crt", "private.key"].iter().any(|it| dir.join(it).symlink_metadata().is_ok())
+        };
+        if let Some(dir) = self.certs_dir.as_deref().filter(has_key) {
+            return Ok(Some(Certs::open(dir)?));
+        }
+        if let Some(dir) = &self.certs_dir {
+            Certs::open_with_optional_certificate(dir)?;
+        }
+        if has_tls(&self.upstreams[0]) && !self.listen.is_loopback() && !self.allows_plain_http {
+            return Err(FatalError::new(
+                format!(
+                    "invalid settings: the upstream uses TLS, but {} would serve plain HTTP to \
+                     other machines",
+                    self.listen
+                ),
+                "listen on a loopback address such as 127.0.0.1, put public.crt and private.key \
+                 in the certificates directory, or set HOLDFAST_ALLOW_PLAIN_HTTP=on",
+            ));
+        }
+        Ok(None)
+    }
+}
+
+fn upstreams(args: &CacheArgs, variable: Option<&str>) -> Result<Vec<Uri>, FatalError> {
+    let mut given = args.upstream.clone();
+    if given.is_empty() {
+        given.extend(variable.unwrap_or_default().split_whitespace().map(str::to_owned));
+    }
+    let mut urls = Vec::new();
+    for pattern in &given {
+        for text in notation::expand(pattern)? {
+            let url = parse_url(&text)?;
+            if !urls.contains(&url) {
+                urls.push(url);
+            }
+        }
+    }
+    match urls.first() {
+        None => Err(FatalError::new(
+            "invalid settings: a cache needs the store's URL",
+            "pass --upstream 'https://node{1...4}:9000', or set HOLDFAST_UPSTREAM",
+        )),
+        Some(first) if urls.iter().any(|url| has_tls(url) != has_tls(first)) => {
+            Err(FatalError::new(
+                "invalid upstream: only some of its URLs use TLS",
+                "use https:// for all of them, or http:// for all",
+            ))
+        }
+        Some(_) => Ok(urls),
+    }
+}
+
+/// The URL has no path, because requests are forwarded with the path that their signature covers.
+fn parse_url(text: &str) -> Result<Uri, FatalError> {
+    let is_valid = |url: &Uri| {
+        let host = url.host().unwrap_or_default();
+        let expected = url.port_u16().map_or(host.to_owned(), |port| format!("{host}:{port}"));
+        matches!(url.scheme_str(), Some("http" | "https"))
+            && !host.is_empty()
+            && url.authority().is_some_and(|authority| authority.as_str() == expected)
+            && url.path() == "/"
+            && url.query().is_none()
+    };
+    text.parse().ok().filter(is_valid).ok_or_else(|| {
+        // What precedes an `@` may be a password.
+        let shown = text.rsplit_once('@').map_or(text.to_owned(), |(_, it)| format!("...@{it}"));
+        FatalError::new(
+            format!("invalid upstream: {shown} is not the URL of a server"),
+            "use the form https://host:port or http://host:port, without a path or credentials",
+        )
+    })
+}
+
+fn has_tls(url: &Uri) -> bool {
+    url.scheme_str() == Some("https")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(env: &[(&str, &str)]) -> Result<CacheSettings, FatalError> {
+        let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        CacheSettings::read(&CacheArgs::default(), &env.collect(), "/")
+    }
+
+    #[test]
+    fn upstreams_are_expanded_and_checked() {
+        let of = |text| read(&[("HOLDFAST_UPSTREAM", text)]);
+        let settings = of("https://n{1...2}:9000 https://lb/ https://n1:9000").expect("valid");
+        assert_eq!(settings.upstreams, ["https://n1:9000/", "https://n2:9000/", "https://lb/"]);
+        for (text, why) in [
+            ("", "needs the store's URL"),
+            ("n1:9000", "not the URL"),
+            ("http://n1:9000/bucket", "not the URL"),
+            ("http://n1:99999", "not the URL"),
+            ("http://me:sesame@n1", "...@n1 is not"),
+            ("http://n1 https://n2", "only some"),
+        ] {
+            let failure = of(text).expect_err(text);
+            assert!(failure.cause.contains(why), "{text}: {failure}");
+        }
+    }
+
+    #[test]
+    fn plain_http_stays_on_loopback_in_front_of_tls() {
+        let tls = ("HOLDFAST_UPSTREAM", "https://n1");
+        let exposed = ("HOLDFAST_ADDRESS", ":9000");
+        let opens = |env: &[(&str, &str)]| read(env).expect("valid").open_certs().is_ok();
+        assert!(opens(&[tls]));
+        assert!(!opens(&[tls, exposed]));
+        assert!(opens(&[tls, exposed, ("HOLDFAST_ALLOW_PLAIN_HTTP", "on")]));
+    }
+}

@@ -1,0 +1,48 @@
+//! The metrics of `holdfastd cache`. Those of its memory, disk and process are a gateway's.
+
+use holdfast_cache::{MemoryCacheStats, ProxyStats};
+use holdfast_disk_cache::DiskCacheStats;
+use holdfast_engine::ReadCacheStats;
+
+use super::{
+    disk_cache,
+    exposition::{self, MetricFamily, labels},
+    process::{self, ProcessStats},
+    read_cache,
+};
+
+/// The whole page.
+pub(crate) fn text(
+    stats: &ProxyStats,
+    disk: Option<DiskCacheStats>,
+    began_at_micros: u64,
+    memory_bytes: u64,
+) -> String {
+    let results = stats.requests.iter().map(|(name, count)| (labels([("result", name)]), *count));
+    let nodes =
+        || stats.upstreams.iter().map(|(url, up, bytes)| (labels([("upstream", url)]), up, bytes));
+    let mut all = vec![
+        MetricFamily::counter("holdfast_cache_requests_total", "Requests, by their result.")
+            .with(results),
+        MetricFamily::gauge("holdfast_cache_requests_active", "Requests in progress.")
+            .alone(stats.requests_active),
+        MetricFamily::gauge("holdfast_cache_requests_max", "Limit on requests in progress.")
+            .alone(stats.requests_max),
+        MetricFamily::gauge("holdfast_cache_upstream_up", "1 if this node of the store responds.")
+            .with(nodes().map(|(labels, up, _)| (labels, *up))),
+        MetricFamily::counter("holdfast_cache_upstream_bytes_total", "Body bytes from this node.")
+            .with(nodes().map(|(labels, _, bytes)| (labels, *bytes))),
+    ];
+    let MemoryCacheStats { capacity_bytes, used_bytes, hit_bytes, miss_bytes, evicted_bytes } =
+        stats.memory;
+    let memory =
+        ReadCacheStats { capacity_bytes, used_bytes, hit_bytes, miss_bytes, evicted_bytes };
+    all.extend(read_cache::families(memory));
+    all.extend(disk_cache::families(disk));
+    all.extend(process::families(&ProcessStats::read(), began_at_micros, memory_bytes));
+    // The alert rules take every target with this metric for a node of a cluster.
+    for family in all.iter_mut().filter(|family| family.name == "holdfast_build_info") {
+        family.name = "holdfast_cache_build_info".into();
+    }
+    exposition::text(&all)
+}

@@ -1,0 +1,99 @@
+//! Runs `holdfastd cache`, which has no engine, no fabric and no credentials.
+
+use std::collections::HashMap;
+
+use holdfast_cache::{CacheProxy, ProxyMemory};
+use holdfast_jobs::WorkerRunner;
+use holdfast_macros::dyn_async;
+use holdfast_node::{
+    failure::FatalError,
+    system::{open_files, sizing::TransferSizes},
+};
+use holdfast_placement::Scheme;
+use holdfast_types::amount::show_bytes;
+use tokio::{runtime::Handle, sync::watch};
+use tokio_rustls::TlsAcceptor;
+
+use super::{StopSignal, disk_cache, sizes};
+use crate::{
+    config::cache::CacheSettings,
+    metrics::MetricSources,
+    observe::{container, systemd::notify},
+    platform::Platform,
+    server::{cache::CacheRoutes, listener, router::RequestRouter, tls},
+};
+
+/// Serves until `stop` resolves. The cache starts even while the store is down.
+///
+/// # Errors
+/// [`FatalError`] for problems that an operator has to solve.
+#[dyn_async]
+pub async fn run(
+    platform: &dyn Platform,
+    settings: CacheSettings,
+    env: &HashMap<String, String>,
+    stop: StopSignal,
+    other_runtimes: Vec<Handle>,
+) -> Result<(), FatalError> {
+    let certs = settings.open_certs()?;
+    let socket = platform.bind(settings.listen).await?;
+    tracing::info!("starting holdfastd {} as a cache", env!("CARGO_PKG_VERSION"));
+    let clock = platform.clock();
+    let workers = WorkerRunner::new(clock.clone(), platform.worker_faults());
+    tls::keep_renewing(certs.clone(), &workers);
+    let memory_bytes = sizes::memory(platform.memory(), settings.memory_bytes).bytes;
+    let memory = ProxyMemory::of(memory_bytes, settings.read_cache_bytes);
+    if settings.read_cache_bytes.is_some_and(|bytes| bytes != memory.blocks_bytes) {
+        tracing::warn!(
+            "HOLDFAST_READ_CACHE is below 16 MiB, or too large for the memory; using {}",
+            show_bytes(memory.blocks_bytes)
+        );
+    }
+    let open = |config| {
+        let free_percent = settings.cache_free_percent;
+        disk_cache::open(config, free_percent, memory.disk_queue_bytes, clock.clone(), &workers)
+    };
+    let disk = settings.disk_cache.clone().map(open).transpose()?;
+    // There are no pins to wait for.
+    disk.iter().for_each(|disk| disk.resume_eviction());
+    let proxy =
+        CacheProxy::start(settings.upstreams.clone(), settings.connector(), memory, disk.clone());
+    let proxy = proxy.map_err(|error| {
+        FatalError::new(format!("cannot start the cache: {error}"), "allow that system call")
+    })?;
+    let scheme = if certs.is_some() { Scheme::Https } else { Scheme::Http };
+    let url = container::local_url(settings.listen, scheme);
+    let _health_url = container::publish_health_url(&format!("{url}/_health/live"));
+    log_ready(&url, &settings, memory);
+    let began_at = MetricSources::began_at(&*clock);
+    let stopping = watch::Sender::new(false);
+    let serving = tokio::spawn(listener::serve(
+        socket,
+        RequestRouter::for_cache(CacheRoutes { proxy, disk, began_at, memory_bytes }),
+        certs.map(|certs| TlsAcceptor::from(certs.server_config())),
+        open_files::raise_connection_limit(),
+        TransferSizes::of(memory_bytes),
+        stopping.subscribe(),
+        other_runtimes,
+    ));
+    if let Err(error) = notify(env.get("NOTIFY_SOCKET").map(String::as_str), "READY=1") {
+        tracing::warn!("cannot notify systemd: {error}");
+    }
+    stop.await;
+    stopping.send_replace(true);
+    // A panic has been logged, and the process ends anyway.
+    let _ = serving.await;
+    workers.stop();
+    Ok(())
+}
+
+fn log_ready(url: &str, settings: &CacheSettings, memory: ProxyMemory) {
+    let disk = settings.disk_cache.as_ref().map_or_else(
+        || "no disk (set HOLDFAST_CACHE_DIR and HOLDFAST_CACHE_SIZE)".to_owned(),
+        |disk| format!("{} in {}", show_bytes(disk.capacity_bytes), disk.directory.display()),
+    );
+    tracing::info!(
+        "the cache serves {url} from {} of memory and {disk}",
+        show_bytes(memory.blocks_bytes)
+    );
+}
