@@ -19,7 +19,8 @@ use crate::{
 };
 
 const UNIT: &str = include_str!("../../../packaging/systemd/holdfast.service");
-const HARDWARE: [(&str, &str); 2] = [
+const OTHER_UNITS: [(&str, &str); 3] = [
+    ("holdfast-cache.service", include_str!("../../../packaging/systemd/holdfast-cache.service")),
     (
         "holdfast-hardware.service",
         include_str!("../../../packaging/systemd/holdfast-hardware.service"),
@@ -27,6 +28,7 @@ const HARDWARE: [(&str, &str); 2] = [
     ("holdfast-hardware.timer", include_str!("../../../packaging/systemd/holdfast-hardware.timer")),
 ];
 const DEFAULTS: &str = include_str!("../../../packaging/systemd/holdfast.default");
+const CACHE_DEFAULTS: &str = include_str!("../../../packaging/systemd/holdfast-cache.default");
 
 fn setting(name: &str) -> &'static str {
     let line = UNIT.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
@@ -59,7 +61,7 @@ fn systemd_verifies_the_units() {
     let mut verify = Command::new("systemd-analyze");
     // The man pages that the units name come with the package.
     verify.args(["verify", "--man=no"]);
-    for (name, unit) in [("holdfast.service", UNIT)].into_iter().chain(HARDWARE) {
+    for (name, unit) in [("holdfast.service", UNIT)].into_iter().chain(OTHER_UNITS) {
         let path = dir.path().join(name);
         // `adminctl` is built by another package, and any executable can stand in for it here.
         let unit = unit.replace("=holdfastd ", program).replace("=adminctl ", program);
@@ -72,10 +74,10 @@ fn systemd_verifies_the_units() {
     assert!(output.status.success() && ours.is_empty(), "{said}");
 }
 
-/// Every variable in the defaults file is in the table of settings.
+/// Every variable in the defaults files is in the table of settings.
 #[test]
 fn every_default_is_a_setting() {
-    let names = DEFAULTS.lines().filter_map(|line| {
+    let names = DEFAULTS.lines().chain(CACHE_DEFAULTS.lines()).filter_map(|line| {
         let name = line.trim_start_matches('#').split_once('=')?.0;
         name.chars().all(|c| c.is_ascii_uppercase() || c == '_').then_some(name)
     });
