@@ -94,6 +94,31 @@ importFrom:
   # MinIO's Secret, whose rootUser and rootPassword are copied into the generated Secret.
   rootSecret: ""
 
+# A cache on each selected machine, without any of the cluster's secrets. The Service NAME-cache
+# sends a pod to the cache on its own machine.
+cache:
+  enabled: false
+  # This or `affinity` is required: {nvidia.com/gpu.present: "true"}
+  nodeSelector: {}
+  affinity: {}
+  tolerations: []
+  # A cache sizes its buffers by its memory limit.
+  resources: {limits: {memory: 4Gi}}
+  # The caches' variables. They do not get the nodes' `env`.
+  env: {}
+  # Required with `tlsSecret`: caches serve plain HTTP, which the nodes then count as TLS.
+  plainHttp: false
+  # If the nodes' certificate is from a private CA, a Secret with only ca.crt.
+  caSecret: ""
+  # Without a disk, only the memory is used.
+  disk:
+    # A directory that the pods' user can write to: /mnt/nvme/holdfast
+    hostPath: ""
+    # Or a volume that ends with the pod: {emptyDir: {}} or {ephemeral: {volumeClaimTemplate: ...}}
+    volume: {}
+    # The most space that it takes: 2Ti
+    size: ""
+
 # A caching gateway on each selected machine. The Service NAME-gateway sends a pod to the gateway on
 # its own machine. Gateways hold the cluster secret, so select only machines that you trust.
 gateway:

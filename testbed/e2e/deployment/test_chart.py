@@ -83,6 +83,7 @@ FULL = MINIO_VALUES | {
     "nodeSelector": {"disks": "nvme"},
     "tolerations": [{"key": "storage", "operator": "Exists", "effect": "NoSchedule"}],
 }
+CACHE = {"enabled": True, "nodeSelector": {"gpu": "yes"}}
 # A slip each, and the word by which it is found.
 SLIPS = [
     ({"existingSecret": ""}, "existingSecret is required"),
@@ -93,6 +94,10 @@ SLIPS = [
     ({"gateway": FULL["gateway"] | {"cache": {"hostPath": "/mnt/nvme"}}}, "gateway.cache.size"),
     ({"gateway": FULL["gateway"] | {"cache": {"size": "1Ti"}}}, "gateway.cache.hostPath"),
     ({"gateway": FULL["gateway"] | {"cache": {"hostPath": "/a", "volume": {"emptyDir": {}}}}}, "only one of"),
+    ({"cache": {"enabled": True}}, "cache.nodeSelector"),
+    ({"cache": CACHE | {"disk": {"hostPath": "/mnt/nvme"}}}, "cache.disk.size"),
+    ({"cache": CACHE, "tlsSecret": "tls"}, "cache.plainHttp"),
+    ({"cache": CACHE | {"plainHttp": True, "caSecret": "tls"}, "tlsSecret": "tls"}, "must not be tlsSecret"),
     ({"importFrom": {"existingClaim": "minio"}}, "nodes: 1"),
     ({"serviceAccountAuth": {"policies": {"trainer": "readwrite"}}}, "trainer"),
     ({"drive": {"count": 4}}, "drive"),
@@ -481,6 +486,30 @@ def test_gateways_can_cache_on_a_local_disk(helm, values, disk):
     assert env["HOLDFAST_CACHE_SIZE"] == "2Ti"
 
 
+@pytest.mark.parametrize(
+    ("values", "own", "secrets"),
+    [
+        (PLAIN, {}, []),
+        (FULL, {"plainHttp": True, "caSecret": "ca", "disk": {"hostPath": "/mnt/nvme", "size": "2Ti"}}, ["ca"]),
+    ],
+    ids=["plain", "full"],
+)
+def test_caches_get_no_secret_of_the_nodes(helm, values, own, secrets):
+    parts = render(helm, values | {"cache": CACHE | own})
+    caches, service = parts["DaemonSet", "store-cache"], parts["Service", "store-cache"]
+    assert (find_fault(caches), find_fault(service)) == (None, None)
+    template = caches["spec"]["template"]
+    assert service["spec"]["selector"].items() <= template["metadata"]["labels"].items()
+    assert not parts["Service", "store"]["spec"]["selector"].items() <= template["metadata"]["labels"].items()
+    assert (("ServiceMonitor", "store-cache") in parts) == (values is FULL)
+    text = json.dumps(template["spec"])
+    assert re.findall(r'"secretName": "(\w+)"', text) == secrets
+    assert not re.search("secretRef|secretKeyRef|serviceAccountName|projected", text)
+    [container] = template["spec"]["containers"]
+    assert container["args"][:3] == ["cache", "--address=:9000", "--upstream"]
+    assert ({"name": "HOLDFAST_CACHE_SIZE", "value": "2Ti"} in (container["env"] or [])) == ("disk" in own)
+
+
 def test_s3_and_the_console_are_exposed_separately(helm):
     parts = render(helm, FULL)
     for name, number in [("store", 30900), ("store-console", 30901)]:
@@ -491,7 +520,7 @@ def test_s3_and_the_console_are_exposed_separately(helm):
     assert parts["Service", "store-gateway"]["spec"]["internalTrafficPolicy"] == "Local"
     policy = parts["NetworkPolicy", "store"]["spec"]
     own = policy["podSelector"]
-    assert own["matchExpressions"][0]["values"] == ["holdfast", "holdfast-gateway"]
+    assert own["matchExpressions"][0]["values"] == ["holdfast", "holdfast-gateway", "holdfast-cache"]
     assert {rule["ports"][0]["port"]: rule["from"] for rule in policy["ingress"]} == {
         9000: [{"podSelector": own}, *FULL["networkPolicy"]["from"]],
         9001: [{"podSelector": {}}],

@@ -16,10 +16,14 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- define "holdfast.containerFields" -}}
+{{- define "holdfast.image" -}}
 image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
   {{- with .Values.image.digest }}@{{ . }}{{ end }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{- define "holdfast.containerFields" -}}
+{{ include "holdfast.image" . }}
 envFrom:
   - secretRef:
       name: {{ include "holdfast.secret" . }}

@@ -1,6 +1,6 @@
 {{- if (.Values.networkPolicy).enabled }}
 {{- $name := include "holdfast.name" . }}
-{{- $names := dict "key" "app.kubernetes.io/name" "operator" "In" "values" (list $name (print $name "-gateway")) }}
+{{- $names := dict "key" "app.kubernetes.io/name" "operator" "In" "values" (list $name (print $name "-gateway") (print $name "-cache")) }}
 {{- $own := dict "matchLabels" (dict "app.kubernetes.io/instance" .Release.Name) "matchExpressions" (list $names) }}
 {{- $namespace := list (dict "podSelector" dict) }}
 apiVersion: networking.k8s.io/v1
@@ -12,7 +12,7 @@ spec:
   podSelector: {{- toYaml $own | nindent 4 }}
   policyTypes: [Ingress]
   ingress:
-    # Nodes and gateways reach each other on the S3 port.
+    # Nodes, gateways and caches reach the nodes on the S3 port.
     - ports: [{ port: 9000 }]
       from:
         - podSelector: {{- toYaml $own | nindent 12 }}

@@ -1,0 +1,142 @@
+{{- if (.Values.cache).enabled }}
+{{- $cache := .Values.cache }}
+{{- $disk := $cache.disk | default dict }}
+{{- if not (or $cache.nodeSelector $cache.affinity) }}
+{{- fail "set cache.nodeSelector or cache.affinity to the machines that load models" }}
+{{- end }}
+{{- if and $disk.hostPath $disk.volume }}
+{{- fail "set only one of cache.disk.hostPath and cache.disk.volume" }}
+{{- end }}
+{{- $volume := $disk.volume }}
+{{- with $disk.hostPath }}
+{{- $volume = dict "hostPath" (dict "path" . "type" "DirectoryOrCreate") }}
+{{- end }}
+{{- if and $disk.size (not $volume) }}
+{{- fail "set cache.disk.hostPath or cache.disk.volume" }}
+{{- end }}
+{{- if and .Values.tlsSecret (not $cache.plainHttp) }}
+{{- fail "set cache.plainHttp to true: with tlsSecret, pods reach their cache without TLS, and the nodes count that as TLS" }}
+{{- end }}
+{{- if and .Values.tlsSecret (eq (toString $cache.caSecret) .Values.tlsSecret) }}
+{{- fail "cache.caSecret must not be tlsSecret, whose private key the caches' machines could read; create a Secret with only ca.crt" }}
+{{- end }}
+{{- $name := printf "%s-cache" (include "holdfast.fullname" .) }}
+{{- $selector := dict "app.kubernetes.io/name" (print (include "holdfast.name" .) "-cache") "app.kubernetes.io/instance" .Release.Name }}
+{{- $pod := include "holdfast.labelsAndAnnotations" (list . .Values.podLabels .Values.podAnnotations) | fromYaml }}
+# The pods get none of the nodes' Secrets, variables, volumes or service account, because a machine
+# can read whatever its pods refer to.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: {{ $name }}
+  {{- include "holdfast.metadata" (list .) | nindent 2 }}
+spec:
+  selector:
+    matchLabels: {{- toYaml $selector | nindent 6 }}
+  # The old pod stops first, so that the new one needs no second reservation of memory.
+  updateStrategy:
+    rollingUpdate: { maxUnavailable: 1 }
+  template:
+    metadata: {{- mergeOverwrite $pod (dict "labels" $selector) | toYaml | nindent 6 }}
+    spec:
+      {{- include "holdfast.podFields" (dict "Values" (omit .Values "serviceAccountName")) | nindent 6 }}
+      {{- with .Values.podSecurityContext }}
+      securityContext: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- pick $cache "nodeSelector" "affinity" "tolerations" | toYaml | nindent 6 }}
+      containers:
+        - name: holdfast
+          {{- include "holdfast.image" . | nindent 10 }}
+          args:
+            - cache
+            - --address=:9000
+            - --upstream
+            {{- range include "holdfast.pools" . | fromYamlArray }}
+            - {{ include "holdfast.poolUrl" (list $ .) }}
+            {{- end }}
+          env:
+            {{- if .Values.tlsSecret }}
+            - name: HOLDFAST_ALLOW_PLAIN_HTTP
+              value: "on"
+            {{- end }}
+            {{- if $cache.caSecret }}
+            - name: HOLDFAST_CERTS_DIR
+              value: /etc/holdfast/certs
+            {{- end }}
+            {{- if $volume }}
+            - name: HOLDFAST_CACHE_DIR
+              value: /var/cache/holdfast
+            - name: HOLDFAST_CACHE_SIZE
+              value: {{ required "set cache.disk.size" $disk.size | quote }}
+            {{- end }}
+            {{- include "holdfast.userEnv" (list ($cache.env | default dict) list) | nindent 12 }}
+          ports:
+            - name: s3
+              containerPort: 9000
+          livenessProbe:
+            httpGet: { path: /_health/live, port: s3 }
+            timeoutSeconds: 10
+            failureThreshold: 12
+          # Ready even while the store is down, so that clients get an error that says so.
+          readinessProbe:
+            httpGet: { path: /_health/serving, port: s3 }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          {{- with .Values.securityContext }}
+          securityContext: {{- toYaml . | nindent 12 }}
+          {{- end }}
+          resources: {{- $cache.resources | default dict | toYaml | nindent 12 }}
+          volumeMounts:
+            {{- if $cache.caSecret }}
+            - name: certs
+              mountPath: /etc/holdfast/certs
+            {{- end }}
+            {{- if $volume }}
+            - name: disk-cache
+              mountPath: /var/cache/holdfast
+            {{- end }}
+      volumes:
+        {{- with $cache.caSecret }}
+        - name: certs
+          secret:
+            secretName: {{ . | quote }}
+            items: [{ key: ca.crt, path: CAs/ca.crt }]
+        {{- end }}
+        {{- with $volume }}
+        - name: disk-cache
+          {{- toYaml . | nindent 10 }}
+        {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  {{- include "holdfast.metadata" (list . (dict "app.kubernetes.io/component" "cache")) | nindent 2 }}
+spec:
+  internalTrafficPolicy: Local
+  selector: {{- toYaml $selector | nindent 4 }}
+  ports:
+    - name: s3
+      port: {{ .Values.service.port }}
+      targetPort: s3
+{{- if .Values.metrics.serviceMonitor }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  {{- include "holdfast.metadata" (list . .Values.metrics.labels) | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "holdfast.selector" . | nindent 6 }}
+      app.kubernetes.io/component: cache
+  endpoints:
+    - port: s3
+      path: /_metrics
+      relabelings:
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_node_name]
+          targetLabel: node
+{{- end }}
+{{- end }}
