@@ -185,7 +185,7 @@ impl CacheArgs {
             "ADDRESS" => self.address.is_none(),
             "CERTS_DIR" => self.certs_dir.is_none(),
             "ALLOW_PLAIN_HTTP" | "LOG" | "MEMORY" | "READ_CACHE" | "RUNTIMES" => true,
-            _ => setting.starts_with("CACHE_"),
+            _ => setting.starts_with("CACHE_") && setting != "CACHE_NAME",
         }
     }
 }

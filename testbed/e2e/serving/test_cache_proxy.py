@@ -33,6 +33,7 @@ class Cache:
         self.url = f"http://localhost:{self.port}"
         self.directory = folder / "disk"
         env = {"HOLDFAST_CACHE_DIR": str(self.directory), "HOLDFAST_CACHE_SIZE": "1GiB"} | env
+        env["HOLDFAST_CACHE_MIN_FREE"] = "5%"
         self.launch = lambda: start("cache", "--address", f"127.0.0.1:{self.port}", *options, env=env)
         self.start()
 

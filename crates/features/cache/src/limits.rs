@@ -13,6 +13,9 @@ pub(crate) const READ_AHEAD_PIECES: usize = 2;
 /// byte while the fetch catches up.
 pub(crate) const JOIN_DISTANCE_BYTES: u64 = 2 * BLOCK_BYTES;
 
+/// At each multiple of this offset, a reader leaves its fetch if the rest of its range is cached.
+pub(crate) const LEAVE_FETCH_EVERY_BYTES: u64 = 16 * BLOCK_BYTES;
+
 /// The most memory that a request holds: its read-ahead or its fetch, the buffers of its two
 /// connections, and what the allocator wastes on them.
 const REQUEST_BYTES: u64 = 4 << 20;

@@ -17,7 +17,7 @@ use crate::{
     blocks::PieceStore,
     content::{NamedContent, piece_at},
     fetch::{SharedFetch, SharedFetches},
-    limits::{READ_AHEAD_PIECES, REFETCHES_MAX},
+    limits::{LEAVE_FETCH_EVERY_BYTES, READ_AHEAD_PIECES, REFETCHES_MAX},
     memory::CachedPiece,
     request::CacheableGet,
     upstream::UpstreamNodes,
@@ -93,6 +93,7 @@ impl ResponseReader {
     async fn send_all(&mut self, sender: &mpsc::Sender<Result<Frame<Bytes>, StreamFailure>>) {
         while self.offset < self.read.range.end {
             let Ok(slot) = sender.reserve().await else { return };
+            self.leave_needless_fetch();
             match self.next_bytes().await {
                 Ok(mut bytes) => {
                     bytes.truncate((self.read.range.end - self.offset) as usize);
@@ -104,6 +105,17 @@ impl ResponseReader {
                     tracing::warn!("a download of {name} was aborted and must be retried: {why}");
                     return slot.send(Err(why.into()));
                 }
+            }
+        }
+    }
+
+    /// Keeps one missing block, or a short bypass of the disk, from bringing the whole rest of a
+    /// long file over the network.
+    fn leave_needless_fetch(&mut self) {
+        if self.read.fetch.is_some() && self.offset.is_multiple_of(LEAVE_FETCH_EVERY_BYTES) {
+            let rest = self.sources.plan(self.read.content, self.offset..self.read.range.end);
+            if rest.is_some_and(|rest| rest.fetch.is_none()) {
+                self.read.fetch = None;
             }
         }
     }

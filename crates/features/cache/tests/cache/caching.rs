@@ -45,6 +45,18 @@ async fn a_range_without_neighbours_is_kept_on_the_disk() {
     }
 }
 
+#[tokio::test]
+async fn a_missing_start_does_not_fetch_the_whole_file() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(8, 20 * MIB);
+    rig.store.put("/b/model", &model);
+    rig.cache.get("/b/model", &[("range", "bytes=1000-")]).await;
+    rig.flush().await;
+    let before = rig.cache.fetched();
+    assert!(rig.cache.get("/b/model", &[]).await.body == model);
+    assert!(rig.cache.fetched() - before < 9 * MIB);
+}
+
 /// The store sends one chunk of each body, and the rest only once every client has its first bytes.
 #[tokio::test]
 async fn concurrent_readers_share_one_fetch_and_get_bytes_at_once() {

@@ -164,6 +164,7 @@ impl Rig {
         // The clock stands still, so a busy machine never counts as a slow disk.
         let clock = Arc::new(ManualClock::at(1_800_000_000_000_000));
         let disk = Arc::new(DiskCache::start(config, MEMORY.disk_queue_bytes, clock).unwrap());
+        disk.leave_free(0);
         disk.resume_eviction();
         disk.wait_until_open().await.unwrap();
         let cache = Self::start_cache(&nodes, &disk).await;
