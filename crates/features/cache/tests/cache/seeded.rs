@@ -5,6 +5,7 @@
 use std::{
     fs::{self, OpenOptions},
     os::unix::fs::FileExt as _,
+    path::Path,
 };
 
 use bytes::Bytes;
@@ -80,16 +81,22 @@ impl Trial {
         }
     }
 
-    fn damage_disk(&self) {
+    async fn damage_disk(&self) {
+        self.rig.flush().await;
         let files = self.rig.files();
-        let Some(path) = files.get(self.below(files.len() + 1)) else { return };
+        for path in files.iter().filter(|_| self.below(3) == 0) {
+            self.damage(path, &fs::read(&files[self.below(files.len())]).unwrap_or_default());
+        }
+    }
+
+    fn damage(&self, path: &Path, other_file: &[u8]) {
         let file = OpenOptions::new().write(true).open(path).unwrap();
         let offset = self.below(file.metadata().unwrap().len() as usize + 1) as u64;
         match self.below(4) {
             0 => fs::remove_file(path).unwrap(),
             1 => file.set_len(offset).unwrap(),
             2 => file.write_all_at(b"garbage", offset).unwrap(),
-            _ => file.write_all_at(&fs::read(&files[self.below(files.len())]).unwrap(), 0).unwrap(),
+            _ => file.write_all_at(other_file, 0).unwrap(),
         }
     }
 
@@ -142,7 +149,7 @@ async fn responses_equal_the_stores_whatever_changes_behind_the_cache() {
                 match trial.below(40) {
                     0 => trial.rig.restart().await,
                     1..=7 => trial.change_store(),
-                    8..=13 => trial.damage_disk(),
+                    8..=13 => trial.damage_disk().await,
                     14..=18 => trial.rig.store.state.lock().now += 2,
                     _ => {
                         let context = format!("{flavor:?}, seed {seed}, step {step}");
