@@ -199,19 +199,17 @@ impl Config {
         let event_targets = EnvironmentTargets::read(env);
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let role = role(cli, env, base, is_directory)?;
-        let common = cli.common();
-        let CommonArgs { address, certs_dir, domain, .. } = common.clone();
+        let CommonArgs { address, console_address, certs_dir, domain, .. } = cli.common().clone();
         let address = address.as_deref().or(env("HOLDFAST_ADDRESS")).unwrap_or(address::DEFAULT);
         let listen = address::parse(address)?;
         let defaults = matches!(role, Role::Server { defaults: true, .. });
-        let console_address = common.console_address.as_deref();
         let certs_dir = certs_dir.or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from));
         let certs_dir = certs_dir.map(|dir| Path::new(base).join(dir));
         let owned = |name: &str| env(name).map(str::to_owned);
         let config = Self {
             role,
             listen,
-            console: ConsoleSettings::read(console_address, env, listen, defaults)?,
+            console: ConsoleSettings::read(console_address.as_deref(), env, listen, defaults)?,
             root: root_keys(env("HOLDFAST_ROOT_USER"), env("HOLDFAST_ROOT_PASSWORD"))?,
             secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET")?,
             old_secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET_OLD")?,

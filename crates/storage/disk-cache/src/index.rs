@@ -42,7 +42,7 @@ pub(crate) struct IndexedFile {
 pub(crate) type PinnedFiles = BTreeMap<CacheFileId, u64>;
 
 #[derive(Default)]
-pub(crate) struct CachePins {
+pub(crate) struct PinnedFileSets {
     by_name: BTreeMap<String, PinnedFiles>,
     /// The full size of each pinned file, and the number of its pins.
     files: BTreeMap<CacheFileId, (u64, u32)>,
@@ -52,7 +52,7 @@ pub(crate) struct CachePins {
 
 #[derive(Default)]
 pub(crate) struct CacheIndex {
-    pub(crate) pins: CachePins,
+    pub(crate) pins: PinnedFileSets,
     files: BTreeMap<CacheFileId, IndexedFile>,
     /// The files that are not pinned, by the time of their last read.
     by_age: FilesByAge,
