@@ -99,6 +99,7 @@ struct CacheState {
     cached: HashMap<StripeKey, CachedStripe>,
     /// The keys of `cached`, in the order in which CLOCK eviction examines them.
     clock: VecDeque<StripeKey>,
+    /// The stripes that are being fetched, with the first blocks if those are passed on early.
     fetching: HashMap<StripeKey, watch::Sender<Option<DataBlocks>>>,
     recent: RecentMisses,
     stats: ReadCacheStats,
@@ -146,8 +147,13 @@ impl ReadCache {
         !is_known
     }
 
-    /// Looks a stripe up, and waits for it if another reader is fetching it.
-    pub(super) async fn lookup(&self, key: StripeKey) -> CacheLookup<'_> {
+    /// Looks a stripe up, and waits for it if another reader is fetching it. `on_first_blocks` gets
+    /// the blocks that such a reader has so far, each time that it passes some on.
+    pub(super) async fn lookup(
+        &self,
+        key: StripeKey,
+        mut on_first_blocks: impl FnMut(&[Bytes]),
+    ) -> CacheLookup<'_> {
         if key.memory_bytes() > self.capacity_bytes {
             return CacheLookup::Miss(None);
         }
@@ -164,7 +170,17 @@ impl ReadCache {
             };
             fetch.subscribe()
         };
-        let shared = fetched.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
+        let shared = loop {
+            let blocks = fetched.borrow_and_update().clone();
+            match blocks {
+                Some(blocks) if blocks.len() == key.blocks.len() => break Some(blocks),
+                Some(blocks) => on_first_blocks(&blocks),
+                None => {}
+            }
+            if fetched.changed().await.is_err() {
+                break None;
+            }
+        };
         let stats = &mut self.state.lock().stats;
         // If `shared` is `None`, the other reader has failed. Fetch without a ticket, because
         // otherwise the waiting readers would retry one after the other, each waiting for all
@@ -276,6 +292,13 @@ pub(super) struct FetchTicket<'a> {
 }
 
 impl FetchTicket<'_> {
+    /// Passes the first verified blocks of the stripe to the waiting readers.
+    pub(super) fn pass_on(&self, blocks: DataBlocks) {
+        let key = self.key.as_ref().expect("the ticket is not fulfilled yet");
+        assert!(blocks.len() < key.blocks.len(), "a complete stripe fulfils the ticket");
+        self.cache.state.lock().fetching[key].send_replace(Some(blocks));
+    }
+
     /// Caches the verified blocks and passes them to the waiting readers, if the cache admits them.
     /// The cache always admits blocks that a reader waits for.
     pub(super) async fn fulfil(mut self, blocks: &[Bytes]) {

@@ -52,8 +52,7 @@ pub(super) struct Awaited<'a> {
 impl LinkLoad {
     /// Whether another GET may ask for all that it wants.
     pub(super) fn has_room(&self) -> bool {
-        let awaited = self.awaited_bytes.load(Relaxed);
-        awaited < ROOM_BYTES_MIN || awaited < self.recently_delivered().0
+        self.awaited_bytes.load(Relaxed) < self.recently_delivered().0.max(ROOM_BYTES_MIN)
     }
 
     /// Whether the queue on the link explains that a block has taken `waited`, which it does up to

@@ -48,7 +48,7 @@ use super::{
     admission::Admission,
     block_fetch::{BlockFetch, Fetched, ShardStream, fetch, fetch_excerpt},
     buffer::{Buffer, buffer},
-    cache::{CacheLookup, ReadCache, StripeKey},
+    cache::{CacheLookup, FetchTicket, ReadCache, StripeKey},
     hedge_budget::HedgeBudget,
     link_load::QUEUE_TIME,
     stored::{RegisterLocator, StoredBody, affects_only_one_block},
@@ -187,7 +187,7 @@ impl StripeReader {
         let (unused, _client) = buffer(0);
         let mut stripes = Vec::new();
         for stripe in self.stripe..=self.last {
-            stripes.push(self.fetch_stripe(stripe, self.needed(stripe), &unused).await?);
+            stripes.push(self.fetch_stripe(stripe, self.needed(stripe), &unused, None).await?);
         }
         Ok(stripes)
     }
@@ -221,8 +221,8 @@ impl StripeReader {
         payloads: &[Option<Bytes>],
         opened: &AtomicU8,
         buffer: &Buffer,
+        ticket: Option<&FetchTicket<'_>>,
     ) {
-        let Some(delivered) = self.delivered_blocks else { return };
         let needed = self.needed(stripe);
         let drives = self.body.drives();
         let is_due = self.is_rationed
@@ -232,12 +232,21 @@ impl StripeReader {
         if !is_due || !self.failures.is_empty() {
             return;
         }
-        let first = needed.start + delivered;
-        let ready = payloads[first.into()..needed.end.into()].iter().cloned();
+        let ready = payloads[needed.start.into()..needed.end.into()].iter().cloned();
         let ready: Vec<Bytes> = ready.map_while(|payload| payload).collect();
-        if !ready.is_empty() {
-            self.delivered_blocks = Some(delivered + ready.len() as u8);
-            buffer.put(trim(ready, self.block_start(stripe, first), &self.wanted));
+        self.deliver_first_blocks(stripe, &ready, buffer);
+        if let Some(ticket) = ticket.filter(|_| self.is_rationed && ready.len() < needed.len()) {
+            ticket.pass_on(ready.into());
+        }
+    }
+
+    /// Delivers those of the first needed `blocks` of a stripe that the client does not have yet.
+    fn deliver_first_blocks(&mut self, stripe: u64, blocks: &[Bytes], buffer: &Buffer) {
+        let Some(delivered) = self.delivered_blocks else { return };
+        if blocks.len() > delivered.into() {
+            self.delivered_blocks = Some(blocks.len() as u8);
+            let start = self.block_start(stripe, self.needed(stripe).start + delivered);
+            buffer.put(trim(blocks[delivered.into()..].to_vec(), start, &self.wanted));
         }
     }
 
@@ -271,7 +280,12 @@ impl StripeReader {
         if self.suits_excerpts(stripe) && disk().is_none() && cache.bypass_first_read(&key) {
             return self.fetch_excerpts(stripe, buffer).await;
         }
-        let blocks = match cache.lookup(key).await {
+        let on_first_blocks = |blocks: &[Bytes]| {
+            // This reader has no open stream, and has to fetch the rest if the other one stops.
+            buffer.ask_for_pins();
+            self.deliver_first_blocks(stripe, blocks, buffer);
+        };
+        let blocks = match cache.lookup(key, on_first_blocks).await {
             CacheLookup::Hit(blocks) => self.use_cached(stripe, blocks, buffer),
             CacheLookup::Miss(ticket) => {
                 let mut stored = None;
@@ -285,7 +299,7 @@ impl StripeReader {
                     Some(blocks) => self.use_cached(stripe, blocks, buffer),
                     None => {
                         cache.disk.get().inspect(|disk| disk.record_miss(&on_disk));
-                        self.fetch_stripe(stripe, needed, buffer).await?
+                        self.fetch_stripe(stripe, needed, buffer, ticket.as_ref()).await?
                     }
                 };
                 if let Some(ticket) = ticket {
@@ -355,7 +369,7 @@ impl StripeReader {
         tokio::select! {
             biased;
             Ok(chunks) = excerpts, if is_last => Ok(chunks),
-            blocks = Box::pin(self.fetch_stripe(stripe, needed, buffer)) => {
+            blocks = Box::pin(self.fetch_stripe(stripe, needed, buffer, None)) => {
                 Ok(trim(blocks?, start, &self.wanted))
             }
         }
@@ -376,6 +390,7 @@ impl StripeReader {
         stripe: u64,
         needed: Range<u8>,
         buffer: &Buffer,
+        ticket: Option<&FetchTicket<'_>>,
     ) -> Result<Vec<Bytes>, StoreError> {
         self.reinstate_late_sources(stripe);
         self.hedges.earn(needed.len() as u64);
@@ -387,7 +402,7 @@ impl StripeReader {
             buffer.ask_for_pins();
         }
         let awaited = admission.link.await_bytes(self.bytes_in_flight(stripe, &needed));
-        let payloads = self.gather(stripe, needed.clone(), buffer).await?;
+        let payloads = self.gather(stripe, needed.clone(), buffer, ticket).await?;
         drop(awaited);
         let needed = usize::from(needed.start)..usize::from(needed.end);
         if let Some(data) = payloads[needed.clone()].iter().cloned().collect() {
@@ -498,6 +513,7 @@ impl StripeReader {
         stripe: u64,
         needed: Range<u8>,
         buffer: &Buffer,
+        ticket: Option<&FetchTicket<'_>>,
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let k = usize::from(self.body.geometry.data_shards);
         self.reinstate_resting_shards();
@@ -527,7 +543,7 @@ impl StripeReader {
                 self.detach_late_fetches(stripe, running);
                 return Ok(payloads);
             }
-            self.deliver_early(stripe, &payloads, &opened, buffer);
+            self.deliver_early(stripe, &payloads, &opened, buffer, ticket);
             let has_spare = !(self.spares.is_empty() && self.late.is_empty() && idle.is_empty());
             let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
