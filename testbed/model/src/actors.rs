@@ -158,6 +158,7 @@ impl World {
         let facts = Facts {
             is_conditional: matches!(task.machine, AnyMachine::Conditional(_)),
             attempt: task.tries,
+            shortages: task.tries,
             is_last: retry::is_last_attempt(task.tries, !has_time),
             set_changed: self.clients[client].epoch > task.epoch,
             needs_reshaping: matches!(failure, Failure::Unavailable { .. }),

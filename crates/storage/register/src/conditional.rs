@@ -45,7 +45,7 @@ use crate::{
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_without, versions_held},
     latest::{VersionWalk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, LateReplies, ViewRound, prepare, write},
-    state::{HolderMask, RegisterState},
+    state::{Held, HolderMask, RegisterState},
 };
 
 use self::phase::{AfterAdoption, ConditionalPhase};
@@ -104,6 +104,15 @@ struct Attempt {
     ballots: Vec<Ballot>,
 }
 
+/// Identifies the value on which a decision was made.
+#[derive(Clone, Copy, Debug, Hash)]
+struct DecidedValue {
+    version: VersionId,
+    operation: OperationId,
+    order: Ballot,
+    kind: EntryKind,
+}
+
 /// One conditional write.
 #[derive(Clone, Debug, Hash)]
 pub struct Conditional {
@@ -125,9 +134,9 @@ pub struct Conditional {
     /// The last operation that this machine adopted before a decision. Adopting that operation
     /// again would add no shard.
     resolved: Option<OperationId>,
-    /// The register and operation of the value on which the caller last decided to write. A write
-    /// that takes a rank is not decided again once it has traces.
-    latest: Option<(VersionId, OperationId)>,
+    /// The value on which the caller last decided to write. A write that takes a rank is not
+    /// decided again once it has traces.
+    latest: Option<DecidedValue>,
     /// Whether the register may have traces. If so, [`Decision::Keep`] seals it first.
     dirty: bool,
     is_withdrawn: bool,
@@ -217,7 +226,10 @@ impl Conditional {
         match std::mem::replace(&mut self.phase, parked) {
             ConditionalPhase::Deciding { round, ballot, current } => match decision {
                 Decision::Write { entry, own, keeps_order } => {
-                    self.latest = current.map(|it| (it.version, it.entry.operation));
+                    self.latest = current.map(|Candidate { version, entry, .. }| {
+                        let Entry { operation, order, kind, .. } = entry;
+                        DecidedValue { version, operation, order, kind }
+                    });
                     self.send_own(ballot, entry, own, keeps_order)
                 }
                 Decision::Keep => self.keep(round, ballot, current),
@@ -498,30 +510,31 @@ impl Conditional {
             return false;
         };
         let decided = self.attempts[index].ballots.iter().filter(|it| *it < chosen).max();
-        let latest = self.latest;
-        // The latest version stays the same if it is adopted, or if another register is sealed.
-        let leaves_latest = |operation| {
-            let is_tombstone_elsewhere = |(version, register): (&VersionId, &RegisterState)| {
-                let held = register.of_operation(operation);
-                held.is_some_and(|held| held.entry.kind == EntryKind::Tombstone)
-                    && *version != self.version
-                    && latest.is_none_or(|latest| latest.0 != *version)
-            };
-            latest.is_some_and(|latest| latest.1 == operation)
-                || round.answers.iter().any(|answer| {
-                    matches!(answer, Answer::View(view)
-                        if view.registers.iter().any(is_tombstone_elsewhere))
-                })
-        };
         let is_harmless = |operation| {
             operation == self.attempts[index].entry.operation
                 || (self.subject == Subject::Latest
                     && self.destination.is_ranked()
-                    && leaves_latest(operation))
+                    && self.leaves_latest(round, operation))
         };
         decided.is_some_and(|decided| {
             is_undisturbed(self.drives.quorum, &round.answers, *decided..=*chosen, is_harmless)
         })
+    }
+
+    /// Whether `operation` is known not to change what a condition on the latest version sees. It
+    /// must be that version, a revision of it, or a tombstone in another register, such as a seal.
+    fn leaves_latest(&self, round: &ViewRound, operation: OperationId) -> bool {
+        let shows_that = |(version, register): (&VersionId, &RegisterState)| {
+            let Some(Held { entry, .. }) = register.of_operation(operation) else { return false };
+            match self.latest.filter(|latest| latest.version == *version) {
+                Some(latest) => entry.order == latest.order && entry.kind == latest.kind,
+                None => entry.kind == EntryKind::Tombstone && *version != self.version,
+            }
+        };
+        self.latest.is_some_and(|latest| latest.operation == operation)
+            || round.answers.iter().any(|answer| {
+                matches!(answer, Answer::View(view) if view.registers.iter().any(shows_that))
+            })
     }
 
     /// Whether the versions on which an attempt was decided are unchanged, because no other

@@ -13,9 +13,13 @@ use crate::{command::Failure, decide::Refusal};
 /// The most attempts of one write, except as [`decide`] says for an overtaken one.
 const ATTEMPTS_MAX: u32 = 12;
 
-/// The most attempts of a write that cannot adopt another writer's entry. Their pauses add up to
-/// 2.5 s, which is how long a reader waits for such an entry.
-const SHORT_ATTEMPTS_MAX: u32 = 8;
+/// The most attempts that fail to adopt another writer's entry. Their pauses add up to 2.5 s, which
+/// is how long a reader waits for such an entry.
+const SHORTAGES_MAX: u32 = 8;
+
+/// The most attempts of a conditional write whose outcome no drive of the set can tell. Each looks
+/// at one more version. Unlike a plain write, it cannot succeed by being overwritten later.
+const UNDETERMINED_ATTEMPTS_MAX: u32 = 6;
 
 /// The pause while a write waits for drives, or for another writer that does. The pauses of all
 /// attempts add up to 7.7 s, which outlasts the time until a silent drive counts as offline.
@@ -38,6 +42,8 @@ pub struct Facts {
     pub is_conditional: bool,
     /// The number of the attempt, from 1.
     pub attempt: u32,
+    /// The number of attempts, including this one, that ended as [`Failure::Short`].
+    pub shortages: u32,
     /// The result of [`is_last_attempt`] when the attempt began.
     pub is_last: bool,
     /// Whether the attempt continued the machine of an earlier one.
@@ -54,6 +60,8 @@ pub struct Facts {
     pub needs_reshaping: bool,
     /// Whether so many drives are full that the others cannot acknowledge the write.
     pub lacks_space: bool,
+    /// Whether all drives are online, and could not tell the outcome of an earlier attempt.
+    pub is_undetermined: bool,
     /// Whether drives could not tell the outcome before, and the caller may store a duplicate
     /// instead. That is faster than asking again.
     pub prefers_duplicate: bool,
@@ -96,8 +104,9 @@ pub enum RetryPause {
 
 /// Decides what a write does after `failure`.
 ///
-/// Writes with and without a condition differ in one point. A conditional write that keeps losing
-/// to other writers reports a conflict, because its client can read the key and decide again.
+/// Writes with and without a condition differ only in when they give up. A conditional write that
+/// keeps losing to other writers reports a conflict, because its client can read the key and decide
+/// again. It also stops sooner to ask drives that cannot tell its outcome.
 #[must_use]
 pub fn decide(failure: Failure, facts: Facts) -> Next {
     let wait = WAIT.pause(facts.attempt);
@@ -116,6 +125,13 @@ pub fn decide(failure: Failure, facts: Facts) -> Next {
 
         Failure::Unknown { .. } if facts.is_last || facts.lacks_space => Next::Fail,
         Failure::Unknown { .. } if facts.prefers_duplicate => Next::Fail,
+        Failure::Unknown { .. }
+            if facts.is_conditional
+                && facts.is_undetermined
+                && facts.attempt >= UNDETERMINED_ATTEMPTS_MAX =>
+        {
+            Next::Fail
+        }
         Failure::Unknown { .. } => Next::Retry(Retry::SameMachine, RetryPause::For(wait)),
 
         // The other failures wrote nothing. If the bucket has changed, the request starts again.
@@ -129,8 +145,8 @@ pub fn decide(failure: Failure, facts: Facts) -> Next {
         }
         Failure::Refused(_) => Next::Fail,
         // The entry's writer is probably about to finish or replace it.
-        Failure::Short { .. } if facts.attempt < SHORT_ATTEMPTS_MAX => {
-            Next::Retry(keeps_draft, RetryPause::For(wait))
+        Failure::Short { .. } if facts.shortages < SHORTAGES_MAX => {
+            Next::Retry(keeps_draft, RetryPause::For(WAIT.pause(facts.shortages)))
         }
         Failure::Short { .. } => Next::Fail,
         Failure::Unavailable { .. } if facts.needs_reshaping || facts.drives_changed => {

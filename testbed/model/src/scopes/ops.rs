@@ -284,6 +284,7 @@ impl<M: Machine> Talk<'_, M> {
         let facts = Facts {
             is_conditional,
             attempt,
+            shortages: attempt,
             is_last: retry::is_last_attempt(attempt, is_past_deadline),
             is_stopped: self.bucket.refused().is_some(),
             bucket_changed: self.bucket.changed().is_some(),

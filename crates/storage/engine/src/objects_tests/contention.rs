@@ -1,19 +1,20 @@
 //! Clients at four nodes count up one object with `If-Match`, as the writers of a table or a lock
 //! do. Times are those of the paused clock, so they do not depend on the machine.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{TryStreamExt, future::join_all};
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{Conditions, EtagCondition, GetObject, PutObject},
 };
+use holdfast_types::{NodeIndex, seam::Clock};
 use tokio::time::{Instant, sleep};
 
 use super::{
     body,
     hot_key::{four_engines, with_jitter},
-    put_object,
+    put_object, quiet,
     versions::{KEY, set_versioning},
 };
 use crate::Engine;
@@ -36,8 +37,24 @@ async fn increment(engine: &Engine) -> (Result<(), StoreError>, Duration) {
     (result.map(drop), began.elapsed())
 }
 
-async fn race(is_versioned: bool) {
-    let (cluster, engines) = four_engines().await;
+/// A clock that is ahead of another one.
+struct FastClock(Arc<dyn Clock>, Duration);
+
+impl Clock for FastClock {
+    fn wall_micros(&self) -> u64 {
+        self.0.wall_micros() + self.1.as_micros() as u64
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        self.0.monotonic_micros()
+    }
+}
+
+/// Runs the race while the clock of the first node is ahead by `skew`.
+async fn race(is_versioned: bool, skew: Duration) {
+    let (mut cluster, mut engines) = four_engines().await;
+    cluster.clock = Arc::new(FastClock(cluster.clock.clone(), skew));
+    engines[0] = cluster.engine(Some(NodeIndex(0)), 9, quiet());
     if is_versioned {
         set_versioning(&engines[0], "Enabled").await.unwrap();
     }
@@ -73,10 +90,17 @@ async fn race(is_versioned: bool) {
 
 #[tokio::test(start_paused = true)]
 async fn no_conditional_writer_of_a_hot_key_starves() {
-    race(false).await;
+    race(false, Duration::ZERO).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_conditional_writer_of_a_hot_versioned_key_starves() {
-    race(true).await;
+    race(true, Duration::ZERO).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_fast_clock_starves_no_conditional_writer() {
+    for is_versioned in [false, true] {
+        race(is_versioned, Duration::from_millis(400)).await;
+    }
 }

@@ -115,6 +115,7 @@ impl<'a> Attempts<'a> {
         // A conditional attempt may have failed before it got to the draft of an earlier one.
         coordinator.staged.clone_from(&self.staged);
         self.replaces = coordinator.replaces;
+        self.facts.shortages += u32::from(matches!(failure, Failure::Short { .. }));
         let facts = self.facts_of(&coordinator);
         let next = retry::decide(failure, facts);
         tracing::debug!(set = %self.set.index(), %failure, ?next, "an attempt at a write failed");
@@ -163,6 +164,8 @@ impl<'a> Attempts<'a> {
                 || self.set.drives.seen(self.route) != self.seen,
             needs_reshaping: coordinator.needs_reshaping(),
             lacks_space: coordinator.lacks_space(),
+            is_undetermined: self.cause.was_undetermined
+                && self.set.drives.health.down_count() == 0,
             prefers_duplicate: is_feed_record && self.cause.was_undetermined,
             ..self.facts
         }

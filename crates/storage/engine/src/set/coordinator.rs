@@ -292,7 +292,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         };
         self.ballots.note_drawn(&self.set.drives, drawn);
         assert!(drawn.ballot > above, "a new ballot exceeds its lower bound");
-        drawn.ballot
+        self.ballots.turns.as_mut().map_or(drawn.ballot, |turns| turns.mark(drawn.ballot))
     }
 
     /// Sends a round of a mover's write once its batch (see `copy_batch`) admits the round. A round

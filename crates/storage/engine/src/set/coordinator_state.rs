@@ -20,6 +20,8 @@ use tokio::time::Instant;
 
 use crate::drives::{SetDrives, describe, messages::Calls, reasons::FailureKinds};
 
+use super::turns::Turns;
+
 /// The limit on the wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
@@ -29,10 +31,6 @@ const BACKOFF_MICROS: u64 = 2_000;
 /// The longest wait between ballots.
 const BACKOFF_MICROS_MAX: u64 = 500_000;
 
-/// The first ballot that a writer picks ahead of the clock to get its turn. An uncontended write
-/// may need the earlier ones, to pass a restarted drive's ceiling and to adopt an open entry.
-const TURN_FROM_ATTEMPT: u32 = 4;
-
 /// The state of the current ballot, and the constraints on the next one.
 pub(super) struct BallotState {
     /// The set epoch of all commands under the current ballot. An Accept must not rely on a promise
@@ -41,15 +39,13 @@ pub(super) struct BallotState {
     /// Every ballot is picked above this time. A move between pools sets it to the ballot time of
     /// the entry that it copies.
     pub(super) floor: HybridTime,
-    /// The current ballot.
-    last: Ballot,
     /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,
     /// How far ahead of the clock the next ballot is picked. `WriteClient::record_destination`
     /// delays the Accept, and the ballot should still be the key's highest after that delay.
     lead_micros: u32,
-    /// Whether this writer takes turns with its competitors, as [`Self::backoff`] describes.
-    pub(super) takes_turns: bool,
+    /// Set for a writer that takes turns with its competitors.
+    pub(super) turns: Option<Turns>,
     /// Whether any ballot so far had to be far ahead of the clock. Requests then carry this flag,
     /// so that drives accept the ballot (INV-REG-7).
     ahead_of_clock: bool,
@@ -60,20 +56,15 @@ impl BallotState {
         Self {
             epoch,
             floor: HybridTime(0),
-            last: Ballot::ZERO,
             drawn_at: 0,
             lead_micros: 0,
-            takes_turns: false,
+            turns: None,
             ahead_of_clock: false,
         }
     }
 
     /// A random wait before the ballot of `attempt`, which must not be the first, and must exceed
     /// `above`.
-    ///
-    /// Waits alone would favour new writers, which have none. A writer that *takes turns* therefore
-    /// picks its ballots further ahead of the clock the more often it has lost, so that drives
-    /// refuse new writers instead. It also waits until the clock has reached a competitor's ballot.
     pub(super) fn backoff(&mut self, drives: &SetDrives, above: Ballot, attempt: u32) -> Duration {
         // If a writer retries before its competitor can finish, they keep outbidding each other.
         // The limit on the wait therefore grows with the time that the last ballot took.
@@ -81,18 +72,9 @@ impl BallotState {
         let doublings = (attempt - 1).min(BACKOFF_DOUBLINGS_MAX);
         let most =
             (BACKOFF_MICROS << doublings).max(took * u64::from(attempt)).min(BACKOFF_MICROS_MAX);
-        let mut wait = drives.random.next_u64() % most;
-        if self.takes_turns {
-            let ahead = above.time.micros().saturating_sub(drives.clock.wall_micros());
-            // A ballot that is further ahead is a restarted drive's ceiling, or from a fast clock.
-            if above != self.last && ahead <= BACKOFF_MICROS_MAX {
-                wait += ahead;
-            }
-            if attempt >= TURN_FROM_ATTEMPT {
-                self.lead_micros = self.lead_micros.max(most as u32);
-            }
-        }
-        Duration::from_micros(wait)
+        let now = drives.clock.wall_micros();
+        let turn = self.turns.as_mut().map_or(0, |it| it.after_loss(above, attempt, most, now));
+        Duration::from_micros(turn + drives.random.next_u64() % most)
     }
 
     /// The time that the next ballot has to exceed, if the machine needs one above `above`.
@@ -101,12 +83,12 @@ impl BallotState {
             0 => HybridTime(0),
             lead => HybridTime::from_micros(drives.clock.wall_micros() + u64::from(lead)),
         };
-        above.time.max(lead).max(self.floor)
+        let floor = above.time.max(lead).max(self.floor);
+        self.turns.map_or(floor, |turns| turns.floor(floor, drives.clock.wall_micros()))
     }
 
     /// Makes `drawn` the current ballot.
     pub(super) fn note_drawn(&mut self, drives: &SetDrives, drawn: Drawn) {
-        self.last = drawn.ballot;
         self.drawn_at = drives.clock.monotonic_micros();
         self.ahead_of_clock |= drawn.ahead_of_clock;
     }

@@ -14,6 +14,7 @@
 //! | `digests` | comparing the pages of several drives without fetching them all |
 //! | `coordinator`, `explain` | the coordinator; the errors that follow its failures |
 //! | `coordinator_state` | a coordinator's ballots, rounds, read options and drive failures |
+//! | `turns` | fairness between the conditional writers of one key |
 //! | `draft`, `staged` | the content of a write; the same content encoded for its drives |
 //! | `settler` | sending Settle for chosen operations |
 //! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
@@ -61,6 +62,7 @@ pub(crate) mod staged;
 pub(crate) mod task_documents;
 mod thin;
 pub(crate) mod transfer;
+mod turns;
 mod update;
 pub(crate) mod version_scan;
 mod write;

@@ -19,6 +19,7 @@ use super::{
     draft::{Draft, DraftDecision, Original},
     owed::{has_note, store_event},
     staged::Staged,
+    turns::Turns,
 };
 
 /// One conditional write.
@@ -142,7 +143,7 @@ impl Updating<'_, IndexedDecider<'_>> {
         });
         let is_first = attempts.facts.attempt == 1;
         coordinator.staged = staged;
-        coordinator.ballots.takes_turns = true;
+        coordinator.ballots.turns = (!self.is_batched()).then(Turns::default);
         coordinator.ballots.floor = self.original.unwrap_or_default().ballot_time;
         coordinator.batched = self.is_batched().then(|| Box::new(BatchedWrite::new(is_first)));
         coordinator

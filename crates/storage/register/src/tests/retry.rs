@@ -35,9 +35,10 @@ const TABLE: &str = "
     drives full    | fail    new       fail      draft/409 draft   fail   draft draft
     shape          | machine new       fail      new/409   new     fail   new   new
     shape full     | fail    new       fail      new/409   new     fail   new   new
-    duplicate      | fail    new       fail      draft/409 draft   fail   draft fail";
+    duplicate      | fail    new       fail      draft/409 draft   fail   draft fail
+    undetermined   | machine/fail new  fail      draft/409 draft   fail   draft fail";
 
-const FACTS: [&str; 10] = [
+const FACTS: [&str; 11] = [
     "conditional",
     "last",
     "resumed",
@@ -48,11 +49,15 @@ const FACTS: [&str; 10] = [
     "shape",
     "full",
     "duplicate",
+    "undetermined",
 ];
 
-fn facts(attempt: u32, holds: impl Fn(&str) -> bool) -> Facts {
+/// The facts of a sixth attempt, which is the first to meet an entry with too few shards.
+fn facts(holds: impl Fn(&str) -> bool) -> Facts {
     Facts {
-        attempt,
+        attempt: 6,
+        shortages: 1,
+        is_undetermined: holds("undetermined"),
         is_conditional: holds("conditional"),
         is_last: holds("last"),
         was_resumed: holds("resumed"),
@@ -82,7 +87,7 @@ fn the_policy_follows_its_table() {
         let (names, cells) = row.split_once('|').unwrap();
         let names: Vec<&str> = names.split_whitespace().collect();
         assert!(names.iter().all(|name| FACTS.contains(name)), "{row}");
-        let plain = facts(1, |name| names.contains(&name));
+        let plain = facts(|name| names.contains(&name));
         let verdicts = FAILURES.map(|failure| {
             let [plain, conditional] = [false, true]
                 .map(|is_conditional| word(decide(failure, Facts { is_conditional, ..plain })));
@@ -97,7 +102,7 @@ fn the_policy_follows_its_table() {
 fn no_input_repeats_a_write_that_may_have_taken_effect() {
     for (bits, failure) in (0..1 << FACTS.len()).flat_map(|bits| FAILURES.map(|it| (bits, it))) {
         let bit = |name: &str| FACTS.iter().position(|it| *it == name).unwrap();
-        let facts = facts(1, |name| bits >> bit(name) & 1 == 1);
+        let facts = facts(|name| bits >> bit(name) & 1 == 1);
         let next = word(decide(failure, facts));
         let allowed: &[&str] = match failure {
             _ if facts.is_stopped => &["fail"],
@@ -122,7 +127,10 @@ fn the_pauses_of_a_write_fit_into_its_deadline() {
     let total = |failure| -> Duration {
         let pause = |attempt| {
             let is_last = is_last_attempt(attempt, false);
-            match decide(failure, Facts { attempt, is_last, ..Facts::default() }) {
+            match decide(
+                failure,
+                Facts { attempt, shortages: attempt, is_last, ..Facts::default() },
+            ) {
                 Next::Retry(
                     _,
                     RetryPause::For(it) | RetryPause::Below(it) | RetryPause::AfterSweep(it),
