@@ -393,6 +393,15 @@ impl Conditional {
         let is_due =
             |head: &Candidate| head.verdict == Verdict::Open || self.drives.can_add_spare(head);
         match self.judge(&round, ignored) {
+            // This machine has chosen the head already, so the remaining replies will show that,
+            // however long after the grace time they come.
+            Judgement::Found(head)
+                if head.verdict == Verdict::Open
+                    && !idle
+                    && self.resolved == Some(head.entry.operation) =>
+            {
+                self.wait(round, ballot, Step::Wait)
+            }
             // More replies may show that the head is settled. If R < W, R replies alone cannot show
             // that unless a drive has flagged the entry as settled. If the head were adopted at
             // once, the next Prepare would find it open again, and so on until the attempts run

@@ -134,7 +134,7 @@ impl<'a> Attempts<'a> {
         let unknown = self
             .facts
             .was_resumed
-            .then(|| self.cause.note(coordinator.explain(failure), coordinator.is_outdated()));
+            .then(|| self.cause.note(coordinator.explain(failure), coordinator.was_refused()));
         let machine = self.facts.was_resumed.then(|| Box::new(coordinator.machine.clone()));
         if self.facts.was_resumed && coordinator.failures.reasons.upload_not_open {
             self.heal_upload().await;
@@ -165,7 +165,7 @@ impl<'a> Attempts<'a> {
             needs_reshaping: coordinator.needs_reshaping(),
             lacks_space: coordinator.lacks_space(),
             is_undetermined: self.cause.was_undetermined
-                && self.set.drives.health.down_count() == 0,
+                && self.seen.up.count() == self.set.drives.n(),
             prefers_duplicate: is_feed_record && self.cause.was_undetermined,
             ..self.facts
         }
@@ -185,7 +185,7 @@ impl<'a> Attempts<'a> {
             return self.report(coordinator.end_sealed(failure));
         }
         let error = coordinator.ended(failure, version).await;
-        let error = self.cause.note(error, coordinator.is_outdated());
+        let error = self.cause.note(error, coordinator.was_refused());
         self.report(error)
     }
 

@@ -14,9 +14,14 @@ const UNDETERMINED: &str = "it can no longer be determined whether the write too
 
 impl<M: Machine> QuorumCoordinator<M> {
     /// Whether the bucket or the set has changed under this coordinator.
-    pub(super) const fn is_outdated(&self) -> bool {
+    const fn is_outdated(&self) -> bool {
         let is_stopped = self.bucket.changed().is_some() || self.bucket.refused().is_some();
         is_stopped || self.failures.outdated.is_some()
+    }
+
+    /// Whether drives refused a round because of such a change, or of a higher ballot.
+    pub(super) const fn was_refused(&self) -> bool {
+        self.is_outdated() || self.failures.reasons.outbid
     }
 
     /// The set epoch that drives have named, if it is newer than that of the last ballot.
@@ -179,9 +184,8 @@ impl<M: Machine<Outcome: Send> + Send + 'static> QuorumCoordinator<M> {
     }
 }
 
-/// Keeps the cause of a write's unknown outcome over its attempts. An attempt that drives refuse
-/// because the bucket or the set has changed learns nothing about the write, so its error must not
-/// replace that cause.
+/// Keeps the cause of a write's unknown outcome over its attempts. A refusal by the drives says
+/// nothing about the write, so it must not replace that cause.
 #[derive(Default)]
 pub(super) struct UnknownCause {
     pub(super) was_undetermined: bool,
@@ -189,10 +193,10 @@ pub(super) struct UnknownCause {
 
 impl UnknownCause {
     /// Returns the error to report for an attempt that failed with `error`.
-    pub(super) fn note(&mut self, mut error: StoreError, is_outdated: bool) -> StoreError {
+    pub(super) fn note(&mut self, mut error: StoreError, was_refused: bool) -> StoreError {
         if let StoreError::Unknown { message } = &mut error {
             self.was_undetermined |= message == UNDETERMINED;
-            if self.was_undetermined && is_outdated {
+            if self.was_undetermined && was_refused {
                 UNDETERMINED.clone_into(message);
             }
         }

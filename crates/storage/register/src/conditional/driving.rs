@@ -195,6 +195,7 @@ impl Conditional {
                 self.end(adopting.chosen(), Err(Failure::Overtaken))
             }
             AfterAdoption::Sealed => {
+                self.resolved = Some(adopting.candidate().entry.operation);
                 self.dirty = false;
                 self.attempts.clear();
                 self.ask_ballot(ballot)

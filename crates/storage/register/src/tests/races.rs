@@ -1,6 +1,8 @@
 //! A conditional write whose Accept raced with another writer's Prepare ends without a further
 //! round if the drives show what became of it.
 
+use holdfast_types::Parity;
+
 use super::*;
 
 /// Two of four drives accept operation 1 at tick 10. Returns the machine and its step after a
@@ -91,4 +93,29 @@ fn a_resumed_write_gets_new_ballots() {
     assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
     let step = machine.again(drives, entry(1, Ballot::ZERO), drives.up).start();
     assert!(matches!(step, Step::Ballot { .. }), "{step:?}");
+}
+
+/// Regression: with parity 1, two of six replies are a read quorum, but five must show an entry to
+/// prove it chosen. If the others came after the grace time, a seal adopted its own tombstone again
+/// until it ran out of ballots, and AbortMultipartUpload got 503 on a healthy cluster.
+#[test]
+fn a_machine_does_not_adopt_its_own_seal_again_because_replies_are_slow() {
+    let drives = Drives::new(Quorum::new(6, Parity(Some(1))).unwrap());
+    let mut machine = Conditional::new(drives, NULL, Subject::Register, OperationId(99)).sealing();
+    machine.start();
+    machine.on_ballot(ballot(10));
+    for drive in 0..2 {
+        machine.on_reply(Round(1), drive, Reply::View(view(&[])));
+    }
+    assert!(is_accept(&machine.on_decision(Decision::Keep)));
+    for drive in 0..6 {
+        machine.on_reply(Round(2), drive, OK);
+    }
+    machine.on_ballot(ballot(20));
+    let sealed = || Reply::View(view(&[(99, 10)]));
+    for drive in 0..4 {
+        assert_eq!(machine.on_reply(Round(3), drive, sealed()), Step::Wait);
+    }
+    assert_eq!(machine.on_grace(), Step::Wait);
+    assert!(matches!(machine.on_reply(Round(3), 4, sealed()), Step::Evaluate(Some(_))));
 }
