@@ -305,6 +305,20 @@ def test_hf_download_fetches_only_the_files_that_a_commit_changes(holdfast, cach
     assert HubClient(cache.url, "").get(path).status == 404
 
 
+def test_a_commit_that_claims_another_files_hash_does_not_supply_that_files_bytes(holdfast, cache_of, folder):
+    hub = HubClient(cache_of(holdfast).url, hub_client(holdfast.cluster).token)
+    s3 = holdfast.cluster.s3()
+    honest = push(holdfast.cluster, folder, "acme/claimed", {"model.py": b"right"})
+    forged = "a" * 40
+    directory = "models/acme/claimed"
+    listed = json.load(s3.get_object(Bucket="hub", Key=f"{directory}/.commits/{honest}")["Body"])
+    written = s3.put_object(Bucket="hub", Key=f"{directory}/{forged}/model.py", Body=b"wrong")
+    listed["files"]["model.py"]["etag"] = written["ETag"]
+    s3.put_object(Bucket="hub", Key=f"{directory}/.commits/{forged}", Body=json.dumps(listed).replace(honest, forged))
+    for commit, body in [(forged, b"wrong"), (honest, b"right")] * 2:
+        assert hub.get(f"acme/claimed/resolve/{commit}/model.py").body == body
+
+
 def test_200_readers_stay_within_the_memory(holdfast, cache_of):
     cache = cache_of(holdfast, HOLDFAST_MEMORY="256MiB")
     part = os.urandom(8 * MIB)

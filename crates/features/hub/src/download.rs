@@ -6,7 +6,7 @@
 use std::{ops::Range, sync::Arc};
 
 use futures::TryStreamExt as _;
-use holdfast_hub_format::{CommitFile, Repository, is_commit};
+use holdfast_hub_format::{CommitFile, is_commit};
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_s3_gateway::CONTENT_ID_HEADER;
 use holdfast_sigv4::sign::escape_path;
@@ -84,18 +84,6 @@ fn has_file(client: &HubClient, file: &CommitFile) -> bool {
     tags.any(|tag| tag == "*" || tag.trim_start_matches("W/") == quoted_hash(file))
 }
 
-/// The ID under which `holdfastd cache` keeps a stored file. It is the same in all commits with the
-/// file. It includes the repository, because the writer of a list can claim any hash. A plain
-/// directory has no content hashes, so its files get `None`, and keep the IDs of their objects.
-fn content_id(
-    repository: &Repository,
-    snapshot: &RepoSnapshot,
-    file: &CommitFile,
-) -> Option<String> {
-    let has_hashes = snapshot.list_etag.is_some();
-    has_hashes.then(|| format!("{}@{}", repository.url_path(), file.content_hash()))
-}
-
 async fn read(
     access: &RepoAccess<'_>,
     snapshot: &Arc<RepoSnapshot>,
@@ -161,8 +149,8 @@ async fn read_fetched(
     Ok(None)
 }
 
-/// Reads the commit's object `own`, or an older copy that a gateway has more likely cached. The
-/// caller needs the permission for both.
+/// Reads the commit's object `own`, or an older copy that is more likely cached. The caller
+/// needs the permission for both.
 async fn read_copy(
     access: &RepoAccess<'_>,
     snapshot: &Arc<RepoSnapshot>,
@@ -180,34 +168,31 @@ async fn read_copy(
             let store = &**bucket.store();
             Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &listed.list).await?))
         };
-        if let Some(copies) = access.node.first_copies(key, Box::pin(search)).await
+        let is_for_cache = client.request.headers.contains_key(CONTENT_ID_HEADER);
+        if let Some(copies) = access.node.first_copies(key, is_for_cache, Box::pin(search)).await
             && let Some(first) = copies.get(file.content_hash()).filter(|it| it.key != own.0)
             && client.may("s3:GetObject", own.0).await.unwrap_or(false)
-            && let Ok(response) =
-                read_object(access, snapshot, (&first.key, &first.etag), file, range).await
+            && let Ok(response) = read_object(client, (&first.key, &first.etag), file, range).await
         {
             return Ok(response);
         }
     }
-    read_object(access, snapshot, own, file, range).await
+    read_object(client, own, file, range).await
 }
 
 async fn read_object(
-    access: &RepoAccess<'_>,
-    snapshot: &RepoSnapshot,
+    client: &HubClient,
     (key, etag): (&str, &str),
     file: &CommitFile,
     range: Option<&str>,
 ) -> Result<Response<HubBody>, CallError> {
-    let client = access.client;
-    // Only a stored file gets a content ID, so a cache never keeps bytes that are not verified yet.
+    // Only a stored object has a content ID, so a cache never keeps unverified bytes.
+    // The file's hash would not do, because the writer of a list can claim any hash.
     let cached_id = client.request.headers.get(CONTENT_ID_HEADER).and_then(|id| id.to_str().ok());
-    let content_id = cached_id.and_then(|_| content_id(access.repository, snapshot, file));
-    let is_cached = content_id.is_some() && content_id.as_deref() == cached_id;
     let mut headers = vec![("if-match", etag)];
     headers.extend(range.map(|range| ("range", range)));
-    headers.extend(cached_id.filter(|_| content_id.is_none()).map(|id| (CONTENT_ID_HEADER, id)));
-    headers.extend((is_cached || has_file(client, file)).then_some(("if-none-match", etag)));
+    headers.extend(cached_id.map(|id| (CONTENT_ID_HEADER, id)));
+    headers.extend(has_file(client, file).then_some(("if-none-match", etag)));
     let object = client.send(client.request.method.clone(), key, &[], &headers).await?;
     let (head, body) = object.into_parts();
     let mut response = file_response(client, file, HubBody::new(body));
@@ -216,13 +201,6 @@ async fn read_object(
         if let Some(value) = head.headers.get(name) {
             response.headers_mut().insert(name, value.clone());
         }
-    }
-    if let Some(content_id) = &content_id {
-        set_header(&mut response, CONTENT_ID_HEADER, content_id);
-    }
-    let selected = range.filter(|_| is_cached).and_then(|header| range::select(header, file.size));
-    if let Some(range) = selected.filter(|range| !range.is_empty()) {
-        set_content_range(&mut response, &range, file);
     }
     Ok(response)
 }
@@ -258,14 +236,10 @@ async fn read_unstored(
     set_header(&mut response, "accept-ranges", "bytes");
     if let Some(range) = wanted.range {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        set_content_range(&mut response, &range, file);
+        let bytes = format!("bytes {}-{}/{}", range.start, range.end - 1, file.size);
+        set_header(&mut response, "content-range", &bytes);
     }
     Ok(Some(response))
-}
-
-fn set_content_range(response: &mut Response<HubBody>, range: &Range<u64>, file: &CommitFile) {
-    let bytes = format!("bytes {}-{}/{}", range.start, range.end - 1, file.size);
-    set_header(response, "content-range", &bytes);
 }
 
 fn file_response(client: &HubClient, file: &CommitFile, body: HubBody) -> Response<HubBody> {

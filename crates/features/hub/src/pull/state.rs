@@ -279,14 +279,15 @@ impl HubNode {
         self.upstream.is_some() || self.config.is_gateway
     }
 
-    /// At a gateway, the first copies of a commit's files (see `first_copies`), from `search` or
-    /// from a recent call. `None` if that fails or is slow, because any copy serves as well.
+    /// For a gateway or a cache, the first copies of a commit's files (see `first_copies`), from
+    /// `search` or a recent call. `None` if that fails or is slow, because any copy serves as well.
     pub(crate) async fn first_copies(
         &self,
         commit_key: String,
+        is_for_cache: bool,
         search: BoxFuture<'static, HubResult<Arc<FirstCopies>>>,
     ) -> Option<Arc<FirstCopies>> {
-        match self.config.is_gateway {
+        match self.config.is_gateway || is_for_cache {
             true => self.first_copies.run(commit_key, search).await.ok(),
             false => None,
         }
