@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cache::CacheProxy;
+use holdfast_cache::{CacheProxy, VIA_HEADER};
 use holdfast_disk_cache::DiskCache;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
@@ -29,9 +29,13 @@ pub(crate) struct CacheRoutes {
 
 impl CacheRoutes {
     /// `None` if the request is for the store. A signed request to one of these paths is a
-    /// virtual-hosted-style request for an object.
+    /// virtual-hosted-style request for an object, and a cache's health check is meant for the
+    /// store too.
     pub(crate) fn own_response<B>(&self, request: &Request<B>) -> Option<Response<Full<Bytes>>> {
-        if !matches!(*request.method(), Method::GET | Method::HEAD) || is_signed(request) {
+        if !matches!(*request.method(), Method::GET | Method::HEAD)
+            || is_signed(request)
+            || request.headers().contains_key(VIA_HEADER)
+        {
             return None;
         }
         Some(match request.uri().path() {

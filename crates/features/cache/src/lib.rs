@@ -48,3 +48,4 @@ mod upstream;
 pub use limits::ProxyMemory;
 pub use memory::MemoryCacheStats;
 pub use service::{CacheProxy, ProxyStats};
+pub use upstream::VIA_HEADER;

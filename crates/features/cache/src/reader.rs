@@ -43,6 +43,8 @@ struct ResponseReader {
     read: PlannedRead,
     /// The offset of the client's next byte.
     offset: u64,
+    /// The pieces from `offset` up to here were found cached, and are not checked again.
+    first_missing: u64,
     /// Lookups of the following pieces.
     ahead: VecDeque<(Range<u64>, JoinHandle<Option<CachedPiece>>)>,
 }
@@ -76,8 +78,14 @@ impl ReaderSources {
     pub(crate) fn body(self: Arc<Self>, get: CacheableGet, read: PlannedRead) -> StreamedBody {
         let (sender, mut receiver) = mpsc::channel(1);
         let offset = read.range.start;
-        let mut reader =
-            ResponseReader { sources: self, get, read, offset, ahead: VecDeque::new() };
+        let mut reader = ResponseReader {
+            sources: self,
+            get,
+            read,
+            offset,
+            first_missing: 0,
+            ahead: VecDeque::new(),
+        };
         tokio::spawn(async move {
             tokio::select! {
                 () = reader.send_all(&sender) => {}
@@ -112,12 +120,20 @@ impl ResponseReader {
     /// Keeps one missing block, or a short bypass of the disk, from bringing the whole rest of a
     /// long file over the network.
     fn leave_needless_fetch(&mut self) {
-        if self.read.fetch.is_some() && self.offset.is_multiple_of(LEAVE_FETCH_EVERY_BYTES) {
-            let rest = self.sources.plan(self.read.content, self.offset..self.read.range.end);
-            if rest.is_some_and(|rest| rest.fetch.is_none()) {
-                self.read.fetch = None;
-            }
+        if self.read.fetch.is_none() || !self.offset.is_multiple_of(LEAVE_FETCH_EVERY_BYTES) {
+            return;
         }
+        let PlannedRead { content, range, .. } = &self.read;
+        self.first_missing = self.first_missing.max(self.offset);
+        while self.first_missing < range.end {
+            let piece = piece_at(self.first_missing, range);
+            if !self.sources.blocks.may_have(*content, &piece) {
+                return;
+            }
+            self.first_missing = piece.end;
+        }
+        self.first_missing = 0;
+        self.read.fetch = None;
     }
 
     async fn next_bytes(&mut self) -> Result<Bytes, String> {

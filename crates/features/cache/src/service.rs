@@ -9,12 +9,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{future::BoxFuture, stream};
 use holdfast_disk_cache::DiskCache;
-use holdfast_remote::{Connector, StreamedBody};
+use holdfast_remote::{Connector, StreamFailure, StreamedBody};
 use holdfast_types::fifo_cache::FifoCache;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Incoming};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -264,12 +264,12 @@ impl CacheProxy {
 }
 
 fn pass(response: Response<UpstreamBody>) -> (CacheResult, Response<StreamedBody>) {
-    let stream = |UpstreamBody { incoming, node }| {
-        let counted = incoming.map_frame(move |frame| {
-            node.received_bytes.fetch_add(frame.data_ref().map_or(0, Bytes::len) as u64, Relaxed);
-            frame
-        });
-        counted.map_err(Into::into).boxed_unsync()
+    let next = |mut body: UpstreamBody| async move {
+        let Some(frame) = body.node.watch(body.incoming.frame()).await? else { return Ok(None) };
+        let frame = frame?;
+        body.node.received_bytes.fetch_add(frame.data_ref().map_or(0, Bytes::len) as u64, Relaxed);
+        Ok::<_, StreamFailure>(Some((frame, body)))
     };
+    let stream = |body| StreamedBody::new(StreamBody::new(stream::try_unfold(body, next)));
     (CacheResult::Pass, response.map(stream))
 }

@@ -28,10 +28,10 @@ use crate::{
 };
 
 /// Names the caches that a request has passed, so that a cache recognizes its own requests.
-const VIA: &str = "x-holdfast-via";
+pub const VIA_HEADER: &str = "x-holdfast-via";
 
-/// Holdfast and MinIO both serve this path without credentials.
-const HEALTH_PATH: &str = "/minio/health/live";
+/// A node of Holdfast fails this while it starts, or cannot read. Other stores refuse the path.
+const HEALTH_PATH: &str = "/_health/serving";
 
 /// A node is checked when a request has waited this long. It is also the pause between checks.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often a node is checked without a reason, for the metrics and the readiness check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A request tries at most this many nodes that are known to be down, or that return 503. More
+/// A request tries at most this many nodes that are known to be down, or that refuse it. More
 /// would delay its error, and add to the load of a store that is overloaded.
 const UNPROMISING_NODES_MAX: usize = 2;
 
@@ -91,7 +91,7 @@ impl UpstreamNodes {
 
     /// Whether this cache has sent the request.
     pub(crate) fn has_sent(&self, headers: &HeaderMap) -> bool {
-        headers.get_all(VIA).iter().any(|via| via == self.via)
+        headers.get_all(VIA_HEADER).iter().any(|via| via == self.via)
     }
 
     /// The nodes to try, in order. All caches send a range to the same node, so that the nodes'
@@ -116,7 +116,7 @@ impl UpstreamNodes {
         *built.uri_mut() = url;
         let headers = built.headers_mut();
         headers.clone_from(&request.headers);
-        headers.append(VIA, self.via.clone());
+        headers.append(VIA_HEADER, self.via.clone());
         // The HTTP client's own name is that of `adminctl`, which nodes treat differently.
         headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static("holdfast-cache"));
         built
@@ -155,7 +155,12 @@ impl UpstreamNodes {
             *response.headers_mut() = sent.headers;
             remove_hop_by_hop(response.headers_mut());
             let may_retry = is_read && refusals.len() + 1 < UNPROMISING_NODES_MAX;
-            if !(sent.status == StatusCode::SERVICE_UNAVAILABLE && may_retry) {
+            // The hub sends 429 instead of 503 to the clients that retry only that.
+            let is_refused = matches!(sent.status.as_u16(), 429 | 503);
+            if is_refused {
+                response.body().node.check.notify_one();
+            }
+            if !(is_refused && may_retry) {
                 return Ok(response);
             }
             refusals.push(response);
@@ -238,10 +243,10 @@ impl UpstreamNode {
         }
     }
 
-    /// Any status below 500 passes, because a load balancer may not offer the path.
+    /// Any status below 500 passes, because MinIO or a load balancer does not offer the path.
     async fn check_health(&self, client: &HttpClient, via: &HeaderValue) -> Result<(), String> {
         let url = self.url_of(HEALTH_PATH).map_err(|error| error.to_string())?;
-        let request = Request::get(url).header(VIA, via).body(Bytes::new());
+        let request = Request::get(url).header(VIA_HEADER, via).body(Bytes::new());
         let response = client.send(request.map_err(|error| error.to_string())?).await?;
         match response.into_status().await {
             StatusCode::LOOP_DETECTED => Err(ProxyError::Loop.to_string()),

@@ -29,6 +29,18 @@ async fn a_stopped_node_and_a_frozen_node_fail_no_request() {
     until("the node is back", || up() == [true, true, false]).await;
 }
 
+#[tokio::test]
+async fn a_node_that_is_starting_fails_no_read_and_is_then_avoided() {
+    let rig = Rig::start(Flavor::Holdfast, 2).await;
+    let up = || rig.cache.proxy.stats().upstreams.iter().map(|it| it.1).collect::<Vec<_>>();
+    until("both nodes are checked", || up() == [true, true]).await;
+    let model = noise(1, 6000);
+    rig.store.put("/b/k", &model);
+    rig.store.state.lock().starting.insert(rig.nodes[1].address);
+    rig.cache.load("/b/k", &model, 100).await;
+    until("the node counts as down", || up() == [true, false]).await;
+}
+
 /// INV-CACHE-4: without the store, not even cached data is served.
 #[tokio::test]
 async fn nothing_is_served_while_the_store_is_down() {

@@ -60,6 +60,8 @@ pub struct State {
     pub cut_after: Option<usize>,
     /// These nodes accept requests, and never respond.
     pub frozen: BTreeSet<SocketAddr>,
+    /// The nodes that run, but refuse all requests.
+    pub starting: BTreeSet<SocketAddr>,
 }
 
 #[derive(Clone)]
@@ -157,7 +159,13 @@ impl Store {
         }
         let (parts, body) = request.into_parts();
         let head = Response::builder().header("date", date(self.state.lock().now));
-        if parts.uri.path() == "/minio/health/live" {
+        if self.state.lock().starting.contains(&node) {
+            let is_health_check = parts.uri.path().contains("health");
+            let refusal = if is_health_check || parts.method == Method::PUT { 503 } else { 429 };
+            let status = if parts.uri.path() == "/minio/health/live" { 200 } else { refusal };
+            return whole(head.status(status), "");
+        }
+        if parts.uri.path() == "/_health/serving" {
             return whole(head, "");
         }
         self.state.lock().requests.push((node, parts.clone()));
