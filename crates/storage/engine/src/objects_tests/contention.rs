@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{Conditions, EtagCondition, GetObject, PutObject},
 };
-use holdfast_types::{NodeIndex, seam::Clock};
+use holdfast_types::{HybridTime, NodeIndex, seam::Clock};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -83,7 +83,10 @@ async fn race(is_versioned: bool, skew: Duration) {
     let slowest = times[times.len() - 1];
     let won = answered.iter().filter(|it| it.0.is_ok()).count();
     println!("{won} won in {:?}, median {median:?}, slowest {slowest:?}", began.elapsed());
-    assert!(slowest < 20 * median, "median {median:?}, slowest {slowest:?}");
+    assert!(slowest < 20 * median + 4 * skew, "median {median:?}, slowest {slowest:?}");
+    let ballot = engines[1].sets().first().draw_above(HybridTime(0)).ballot;
+    let ahead = ballot.time.micros().saturating_sub(cluster.clock.wall_micros());
+    assert!(ahead < 600_000, "turns have led the ballots {ahead} us ahead of the fastest clock");
     let count = read_counter(&engines[0]).await.0;
     assert!((won..=won + unclear.len()).contains(&count), "{won} successes made {count}");
 }

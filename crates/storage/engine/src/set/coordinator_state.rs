@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::drives::{SetDrives, describe, messages::Calls, reasons::FailureKinds};
 
-use super::turns::Turns;
+use super::turns::{RandomWait, Turns};
 
 /// The limit on the wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
@@ -72,9 +72,11 @@ impl BallotState {
         let doublings = (attempt - 1).min(BACKOFF_DOUBLINGS_MAX);
         let most =
             (BACKOFF_MICROS << doublings).max(took * u64::from(attempt)).min(BACKOFF_MICROS_MAX);
-        let now = drives.clock.wall_micros();
-        let turn = self.turns.as_mut().map_or(0, |it| it.after_loss(above, attempt, most, now));
-        Duration::from_micros(turn + drives.random.next_u64() % most)
+        let wait = RandomWait { micros: drives.random.next_u64() % most, limit_micros: most };
+        Duration::from_micros(match &mut self.turns {
+            Some(turns) => turns.after_loss(above, attempt, wait, drives.clock.wall_micros()),
+            None => wait.micros,
+        })
     }
 
     /// The time that the next ballot has to exceed, if the machine needs one above `above`.

@@ -11,9 +11,6 @@ use holdfast_types::{Ballot, HybridTime, WriterId};
 /// restarted drive's ceiling and to adopt an open entry.
 const FIRST_ATTEMPT: u32 = 4;
 
-/// The longest turn.
-const TURN_MICROS_MAX: u64 = 500_000;
-
 /// No turn begins further ahead of the clock than this, so that turns cannot add up to the limit on
 /// clock skew.
 const AHEAD_MICROS_MAX: u64 = 2_000_000;
@@ -22,41 +19,53 @@ const AHEAD_MICROS_MAX: u64 = 2_000_000;
 /// the turn in milliseconds.
 const MARK: u128 = u64::from_be_bytes(*b"\0\0myturn") as u128;
 
+/// The wait before a ballot, and the limit below which it was picked.
+#[derive(Clone, Copy)]
+pub(super) struct RandomWait {
+    pub(super) micros: u64,
+    pub(super) limit_micros: u64,
+}
+
 /// One writer's part in the turns of its key.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Turns {
     /// The length of the turn that the next ballot takes, or 0.
     length_micros: u64,
+    /// How far that ballot is above the one that the writer has lost to.
+    margin_micros: u64,
     /// The writer's own last ballot.
     last: Ballot,
 }
 
 impl Turns {
-    /// Plans the ballot of `attempt`, which must exceed `above` and follows a random wait of up to
-    /// `wait_micros`. Returns how long to wait for a competitor's turn first.
+    /// Plans the ballot of `attempt`, which must exceed `above`. Returns the wait before it, which
+    /// is a competitor's turn plus the writer's own `backoff`.
     pub(super) fn after_loss(
         &mut self,
         above: Ballot,
         attempt: u32,
-        wait_micros: u64,
+        backoff: RandomWait,
         now_micros: u64,
     ) -> u64 {
         let ahead = above.time.micros().saturating_sub(now_micros);
         let takes_turn = attempt >= FIRST_ATTEMPT && ahead < AHEAD_MICROS_MAX;
-        // A competitor whose clock is fast moves on during the wait, so a turn must be longer.
-        self.length_micros = if takes_turn { (2 * wait_micros).min(TURN_MICROS_MAX) } else { 0 };
+        self.length_micros = if takes_turn { backoff.limit_micros } else { 0 };
+        // A competitor whose clock is fast moves on during the wait. Beyond that the margin is
+        // small, or turns would add up faster than time passes.
+        self.margin_micros = backoff.micros + backoff.limit_micros / 4;
         if above.writer.0 >> 80 != MARK || above == self.last {
-            return 0;
+            return backoff.micros;
         }
-        ahead.min(u64::from((above.writer.0 >> 64) as u16) * 1_000)
+        backoff.micros + ahead.min(u64::from((above.writer.0 >> 64) as u16) * 1_000)
     }
 
     /// The time that the next ballot has to exceed, if that would otherwise be `floor`.
     pub(super) fn floor(self, floor: HybridTime, now_micros: u64) -> HybridTime {
-        match self.length_micros {
-            0 => floor,
-            length => HybridTime::from_micros(floor.micros().max(now_micros) + length),
+        if self.length_micros == 0 {
+            return floor;
         }
+        let micros = (now_micros + self.length_micros).max(floor.micros() + self.margin_micros);
+        HybridTime::from_micros(micros)
     }
 
     /// Writes the length of its turn, if it takes one, into a new ballot.
