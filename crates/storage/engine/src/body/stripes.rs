@@ -545,20 +545,13 @@ impl StripeReader {
             }
             self.deliver_early(stripe, &payloads, &opened, buffer, ticket);
             let has_spare = !(self.spares.is_empty() && self.late.is_empty() && idle.is_empty());
+            let waited = (timeouts, timeout);
             let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
                     timeouts = 0;
                     self.take(fetched, &mut payloads)
                 }
-                Err(())
-                    if !self.may_hedge(
-                        stripe,
-                        &running,
-                        idle.len(),
-                        (timeouts, timeout),
-                        buffer,
-                    ) =>
-                {
+                Err(()) if !self.may_hedge(stripe, &running, idle.len(), waited, buffer) => {
                     timeouts += 1;
                     true
                 }
