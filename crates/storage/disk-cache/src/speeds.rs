@@ -34,6 +34,9 @@ const ASSUMED_RATE: u64 = 110_000_000;
 const TRIAL_BELOW_RATE: u64 = 1_000_000_000;
 const TRIAL_AFTER_MICROS: u64 = 5 * SECOND_MICROS;
 
+/// Until the network is measured, a disk must be slow for this long. A busy machine delays reads.
+const SLOW_FOR_MICROS: u64 = 800_000;
+
 #[derive(Default)]
 pub(crate) struct SourceSpeeds {
     disk: RateMeter,
@@ -95,7 +98,10 @@ impl SourceSpeeds {
         if now >= self.tested.1 && self.disk_rate < TRIAL_BELOW_RATE {
             self.untried_micros += rates.busy_micros;
         }
-        if self.compare(now) || self.untried_micros >= TRIAL_AFTER_MICROS {
+        let is_proven = now < self.tested.1.max(self.seen.1)
+            || self.disk_rate >= TRIAL_BELOW_RATE
+            || self.untried_micros >= SLOW_FOR_MICROS;
+        if (is_proven && self.compare(now)) || self.untried_micros >= TRIAL_AFTER_MICROS {
             self.untried_micros = 0;
             self.bypass_until = now + BYPASS_MICROS;
             self.network = RateMeter::starting_at(now);

@@ -353,6 +353,10 @@ async fn a_disk_is_bypassed_while_the_network_is_faster() {
     for _ in 0..16 {
         assert!(fixture.cache.may_have(&blocks) && fixture.cache.read(&blocks).await.is_some());
     }
+    assert!(fixture.cache.may_have(&blocks), "a short delay may be the machine's");
+    for _ in 0..64 {
+        fixture.cache.read(&blocks).await;
+    }
     assert!(!fixture.cache.may_have(&blocks) && fixture.has_problem("too slow"));
     assert_eq!(fixture.cache.read(&blocks).await, None);
     for (fetch_micros, count, is_disk_better) in [(2_000, 100, false), (50_000, 24, true)] {
