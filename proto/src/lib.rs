@@ -20,13 +20,13 @@ pub mod v1 {
 }
 
 /// The oldest protocol version this build speaks: the newest one of the previous release.
-pub const PROTOCOL_MIN: u32 = 7;
+pub const PROTOCOL_MIN: u32 = 8;
 
 /// The first release that speaks [`PROTOCOL_MIN`], for error messages.
-pub const RELEASE_MIN: &str = "0.3";
+pub const RELEASE_MIN: &str = "0.4";
 
 /// The newest protocol version this build speaks.
-pub const PROTOCOL_MAX: u32 = 8;
+pub const PROTOCOL_MAX: u32 = 9;
 
 /// From this version on, a process holds its writes and records its changes during a backup
 /// (INV-BACKUP-2). It does so at every cluster level.
@@ -46,7 +46,8 @@ pub const fn protocol_of_level(level: holdfast_types::ClusterLevel) -> u32 {
         3 => 5,
         4 => 6,
         5 => 7,
-        _ => 8,
+        6 => 8,
+        _ => 9,
     }
 }
 

@@ -42,8 +42,11 @@ impl ClusterLevel {
     /// Adds pools with a chosen parity, and pools that share disks.
     pub const GROWTH: Self = Self(6);
 
+    /// Adds the records that keep the cost of a change or a job apart from the cluster's size.
+    pub const SCALE: Self = Self(7);
+
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::GROWTH;
+    pub const NEWEST: Self = Self::SCALE;
 }
 
 impl Default for ClusterLevel {

@@ -161,7 +161,7 @@ async fn a_handshake_alone_makes_no_peer() {
     assert!(opened.extensions().get::<AuthenticatedPeer>().is_some());
 }
 
-const UPGRADE_FIX: &str = "upgrade the cluster through 0.3, or stop all nodes";
+const UPGRADE_FIX: &str = "upgrade the cluster through 0.4, or stop all nodes";
 
 #[tokio::test]
 async fn a_caller_from_before_the_previous_release_is_refused_with_the_fix() {
@@ -171,7 +171,7 @@ async fn a_caller_from_before_the_previous_release_is_refused_with_the_fix() {
         let server = Server::start().await;
         let refused = raw(&server, HANDSHAKE, stamp, &secret, &handshake(protocol)).await;
         let why = refused.message();
-        assert!(why.starts_with("old node runs a release before 0.3"), "{why}");
+        assert!(why.starts_with("old node runs a release before 0.4"), "{why}");
         assert!(why.contains(UPGRADE_FIX), "{why}");
     }
 }
@@ -224,7 +224,7 @@ async fn a_node_from_before_the_previous_release_is_not_called_and_the_error_has
     let error = client(address, 7, |_| {}).peer().await.expect_err("refused");
     assert_eq!(error.class(), ErrorClass::Unavailable, "nothing was sent");
     let why = error.to_string();
-    assert!(why.contains(&format!("{address} runs a release before 0.3")), "{why}");
+    assert!(why.contains(&format!("{address} runs a release before 0.4")), "{why}");
     assert!(why.contains(UPGRADE_FIX), "{why}");
 }
 
@@ -249,7 +249,8 @@ async fn the_previous_release_is_admitted_up_to_its_own_level() {
 /// INV-LEVEL-1: release 0.3 reads the level from these numbers, and adopts it.
 #[test]
 fn a_handshake_announces_each_level_with_its_released_number() {
-    assert_eq!([1, 2, 3, 4, 5, 6].map(ClusterLevel).map(protocol_of_level), [3, 4, 5, 6, 7, 8]);
+    let numbers = [1, 2, 3, 4, 5, 6, 7].map(ClusterLevel).map(protocol_of_level);
+    assert_eq!(numbers, [3, 4, 5, 6, 7, 8, 9]);
 }
 
 /// INV-LEVEL-1: a node that has missed the raise learns of it before the first call of a peer.
