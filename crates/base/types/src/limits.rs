@@ -122,6 +122,10 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of a chunk that is read on nodes with much memory: one large block, or eight small ones.
 pub const CHUNK_BYTES_LARGE: usize = BLOCK_BYTES_LARGE as usize;
 
+/// No window of a shard's read shrinks below this size. On a node with little memory, windows start
+/// at this size.
+pub const READ_WINDOW_BYTES_MIN: u64 = 2 * CHUNK_BYTES as u64;
+
 /// The HTTP/2 window of a stream that a node receives: what a client or a peer may send before anybody reads it. An upload between
 /// nodes sends its blocks one by one, and has one stream for all drives of a node.
 pub const UPLOAD_WINDOW_BYTES: u32 = 1 << 20;

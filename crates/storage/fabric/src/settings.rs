@@ -55,9 +55,6 @@ pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 /// keeps the network busy, because sending 8 MiB takes 0.3 ms at 200 Gbit/s.
 pub(crate) const READ_CONNECTION_BYTES: u64 = 4 << 20;
 
-/// No window shrinks below this size. On a node with little memory, windows start at this size.
-pub(crate) const READ_WINDOW_BYTES_MIN: u64 = 2 * limits::CHUNK_BYTES as u64;
-
 /// The HTTP/2 window of a read stream. It is never used up, because credits limit the memory.
 pub(crate) const READ_STREAM_WINDOW_BYTES: u32 = 1 << 30;
 

@@ -426,7 +426,7 @@ impl StripeReader {
         if self.is_rationed {
             return block;
         }
-        let window = 2 * limits::CHUNK_BYTES as u64 + self.body.drives().knobs.extra_window_bytes;
+        let window = limits::READ_WINDOW_BYTES_MIN + self.body.drives().knobs.extra_window_bytes;
         let later = ((self.stream_end(stripe) - stripe) * block).min(window.saturating_sub(block));
         needed.len() as u64 * block + u64::from(geometry.data_shards) * later
     }

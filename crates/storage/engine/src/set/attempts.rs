@@ -68,9 +68,8 @@ impl<'a> Attempts<'a> {
     /// Waits while a backup holds back new writes, and until the set has a write quorum.
     pub(super) async fn wait_until_writable(&mut self) -> Result<(), StoreError> {
         if !self.facts.was_resumed {
-            let time_left = self.deadline.map(task::until);
-            BackupGate(self.set).wait_before_write(&self.route.key).await;
-            self.deadline = time_left.map(task::after);
+            let gate = BackupGate(self.set);
+            postponing(&mut self.deadline, gate.wait_before_write(&self.route.key)).await;
         }
         self.set.drives.writable().await
     }
@@ -130,14 +129,15 @@ impl<'a> Attempts<'a> {
         };
         self.scope = scope;
         self.facts.was_resumed = retry == Retry::SameMachine;
-        // If the retry cannot begin, the outcome of the failed attempt stays unknown.
-        let unknown = self
-            .facts
-            .was_resumed
-            .then(|| self.cause.note(coordinator.explain(failure), coordinator.was_refused()));
-        let machine = self.facts.was_resumed.then(|| Box::new(coordinator.machine.clone()));
-        if self.facts.was_resumed && coordinator.failures.reasons.upload_not_open {
-            self.heal_upload().await;
+        let (mut machine, mut unknown) = (None, None);
+        if self.facts.was_resumed {
+            machine = Some(Box::new(coordinator.machine.clone()));
+            // If the retry cannot begin, the outcome of the failed attempt stays unknown.
+            let error = coordinator.explain(failure);
+            unknown = Some(self.cause.note(error, coordinator.was_refused()));
+            if coordinator.failures.reasons.upload_not_open {
+                self.heal_upload().await;
+            }
         }
         if failure == Failure::Overtaken {
             tracing::debug!(rare_path = "seal", "sealed an overtaken write; retrying");
@@ -213,9 +213,8 @@ impl<'a> Attempts<'a> {
         if let Some(staged) = &self.staged
             && (needs_renewal || !staged.fits(bodies, self.route))
         {
-            let time_left = self.deadline.map(task::until);
-            self.staged = Some(Arc::new(staged.reshaped(bodies, self.scope, self.route).await?));
-            self.deadline = time_left.map(task::after);
+            let reshaping = staged.reshaped(bodies, self.scope, self.route);
+            self.staged = Some(Arc::new(postponing(&mut self.deadline, reshaping).await?));
         }
         Ok(())
     }
@@ -240,4 +239,12 @@ impl<'a> Attempts<'a> {
             tracing::debug!(%error, "cannot heal the register of an upload");
         }
     }
+}
+
+/// Runs `work`, and postpones `deadline` by the time that it takes.
+async fn postponing<T>(deadline: &mut Option<Instant>, work: impl Future<Output = T>) -> T {
+    let time_left = deadline.map(task::until);
+    let result = work.await;
+    *deadline = time_left.map(task::after);
+    result
 }

@@ -27,6 +27,7 @@ use holdfast_drive_api::{
     node::{BlockStream, Blocks},
 };
 use holdfast_proto::v1;
+use holdfast_types::limits;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{sync::mpsc, task::JoinHandle};
@@ -35,7 +36,7 @@ use tonic::{Status, body::Body, transport::Channel};
 use crate::{
     settings::{
         MESSAGE_BYTES_MAX, READ_COMMANDS_QUEUED, READ_CONNECTION_BYTES, READ_CREDIT_BLOCKS_MAX,
-        READ_SHARING_BYTES, READ_WINDOW_BYTES_MIN, STREAM_IDLE,
+        READ_SHARING_BYTES, STREAM_IDLE,
     },
     wire::{
         self,
@@ -179,7 +180,7 @@ impl Credit {
         // A power of two keeps the window a whole number of chunks.
         let divisor = load_bytes.div_ceil(READ_CONNECTION_BYTES).next_power_of_two();
         let full = self.full_window_bytes;
-        let bytes = (full / divisor).max(READ_WINDOW_BYTES_MIN.min(full));
+        let bytes = (full / divisor).max(limits::READ_WINDOW_BYTES_MIN.min(full));
         let window = (bytes / self.block_bytes).clamp(1, READ_CREDIT_BLOCKS_MAX.into());
         let more = (self.taken + window).min(self.block_count).saturating_sub(self.granted);
         self.granted += more;
