@@ -4,8 +4,8 @@ r"""Measures how several GPU nodes load one model at the same time with the Run:
         [--holdfastd PATH] [--baseline PATH] [--minio PATH]
 
 `--python` is an interpreter that has `runai-model-streamer[s3]`, for which PyTorch needs no CUDA. Each store is 4 nodes
-with 4 drives and TLS. Each GPU node is a network namespace with a loader and its own gateways. The baseline's gateway
-serves TLS, the measured one plain HTTP, and MinIO is read directly. Every load is compared with the generated tensors.
+with 4 drives and TLS. Each GPU node is a network namespace with a loader, and its own cache or gateway, which serves
+plain HTTP. MinIO is read directly. Every load is compared with the generated tensors.
 """
 
 import argparse
@@ -40,7 +40,8 @@ DRIVES = range(4)
 # The weights of a transformer layer with 1,024 dimensions. The small ones shift the others off any block boundary.
 LAYER_SHAPES = {"norm": [1024], "qkv": [3072, 1024], "out": [1024, 1024], "up": [5632, 1024], "down": [1024, 2816]}
 F16_BYTES = 2
-COLUMNS = ["Load", "Seconds", "Loader CPU s/GB", "Gateway CPU s/GB", "Storage CPU s/GB", "Bytes over the link"]
+COLUMNS = ["Load", "Seconds", "Loader CPU s/GB", "Front CPU s/GB", "Storage CPU s/GB", "Bytes over the link"]
+MODES = ["cache", "gateway"]
 PORTS = itertools.count(9000, 10)
 
 
@@ -59,11 +60,11 @@ class Store:
 
 @dataclass
 class Route:
-    """How the loaders reach a store: an endpoint for each, and the gateways behind them, if any."""
+    """How the loaders reach a store: an endpoint for each, and the caches or gateways that serve them, if any."""
 
     store: Store
     endpoints: list[str]
-    gateways: list[Daemon]
+    fronts: list[Daemon]
 
 
 @dataclass
@@ -72,7 +73,7 @@ class Loaded:
 
     seconds: float
     loader_cpu: float
-    gateway_cpu: float
+    front_cpu: float
     storage_cpu: float
     link_share: float
 
@@ -106,7 +107,7 @@ class Site:
 
     def __init__(self, stack: contextlib.ExitStack, options: argparse.Namespace) -> None:
         self.stack = stack
-        self.hosts = range(NODES.stop, NODES.stop + options.gateways)
+        self.hosts = range(NODES.stop, NODES.stop + options.gpu_nodes)
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-cold-start-")))
         stack.enter_context(network([*NODES, *self.hosts]))
         stack.enter_context(client_network())
@@ -167,25 +168,24 @@ class Site:
         s3.upload_fileobj(io.BytesIO(self.model.body), BUCKET, KEY)
         return Store(program, endpoints, daemons)
 
-    def start_gateways(self, store: Store, read_cache: str, tls: bool = False, disk: str | None = None) -> Route:
-        """Starts a gateway on each GPU node. `disk` names the directories of their disk caches."""
+    def start_fronts(self, mode: str, store: Store, read_cache: str, disk: str | None = None) -> Route:
+        """Starts a `cache` or a `gateway` on each GPU node. `disk` names the directories of their disk caches."""
         address = f"127.0.0.1:{next(PORTS)}"
-        endpoint = f"{'https' if tls else 'http'}://{address}"
-        certs = self.certs if tls else self.directory / "ca-only"
-        args = ["gateway", "--address", address, "--certs-dir", certs, "--nodes", *store.endpoints]
-        gateways = []
+        flag, keys = ("--upstream", {}) if mode == "cache" else ("--nodes", KEYS)
+        args = [mode, "--address", address, "--certs-dir", self.directory / "ca-only", flag, *store.endpoints]
+        fronts = []
         for host in self.hosts:
-            env = KEYS | {
+            env = keys | {
                 "HOLDFAST_MEMORY": str(max(8 << 30, 8 * len(self.model.body))),
                 "HOLDFAST_READ_CACHE": read_cache,
             }
             if disk:
                 env["HOLDFAST_CACHE_DIR"] = str(self.directory / f"{disk}{host}")
                 env["HOLDFAST_CACHE_SIZE"] = str(2 * len(self.model.body))
-            gateways.append(self.start(host, store.program, args, env))
-        for host, gateway in zip(self.hosts, gateways, strict=True):
-            self.wait_for(host, f"{endpoint}/_health/ready", gateway)
-        return Route(store, [endpoint] * len(gateways), gateways)
+            fronts.append(self.start(host, store.program, args, env))
+        for host, front in zip(self.hosts, fronts, strict=True):
+            self.wait_for(host, f"http://{address}/_health/ready", front)
+        return Route(store, [f"http://{address}"] * len(fronts), fronts)
 
     def direct(self, store: Store) -> Route:
         """Gives the loaders different storage nodes, as a load balancer would."""
@@ -201,24 +201,24 @@ class Site:
 
     def load(self, route: Route, then_kill: bool = False) -> Loaded:
         def counters() -> list[float]:
-            return [cpu_seconds(route.gateways), cpu_seconds(route.store.daemons), sum(map(port_bytes, self.hosts))]
+            return [cpu_seconds(route.fronts), cpu_seconds(route.store.daemons), sum(map(port_bytes, self.hosts))]
 
         before = counters()
         loads = self.command([f"load {endpoint} s3://{BUCKET}/{KEY}" for endpoint in route.endpoints])
-        gateway_cpu, storage_cpu, link_bytes = (now - then for now, then in zip(counters(), before, strict=True))
+        front_cpu, storage_cpu, link_bytes = (now - then for now, then in zip(counters(), before, strict=True))
         if then_kill:
             kill(route)
         for digests in self.command(["digest"] * len(self.loaders)):
             assert digests == self.model.digests, "the loaded tensors differ from the model"
         size = len(self.model.body) * len(self.loaders)
-        cpu = (sum(load["cpu_seconds"] for load in loads), gateway_cpu, storage_cpu)
-        loader_cpu, gateway_cpu, storage_cpu = (seconds / size * 1e9 for seconds in cpu)
-        return Loaded(max(load["seconds"] for load in loads), loader_cpu, gateway_cpu, storage_cpu, link_bytes / size)
+        cpu = (sum(load["cpu_seconds"] for load in loads), front_cpu, storage_cpu)
+        loader_cpu, front_cpu, storage_cpu = (seconds / size * 1e9 for seconds in cpu)
+        return Loaded(max(load["seconds"] for load in loads), loader_cpu, front_cpu, storage_cpu, link_bytes / size)
 
 
 def kill(route: Route) -> None:
-    for gateway in route.gateways:
-        gateway.stop(signal.SIGKILL)
+    for front in route.fronts:
+        front.stop(signal.SIGKILL)
 
 
 def report(name: str, loads: Sequence[Loaded]) -> None:
@@ -227,59 +227,44 @@ def report(name: str, loads: Sequence[Loaded]) -> None:
     print(f"| {name} | {' | '.join(f'{figure:.2f}' for figure in figures)} | {100 * share:.2f} % |", flush=True)
 
 
-def compare(site: Site, kind: str, routes: dict[str, Route], rounds: int) -> list[str]:
-    """Loads through the routes in turn, after a warm-up of two loads. Returns the ratio to the baseline as a line."""
+def compare(site: Site, kind: str, routes: dict[str, Route], rounds: int) -> None:
+    """Loads through the routes in turn, after a load to warm up."""
     loads: dict[str, list[Loaded]] = {name: [] for name in routes}
-    for number in range(-2, rounds):
+    for number in range(-1, rounds):
         for name in list(routes)[:: 1 if number % 2 else -1]:
             loaded = site.load(routes[name])
             loads[name] += [loaded] if number >= 0 else []
     for name, route in routes.items():
         report(f"{name}, {kind}", loads[name])
         kill(route)
-    if "Baseline" not in routes:
-        return []
-    pairs = zip(loads["Holdfast"], loads["Baseline"], strict=True)
-    ratios = [(new.loader_cpu + new.gateway_cpu) / (old.loader_cpu + old.gateway_cpu) for new, old in pairs]
-    spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-    return [f"CPU of gateway and loader against the baseline, {kind}: {spread}"]
 
 
-def restart(site: Site, store: Store, link: str) -> Loaded:
-    """Loads into empty disk caches, kills the gateways at once, and loads again. Memory holds 1/8 of the model."""
-    read_cache = str(len(site.model.body) // 8)
-    disk = f"cache{next(PORTS)}-"
-    report(f"Holdfast, empty disk cache, {link}", [site.load(site.start_gateways(store, read_cache, disk=disk), True)])
-    loaded = site.load(site.start_gateways(store, read_cache, disk=disk), then_kill=True)
-    report(f"Holdfast, disk cache after kill -9, {link}", [loaded])
-    return loaded
+def fill_disks(site: Site, mode: str, store: Store, link: str) -> Route:
+    """Loads into empty disk caches, kills the fronts at once, and starts them again. Memory holds 1/8 of the model."""
+    settings = mode, store, str(len(site.model.body) // 8), f"cache{next(PORTS)}-"
+    report(f"{mode}, first load, {link}", [site.load(site.start_fronts(*settings), then_kill=True)])
+    return site.start_fronts(*settings)
 
 
 def measure(site: Site, options: argparse.Namespace) -> None:
     holdfast = site.start_store(options.holdfastd)
-    baseline = site.start_store(options.baseline) if options.baseline else None
-    minio = site.direct(site.start_store(options.minio, is_minio=True)) if options.minio else None
+    direct = {"Holdfast": site.direct(holdfast)}
+    if options.baseline:
+        direct["Baseline"] = site.direct(site.start_store(options.baseline))
+    if options.minio:
+        direct["MinIO"] = site.direct(site.start_store(options.minio, is_minio=True))
+    print(f"The model has {len(site.model.body) / MIB:.0f} MiB in {len(site.model.digests)} tensors.\n")
     print(f"| {' | '.join(COLUMNS)} |\n{'|---' * len(COLUMNS)}|")
-    lines = []
-    for kind, read_cache in (("from memory", str(2 * len(site.model.body))), ("uncached", "off")):
-        routes = {"Holdfast": site.start_gateways(holdfast, read_cache)}
-        if baseline:
-            routes["Baseline"] = site.start_gateways(baseline, read_cache, tls=True)
-        if minio and read_cache == "off":
-            routes["MinIO"] = minio
-        lines += compare(site, kind, routes, options.rounds)
-    restart(site, holdfast, "no limit")
+    compare(site, "read directly", direct, options.rounds)
+    whole = str(2 * len(site.model.body))
+    compare(site, "from memory", {mode: site.start_fronts(mode, holdfast, whole) for mode in MODES}, options.rounds)
     for host in site.hosts:
         limit_link(host, options.mbit)
     link = f"{options.mbit} Mbit/s"
-    cached = restart(site, holdfast, link)
-    if minio:
-        direct = site.load(minio)
-        report(f"MinIO, {link}", [direct])
-        lines.append(f"Speedup over MinIO after kill -9 at {link}: {direct.seconds / cached.seconds:.1f}")
-    print(
-        f"\nThe model has {len(site.model.body) / MIB:.0f} MiB in {len(site.model.digests)} tensors.", *lines, sep="\n"
-    )
+    restarted = {mode: fill_disks(site, mode, holdfast, link) for mode in MODES}
+    for name, route in direct.items():
+        report(f"{name}, read directly, {link}", [site.load(route)])
+    compare(site, f"from disk after kill -9, {link}", restarted, options.rounds)
 
 
 def main() -> None:
@@ -288,9 +273,9 @@ def main() -> None:
     parser.add_argument("--holdfastd", type=Path, default=BIN / "holdfastd", help="the daemon to measure")
     parser.add_argument("--baseline", type=Path, help="an older holdfastd to compare with")
     parser.add_argument("--minio", type=Path, help="a MinIO server to compare with")
-    parser.add_argument("--gateways", type=int, default=2, help="GPU nodes")
+    parser.add_argument("--gpu-nodes", type=int, default=2, help="machines that load at once")
     parser.add_argument("--mib", type=int, default=512, help="the model's size")
-    parser.add_argument("--rounds", type=int, default=5, help="measured loads for each row without a disk cache")
+    parser.add_argument("--rounds", type=int, default=5, help="measured loads for each row that repeats")
     parser.add_argument("--mbit", type=int, default=200, help="Mbit/s of each GPU node's link in the last rows")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
