@@ -28,10 +28,6 @@ pub const RELEASE_MIN: &str = "0.4";
 /// The newest protocol version this build speaks.
 pub const PROTOCOL_MAX: u32 = 9;
 
-/// From this version on, a process holds its writes and records its changes during a backup
-/// (INV-BACKUP-2). It does so at every cluster level.
-pub const PROTOCOL_BACKUPS: u32 = 8;
-
 /// The protocol version that came with `level`. A cluster at that level allows no older one
 /// (INV-LEVEL-2).
 ///

@@ -12,7 +12,7 @@
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Destinations`, `Log`, `LogFeed`, `Machine`, `Settings` | [`parts`] |
 //! | `LayoutGeneration`, `ServingDrives`, `Workers`, `Accept` | [`parts`], for other nodes |
-//! | `SendRepairs`, `PeersWithoutBackups` | [`parts`], for the node that runs a repair or backup |
+//! | `SendRepairs` | [`parts`], for the node that runs a repair |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
@@ -68,7 +68,6 @@ impl ReportSource for LocalReports {
             NodeQuery::Workers => return Ok(parts.workers()),
             NodeQuery::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuery::ServingDrives => return Ok(parts.serving_drives()),
-            NodeQuery::PeersWithoutBackups => return Ok(parts.peers_without_backups()),
             NodeQuery::Accept(order) => return Ok(parts.accept_drives(order.clone())),
             NodeQuery::Time => return Ok(links::time(&parts.clock)),
             NodeQuery::Payload(bytes) => return Ok(links::payload(*bytes)),

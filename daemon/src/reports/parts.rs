@@ -1,11 +1,7 @@
 //! [`NodeParts`]: the parts of a node that reports read, and the reports about its condition, log,
 //! settings and machine.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::ready, stream};
 use holdfast_admin::reports::documents::{Secrets, document, one};
@@ -14,7 +10,6 @@ use holdfast_admin::{
     reports::{ReportStream, keys},
 };
 use holdfast_drive_api::node::Node as _;
-use holdfast_fabric::Host;
 use holdfast_placement::{PoolSpec, volume_warnings};
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
 use holdfast_types::{
@@ -61,8 +56,6 @@ pub struct NodeParts {
     pub secrets: Secrets,
     /// The speed tests in progress.
     pub tests: SpeedTests,
-    /// The node's fabric server; `None` on a gateway.
-    pub host: Option<Weak<Host>>,
 }
 
 impl NodeParts {
@@ -162,12 +155,6 @@ impl NodeParts {
     pub(super) fn serving_drives(&self) -> ReportStream {
         let engine = self.sources.engine.clone();
         one(async move { Ok(engine.membership.serving_drives().await) })
-    }
-
-    /// The connected processes whose writes a backup would miss.
-    pub(super) fn peers_without_backups(&self) -> ReportStream {
-        let host = self.host.as_ref().and_then(Weak::upgrade);
-        one(ready(Ok(host.map(|host| host.peers_without_backups()).unwrap_or_default())))
     }
 
     /// Runs a step of `adminctl drive accept` on this node, and reports a document for each drive.

@@ -315,7 +315,6 @@ impl Process {
             commit: self.config.commit,
             secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
             tests: SpeedTests::default(),
-            host: level.nodes.me.as_ref().map(|(host, _)| Arc::downgrade(host)),
         };
         speed::objects::clean(&parts);
         let process = ProcessReports::new(&parts, router.readiness(), self.end_orders.clone());

@@ -67,8 +67,6 @@ pub enum NodeQuery {
     LayoutGeneration,
     /// The IDs of the cluster's drives that are in service and that the queried node can reach.
     ServingDrives,
-    /// The names of the connected nodes and gateways that do not record changes for a backup.
-    PeersWithoutBackups,
     /// A step of `adminctl drive accept`: any number of [`InspectedDrive`](super::InspectedDrive)s.
     Accept(AcceptNodeCommand),
     /// The time on its clock, in microseconds since 1970. Nodes request this from each other.

@@ -1,16 +1,14 @@
-//! The steps of a backup and a restore that concern all nodes.
+//! The steps of a restore that concern all nodes.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
-use holdfast_drive_api::node::Node as _;
 use holdfast_engine_api::StoreError;
 use holdfast_placement::Layout;
-use holdfast_proto::PROTOCOL_BACKUPS;
 use holdfast_types::{NodeIndex, view::NodeQuery};
 
-use super::{PoolManager, refused, shorten};
-use crate::cluster::{bootstrap::current_layout_on_drives, layout_discovery::StartupNode};
+use super::{PoolManager, refused};
+use crate::cluster::bootstrap::current_layout_on_drives;
 
 /// The time limit for one node's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -18,27 +16,6 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the nodes have to store a layout.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 const STORE_POLL: Duration = Duration::from_millis(100);
-
-/// Names the connected nodes and gateways of an older release, whose writes a backup would miss.
-pub(super) async fn find_obstacle(manager: &PoolManager) -> Option<String> {
-    let mut older = BTreeSet::new();
-    for peer in manager.nodes.others.now().iter().filter(|peer| peer.is_up()) {
-        if peer.peer().await.is_ok_and(|peer| peer.protocol < PROTOCOL_BACKUPS) {
-            older.insert(peer.name().to_owned());
-        }
-    }
-    // Every gateway connects to every node, so the report of one node is enough.
-    if let Some((host, _)) = &manager.level.nodes.me {
-        older.extend(host.peers_without_backups());
-    } else {
-        let query = NodeQuery::PeersWithoutBackups;
-        let nodes: Vec<_> = manager.nodes.others.now().into_iter().map(StartupNode::Peer).collect();
-        let reports = nodes.iter().map(|node| node.report::<Vec<String>>(&query, REPLY_TIMEOUT));
-        older.extend(join_all(reports).await.into_iter().flatten().flatten());
-    }
-    let names = shorten(older.into_iter().collect(), ", ")?;
-    Some(format!("the release of {names} does not record its writes (finish the upgrade first)"))
-}
 
 /// In a restored cluster, ends the backup that was in progress when the drives were copied, and
 /// separates the cluster from its original (INV-BACKUP-3).

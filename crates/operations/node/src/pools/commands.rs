@@ -102,12 +102,9 @@ impl PoolControl for PoolManager {
                 moves.accept_loss().await?
             }
             MoveControl::StartBackup { limit, hold } => {
-                let obstacle = backup::find_obstacle(self).await;
-                moves.start_backup(BackupRequest { limit, hold, obstacle }).await?
+                moves.start_backup(BackupRequest { limit, hold }).await?
             }
-            MoveControl::FinishBackup => {
-                moves.finish_backup(backup::find_obstacle(self).await).await?
-            }
+            MoveControl::FinishBackup => moves.finish_backup().await?,
             MoveControl::NoteRestore => backup::note_restore(self).await?,
             MoveControl::ResumeReplication => {
                 self.engine.restore().resume_replication().await?;

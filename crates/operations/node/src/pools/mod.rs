@@ -10,7 +10,7 @@
 //! | `widening` | planning a pool that replaces another on the same disks |
 //! | `retiring` | checking that the other nodes can do without an emptied pool |
 //! | `abandoning` | giving up a pool or a set that is gone for good |
-//! | `backup` | the steps of a backup and a restore that concern all nodes |
+//! | `backup` | the steps of a restore that concern all nodes |
 //! | [`upkeep`] | following the layout, and finishing what commands began |
 //! | [`view`] | the pools and the move as operators see them |
 

@@ -48,21 +48,17 @@ pub struct BackupRequest {
     pub limit: Duration,
     /// How long writes are held at most.
     pub hold: Option<Duration>,
-    /// Set if some process of the cluster would neither hold its writes nor record them. The text
-    /// says why.
-    pub obstacle: Option<String>,
 }
 
 impl BackupRequest {
     fn check(&self) -> Result<(), StoreError> {
-        let message = match (self.hold, &self.obstacle) {
+        let message = match self.hold {
             _ if self.limit.is_zero() || self.limit > LIMIT_MAX => {
                 "the time limit of a backup must be from 1 second to 90 days".to_owned()
             }
-            (Some(hold), _) if hold.is_zero() || hold > HOLD_MAX.min(self.limit) => {
+            Some(hold) if hold.is_zero() || hold > HOLD_MAX.min(self.limit) => {
                 "a hold must last from 1 second to 5 minutes, and not exceed the limit".to_owned()
             }
-            (Some(_), Some(obstacle)) => format!("cannot hold writes: {obstacle}"),
             _ => return Ok(()),
         };
         Err(StoreError::InvalidArgument { message })
@@ -87,7 +83,7 @@ impl Moves {
         if !is_new && !earlier.is_backing_up(latest_clock) {
             // The earlier backup has lapsed. Extending it would make its copies look consistent, so
             // end it with an error.
-            return self.finish_backup(None).await;
+            return self.finish_backup().await;
         }
         RestoreState(self).take_restore_notice().await?;
         let started = self.begin_copying(&request, is_new).await;
@@ -163,24 +159,20 @@ impl Moves {
             }
             record.is_copying = true;
             record.hold_until_micros = record.hold_until_micros.max(hold_until);
-            if let Some(obstacle) = &request.obstacle {
-                record.refusal.clone_from(obstacle);
-            }
         };
         self.edit_records(&begin).await?;
         self.raise_backup_epoch().await?;
         Ok(until)
     }
 
-    /// Ends the backup and its hold. `obstacle` is as in [`BackupRequest`]. Returns one line for
-    /// the operator.
+    /// Ends the backup and its hold. Returns one line for the operator.
     ///
     /// # Errors
     /// When no backup is in progress, the copies of the drives may not all show the same moment, or
     /// a set cannot be reached. In the last case, the backup stays unfinished, and only its hold is
     /// lifted.
     #[dyn_async]
-    pub async fn finish_backup(&self, obstacle: Option<String>) -> Result<String, StoreError> {
+    pub async fn finish_backup(&self) -> Result<String, StoreError> {
         let view = match self.backup().await {
             Ok(view) => view,
             Err(error) => {
@@ -200,10 +192,7 @@ impl Moves {
             }
             None => "no backup is in progress".to_owned(),
             Some(view) if !view.refusal.is_empty() => view.refusal,
-            Some(_) => match obstacle {
-                Some(obstacle) => obstacle,
-                None => return Ok("the backup is finished".to_owned()),
-            },
+            Some(_) => return Ok("the backup is finished".to_owned()),
         };
         let message = format!(
             "{cause}, so the copies may lack objects and are not accepted; take snapshots of all \

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_macros::dyn_async;
-use holdfast_proto::{PROTOCOL_BACKUPS, PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level, v1, value};
+use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level, v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, ErrorClass, SharedLevel,
     seam::{Clock, Random},
@@ -200,12 +200,6 @@ impl Host {
             newest: ClusterLevel::NEWEST.0.into(),
             older_peers: self.sessions.lock().connected_below(newest),
         })
-    }
-
-    /// The names of the connected peers that do not record their changes during a backup.
-    #[must_use]
-    pub fn peers_without_backups(&self) -> Vec<String> {
-        self.sessions.lock().connected_below(PROTOCOL_BACKUPS)
     }
 
     /// Refuses a peer whose build is too old for the cluster level (INV-LEVEL-2).
