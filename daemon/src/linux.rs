@@ -4,6 +4,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use holdfast_drive::{device::real::RealDisk, host::supervisor::DiskFactory};
 use holdfast_fabric::{Dialer, TcpDialer};
+use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_node::{
     drives::{local_storage::LocalStorage, storage::Storage},
@@ -87,8 +88,10 @@ impl Platform for LinuxPlatform {
         Arc::new(LocalStorage)
     }
 
-    fn worker_faults(&self) -> Box<dyn Fn() + Send + Sync> {
-        self.faults.worker_panics()
+    fn worker_runner(&self) -> Arc<WorkerRunner> {
+        let workers = WorkerRunner::new(self.clock(), self.faults.worker_panics());
+        self.faults.start_meter(&workers);
+        workers
     }
 
     fn disk_factory(&self, path: &str) -> DiskFactory {

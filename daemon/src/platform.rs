@@ -12,6 +12,7 @@ use std::{
 use futures::{StreamExt as _, stream::BoxStream};
 use holdfast_drive::{DriveOptions, host::supervisor::DiskFactory};
 use holdfast_fabric::{Connection, Dialer};
+use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_node::{
     drives::storage::Storage, failure::FatalError, system::resources::MemoryLimit,
@@ -66,9 +67,9 @@ pub trait Platform: Send + Sync {
     /// Returns a function that opens the disk at `path`.
     fn disk_factory(&self, path: &str) -> DiskFactory;
 
-    /// A function that runs before each round of a background worker, to inject faults.
-    fn worker_faults(&self) -> Box<dyn Fn() + Send + Sync> {
-        Box::new(|| ())
+    /// A runner for the node's background workers. Needs a tokio runtime.
+    fn worker_runner(&self) -> Arc<WorkerRunner> {
+        WorkerRunner::new(self.clock(), Box::new(|| ()))
     }
 
     /// The options to open a drive with. `sized` has the options that were derived from the drive's

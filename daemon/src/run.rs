@@ -259,7 +259,7 @@ impl Process {
             ending: CancellationToken::new(),
             end_orders: ExitRequests::new(check),
             console: ConsoleListener::default(),
-            workers: WorkerRunner::new(clock.clone(), platform.worker_faults()),
+            workers: platform.worker_runner(),
             cache_agent: OnceLock::new(),
             level_mark: SharedLevel::default(),
             other_runtimes,

@@ -14,10 +14,12 @@
 //! | `panic-workers-PID` | every round of a background worker panics |
 //! | `count-PID` | the [`Counter`]s run; afterwards, `count-PID.json` has their totals |
 //! | `slow-SECTION-PID` | while counters run, that section (`SLOWED_SECTIONS`) takes 1 ms longer |
+//! | `meter` | if this is a socket when the process starts, the process serves it (see `meter`) |
 
 mod delay;
 mod disk;
 mod link;
+mod meter;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -32,6 +34,7 @@ use std::{
 
 use holdfast_drive::device::Disk;
 use holdfast_fabric::Dialer;
+use holdfast_jobs::WorkerRunner;
 use holdfast_trace::Counter;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -138,6 +141,14 @@ impl Faults {
         let name = || format!("panic-workers-{}", std::process::id());
         let switch = self.switch(name).unwrap_or_default();
         Box::new(move || assert!(!switch.is_on(), "injected fault"))
+    }
+
+    /// Lets a test count this process's work, if one listens for it. Needs a tokio runtime.
+    pub(crate) fn start_meter(&self, workers: &Arc<WorkerRunner>) {
+        let socket = self.directory.as_ref().map(|directory| directory.join("meter"));
+        if let Some(socket) = socket.filter(|socket| socket.exists()) {
+            tokio::spawn(meter::serve(socket, workers.clone()));
+        }
     }
 
     fn switch(&self, name: impl FnOnce() -> String) -> Option<Arc<Switch>> {

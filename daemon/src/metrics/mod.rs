@@ -122,7 +122,7 @@ impl MetricSources {
     }
 
     /// The counter of abandoned uploads, if this node counts for the cluster. One node counts for
-    /// all, because a count lists every bucket.
+    /// all, because a count lists every open upload.
     pub(crate) fn abandoned_counter(&self) -> Option<&AbandonedCounter> {
         self.services.workers.is_active(BACKLOG_WORKER).then_some(&self.abandoned)
     }

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use holdfast_cache::{CacheProxy, ProxyMemory};
-use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_node::{
     failure::FatalError,
@@ -39,7 +38,7 @@ pub async fn run(
     let socket = platform.bind(settings.listen).await?;
     tracing::info!("starting holdfastd {} as a cache", env!("CARGO_PKG_VERSION"));
     let clock = platform.clock();
-    let workers = WorkerRunner::new(clock.clone(), platform.worker_faults());
+    let workers = platform.worker_runner();
     tls::keep_renewing(certs.clone(), &workers);
     let memory_bytes = sizes::memory(platform.memory(), settings.memory_bytes).bytes;
     let memory = ProxyMemory::of(memory_bytes, settings.read_cache_bytes);

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -126,15 +126,9 @@ impl ConsoleListener {
 
 /// Binds a listening socket, and returns it with its port.
 fn bind(listen: Listen) -> io::Result<(TcpListener, u16)> {
-    let at = |ip: IpAddr| std::net::TcpListener::bind(SocketAddr::new(ip, listen.port));
-    let socket = match listen.ip {
-        Some(ip) => at(ip)?,
-        // An IPv6 socket listens on both families. Machines without IPv6 get an IPv4 socket.
-        None => at(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| at(Ipv4Addr::UNSPECIFIED.into()))?,
-    };
-    socket.set_nonblocking(true)?;
+    let socket = listener::try_bind(listen)?;
     let port = socket.local_addr()?.port();
-    Ok((TcpListener::from_std(socket)?, port))
+    Ok((socket, port))
 }
 
 /// Sends the requests of the console and the model hub to the S3 ports of other nodes.

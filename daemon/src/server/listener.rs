@@ -19,7 +19,7 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     runtime::Handle,
     sync::watch,
     time::Instant,
@@ -47,6 +47,10 @@ const HEADERS_MAX: usize = 512;
 /// How long connections have to complete their requests at shutdown.
 pub const DRAIN: Duration = Duration::from_secs(8);
 
+/// How many connections may wait to be accepted. A client that finds the queue full tries again
+/// only after a second. The kernel lowers this to `net.core.somaxconn`, by default 4,096.
+const LISTEN_QUEUE: u32 = 65_535;
+
 /// The pause after `accept` fails, such as for lack of descriptors, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -72,7 +76,7 @@ pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
     let begun = Instant::now();
     let mut is_reported = false;
     loop {
-        let bound = try_bind(listen).await;
+        let bound = try_bind(listen);
         let is_in_use =
             bound.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse);
         if !is_in_use || begun.elapsed() >= PORT_WITHIN {
@@ -88,14 +92,20 @@ pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
     }
 }
 
-async fn try_bind(listen: Listen) -> std::io::Result<TcpListener> {
-    let wanted = |ip: IpAddr| TcpListener::bind(SocketAddr::new(ip, listen.port));
+/// Opens a listening socket. Must be called within a tokio runtime.
+pub(super) fn try_bind(listen: Listen) -> std::io::Result<TcpListener> {
+    let wanted = |ip: IpAddr| {
+        let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(SocketAddr::new(ip, listen.port))?;
+        socket.listen(LISTEN_QUEUE)
+    };
     match listen.ip {
-        Some(ip) => wanted(ip).await,
+        Some(ip) => wanted(ip),
         // An IPv6 socket listens on both families. Machines without IPv6 get an IPv4 socket.
-        None => match wanted(Ipv6Addr::UNSPECIFIED.into()).await {
+        None => match wanted(Ipv6Addr::UNSPECIFIED.into()) {
             Err(error) if error.kind() != std::io::ErrorKind::AddrInUse => {
-                wanted(Ipv4Addr::UNSPECIFIED.into()).await
+                wanted(Ipv4Addr::UNSPECIFIED.into())
             }
             outcome => outcome,
         },

@@ -10,6 +10,8 @@ use std::{
     alloc::{GlobalAlloc, Layout},
     cell::Cell,
     ffi::{c_int, c_long, c_void},
+    fs::File,
+    io::Read as _,
     time::{Duration, Instant},
 };
 
@@ -40,6 +42,10 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 /// Huge pages are turned off below this much memory. They save 6 to 15 % of the CPU time under
 /// load, but cost 80 to 170 MiB.
 const HUGE_PAGES_MEMORY_MIN: u64 = 4 << 30;
+
+/// Huge pages are turned off if they are larger than this. With base pages of 64 KiB they have
+/// 512 MiB, and one touched byte would take that much memory.
+const HUGE_PAGE_BYTES_MAX: u64 = 2 << 20;
 
 unsafe extern "C" {
     fn mi_collect(force: bool);
@@ -106,16 +112,36 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Sets mimalloc's purge delay, unless `MIMALLOC_PURGE_DELAY` is set. Call it first in `main`.
+/// Sets mimalloc's purge delay, unless `MIMALLOC_PURGE_DELAY` is set, and turns oversized huge
+/// pages off. Call it first in `main`, because the first allocation may already get a huge page.
 pub fn start() {
     // SAFETY: the option exists, and options may be set at any time.
     unsafe { mi_option_set_default(OPTION_PURGE_DELAY, PURGE_DELAY_MILLIS) };
+    if huge_page_bytes().is_some_and(|bytes| bytes > HUGE_PAGE_BYTES_MAX) {
+        disable_huge_pages();
+    }
 }
 
-/// Turns huge pages off on a node with little memory, unless `MIMALLOC_ALLOW_THP` is set.
+/// Turns huge pages off on a node with little memory.
 pub fn adapt_to_memory(configured_bytes: Option<u64>) {
     let bytes = resources::memory().bytes.min(configured_bytes.unwrap_or(u64::MAX));
-    if bytes < HUGE_PAGES_MEMORY_MIN && std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+    if bytes < HUGE_PAGES_MEMORY_MIN {
+        disable_huge_pages();
+    }
+}
+
+/// The size of the kernel's transparent huge pages, if it has them. This allocates no memory.
+fn huge_page_bytes() -> Option<u64> {
+    let mut file = File::open("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size").ok()?;
+    let mut text = [0; 32];
+    let length = file.read(&mut text).ok()?;
+    str::from_utf8(&text[..length]).ok()?.trim().parse().ok()
+}
+
+/// Turns huge pages off for this process, unless `MIMALLOC_ALLOW_THP` is set. This also overrides
+/// mimalloc's `madvise` calls.
+fn disable_huge_pages() {
+    if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
         // The call fails only if the kernel has no huge pages.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
     }

@@ -81,7 +81,7 @@ pub(super) async fn idle_bytes(
 async fn count(store: &dyn ObjectStore, since: u64) -> Result<AbandonedUploads, StoreError> {
     let mut all = AbandonedUploads::default();
     let mut largest = None;
-    for bucket in holdfast_jobs::bucket_names(store).await? {
+    for bucket in store.buckets_with_uploads().await? {
         let (uploads, bytes) = match count_bucket(store, &bucket, since).await {
             Err(StoreError::NoSuchBucket { .. }) => continue,
             other => other?,

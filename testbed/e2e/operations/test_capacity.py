@@ -144,6 +144,22 @@ def test_abandoned_uploads_are_shown_and_kept_by_default():
         assert open_uploads(s3) == ["left"]
 
 
+def test_abandoned_uploads_are_found_in_every_bucket_that_has_one():
+    """The drives name those buckets, in more than one page. Later uploads are in buckets that the count has not met."""
+    with shared(2, 2, scale="1/86400") as cluster:
+        s3 = cluster.s3()
+
+        def problems():
+            return cluster.adminctl("status", "problems").stdout
+
+        for first, total in ((0, 20), (40, 40)):
+            for number in range(first, first + 40):
+                s3.create_bucket(Bucket=f"bucket-{number}")
+                if number % 2:
+                    s3.create_multipart_upload(Bucket=f"bucket-{number}", Key="left")
+            until("all should be shown", lambda total=total: f"({total}, idle" in problems(), details=problems)
+
+
 def test_the_expiry_aborts_only_idle_uploads():
     with shared(2, 2, env={"MINIO_API_STALE_UPLOADS_EXPIRY": "0h0m8s"}) as cluster:
         s3 = cluster.s3()

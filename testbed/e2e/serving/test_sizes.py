@@ -5,13 +5,19 @@ import json
 import os
 import random
 import re
+import signal
+import socket
 import time
 from pathlib import Path
 
-from harness import BIN, Cluster, client, free_port, run, until, wait_ready
+import pytest
+from harness import BIN, Cluster, client, free_port, is_taken, run, until, wait_ready
 from objects import digest, listed
 from support.processes import status_field
+from support.single_node import KEYS
 from support.slow_clients import slow_uploads
+
+HUGE_PAGE_SIZE = Path("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size")
 
 
 def peak_mib(pid):
@@ -108,3 +114,34 @@ def test_small_drives_behave_as_large_ones(folder):
             assert all(pool.map(is_whole, random.Random(3).sample(left, 300)))
     finally:
         cluster.down()
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not HUGE_PAGE_SIZE.exists(), reason="needs root, and a kernel with huge pages")
+@pytest.mark.parametrize(("mebibytes", "is_enabled"), [(2, 1), (512, 0)])
+def test_a_node_uses_huge_pages_only_if_they_are_small(start, folder, monkeypatch, mebibytes, is_enabled):
+    """A kernel with pages of 64 KiB has huge pages of 512 MiB. The node sees that size in its own mount namespace."""
+    if is_enabled and os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 4 << 30:
+        pytest.skip("a small node uses no huge pages")
+    monkeypatch.delenv("MIMALLOC_ALLOW_THP", raising=False)
+    (folder / "size").write_text(f"{mebibytes << 20}\n")
+    mount = f'mount --bind size {HUGE_PAGE_SIZE} && exec "$@"'
+    before = ("unshare", "--mount", "--propagation=private", "sh", "-c", mount, "sh")
+    port = free_port()
+    node = start("--address", f"127.0.0.1:{port}", "--allow-root-disk", folder / "drive", env=KEYS, before=before)
+    wait_ready(node, port)
+    assert status_field(node.process.pid, "THP_enabled") == is_enabled
+
+
+@pytest.mark.skipif(int(Path("/proc/sys/net/core/somaxconn").read_text()) < 4096, reason="the kernel allows fewer")
+def test_each_port_queues_a_burst_of_connections(start, folder):
+    """The node is suspended, so it accepts none. A connection that does not fit into the queue times out."""
+    ports = free_port(), free_port()
+    addresses = f"--address=127.0.0.1:{ports[0]}", f"--console-address=127.0.0.1:{ports[1]}"
+    node = start("server", *addresses, "--allow-root-disk", folder / "drive", env=KEYS)
+    wait_ready(node, ports[0])
+    until("the console should listen", lambda: is_taken(ports[1]))
+    node.process.send_signal(signal.SIGSTOP)
+    for port in ports:
+        for _ in range(4096):
+            # A connection stays in the queue after its client has closed it.
+            socket.create_connection(("127.0.0.1", port), timeout=10).close()

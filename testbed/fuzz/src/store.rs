@@ -145,6 +145,9 @@ implement_store! {
     delete_bucket(_: &str) -> () = Ok(());
     list_buckets(_: &str, _: &str, _: usize) -> BucketPage = Ok(BucketPage::default());
     usage() -> BTreeMap<String, BucketReport> = Ok(BTreeMap::new());
+    bucket_usage(name: &str) -> BucketReport =
+        Err(StoreError::NoSuchBucket { bucket: name.to_owned() });
+    buckets_with_uploads() -> Vec<String> = Ok(Vec::new());
     put_object(put: PutObject, body: BoxBody) -> ObjectInfo = self.put(put, body).await;
     put_replica_marker(_: &str, _: &Bytes, _: &Replica) -> () = Ok(());
     delete_replica(_: &str, _: &Bytes, _: &Replica) -> Deleted = Ok(Deleted::default());

@@ -13,7 +13,7 @@ use std::{
 };
 
 /// The names of the counters, in the order of [`Counter`].
-const NAMES: [&str; 8] = [
+const NAMES: [&str; 11] = [
     "drive_lock_nanos",
     "serving_exchange_nanos",
     "calling_exchange_nanos",
@@ -22,6 +22,9 @@ const NAMES: [&str; 8] = [
     "allocations",
     "device_call_micros",
     "slowed_micros",
+    "entries_read",
+    "bytes_read",
+    "bytes_written",
 ];
 
 /// How long each pass through a section sleeps after [`Counter::slow_down`]. This outweighs the
@@ -57,6 +60,12 @@ pub enum Counter {
     DeviceCalls,
     /// The time that slowed sections were told to sleep, in microseconds.
     Slowed,
+    /// Entries that drives have looked up or passed in their memtables, sorted runs and indexes.
+    EntriesRead,
+    /// Bytes that drives have read from their files.
+    BytesRead,
+    /// Bytes that drives have written to their files.
+    BytesWritten,
 }
 
 impl Counter {
@@ -71,6 +80,12 @@ impl Counter {
     #[must_use]
     pub fn stop_all() -> Vec<(&'static str, u64)> {
         IS_ON.0.store(false, Relaxed);
+        Self::totals()
+    }
+
+    /// The totals so far, by name.
+    #[must_use]
+    pub fn totals() -> Vec<(&'static str, u64)> {
         NAMES.into_iter().zip(TOTALS.iter().map(|total| total.load(Relaxed))).collect()
     }
 

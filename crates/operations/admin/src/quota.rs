@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::{StoreError, api::BucketReport, settings::QUOTA};
+use holdfast_engine_api::{api::BucketReport, settings::QUOTA};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::{ClusterLevel, view::BucketUsageView};
 
@@ -13,13 +13,10 @@ pub(crate) async fn bucket_usage(
     admin: &Admin,
     only: Option<&str>,
 ) -> AdminResult<Vec<BucketUsageView>> {
-    let mut buckets = admin.store.usage().await?;
-    if let Some(only) = only {
-        buckets.retain(|bucket, _| bucket == only);
-        if buckets.is_empty() {
-            return Err(StoreError::NoSuchBucket { bucket: only.to_owned() }.into());
-        }
-    }
+    let buckets = match only {
+        Some(only) => [(only.to_owned(), admin.store.bucket_usage(only).await?)].into(),
+        None => admin.store.usage().await?,
+    };
     let view = |(bucket, BucketReport { usage, quota, .. })| BucketUsageView {
         bucket,
         objects: usage.objects,

@@ -561,7 +561,7 @@ const MEMORY: SettingGroup = SettingGroup {
         ),
         Setting::new(
             "MIMALLOC_ALLOW_THP",
-            "`1` from 4 GiB of memory on",
+            "`1` from 4 GiB of memory on, if huge pages have at most 2 MiB",
             "`1` or `0`: whether the node uses transparent huge pages",
         ),
         Setting::new(

@@ -10,6 +10,12 @@ use parking_lot::Mutex;
 /// A report waits this long for the store.
 const WAIT: Duration = Duration::from_secs(2);
 
+/// With more buckets than this, a query takes long enough that its result is worth reusing.
+const FEW_BUCKETS: usize = 1_000;
+
+/// How long [`UsageCounter::recent`] reuses a result.
+const REUSED_MICROS: u64 = 60_000_000;
+
 /// The usage of all buckets at one time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Usage {
@@ -55,6 +61,16 @@ impl UsageCounter {
             Err(_) => tracing::debug!("the query for the usage of buckets timed out"),
         }
         self.last.lock().clone()
+    }
+
+    /// As [`Self::current_or_last`], but with many buckets the result may be a minute old.
+    #[dyn_async]
+    pub async fn recent(&self) -> Option<Arc<Usage>> {
+        let now = self.clock.wall_micros();
+        let last = self.last.lock().clone().filter(|last| {
+            last.buckets.len() > FEW_BUCKETS && now.abs_diff(last.counted_at) < REUSED_MICROS
+        });
+        if last.is_some() { last } else { self.current_or_last().await }
     }
 
     /// As [`Self::current_or_last`], with the result's age in microseconds.

@@ -260,6 +260,9 @@ pub enum PendingKind {
     /// only a key and a version. A page may have none although more follow, so every page but the
     /// last ends with an extra item that has only a cursor. Older drives reject this kind.
     Narrow,
+    /// Buckets that may have multipart uploads, as in [`Self::Buckets`]. Only an empty page is the
+    /// last. Drives of a release before [`holdfast_types::ClusterLevel::SCALE`] reject this kind.
+    UploadBuckets,
 }
 
 /// List work of one kind.

@@ -121,6 +121,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// there is a set in which no drive has finished counting its usage.
     async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError>;
 
+    /// As [`Self::usage`], for one bucket.
+    async fn bucket_usage(&self, name: &str) -> Result<BucketReport, StoreError>;
+
+    /// The names of the buckets that have multipart uploads, and perhaps of some others, in order.
+    async fn buckets_with_uploads(&self) -> Result<Vec<String>, StoreError>;
+
     /// S3: PutObject.
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError>;
 

@@ -36,5 +36,5 @@ pub use pages::{VersionPages, bucket_names, retry_outages};
 pub use run::{JobError, JobRun, JobWork};
 pub use runner::Jobs;
 pub use workers::{
-    PeerWorkers, Worker, WorkerError, WorkerPeers, WorkerRunner, WorkerScope, WorkerTask,
+    PeerWorkers, RoundGate, Worker, WorkerError, WorkerPeers, WorkerRunner, WorkerScope, WorkerTask,
 };

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_engine_api::api::ListedVersion;
+use holdfast_engine_api::{StoreError, api::ListedVersion};
 use holdfast_hub_format::{FetchedFiles, Repository, VERIFIED_HEADER, is_commit};
 use holdfast_remote::s3::CallError;
 use holdfast_types::{
@@ -153,8 +153,10 @@ fn most_free_bytes(view: &ClusterView) -> u64 {
 
 /// The bytes that the bucket uses. They include old versions, but not the parts of open uploads.
 async fn used_bytes(hub: &HubNode) -> HubResult<u64> {
-    let usage = hub.bucket.store().usage().await?;
-    Ok(usage.get(&hub.bucket.name).map_or(0, |report| report.usage.bytes))
+    match hub.bucket.store().bucket_usage(&hub.bucket.name).await {
+        Err(StoreError::NoSuchBucket { .. }) => Ok(0),
+        report => Ok(report?.usage.bytes),
+    }
 }
 
 pub(super) fn keep_claim(hub: &HubNode, claim: SpaceClaim) {

@@ -174,7 +174,7 @@ pub fn uuid(id: &str) -> String {
 pub(crate) async fn info(admin: &Admin) -> AdminResult<Value> {
     let (view, usage, processes) = tokio::join!(
         admin.cluster(),
-        admin.usage.current_or_last(),
+        admin.usage.recent(),
         admin.query_all_nodes(&NodeQuery::Process)
     );
     let view = view?;

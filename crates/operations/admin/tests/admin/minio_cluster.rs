@@ -268,6 +268,30 @@ async fn usage_is_current() {
     }
 }
 
+/// Goal: polling `mc admin info` does not read many buckets each time, and with few buckets it is
+/// current. Method: the number of buckets that it shows after each new one.
+#[tokio::test]
+async fn info_reuses_the_totals_of_many_buckets_for_a_minute() {
+    let harness = harness().await;
+    let (store, clock) = harness.parts();
+    let shown = async || {
+        let info = json(admin("GET", "v3/info").send(&harness).await.ok());
+        info["buckets"]["count"].as_u64().expect("a count")
+    };
+    let create = async |number: u64| {
+        let name = format!("bucket-{number}");
+        store.create_bucket_with(&name, "", Default::default()).await.expect("created");
+    };
+    for number in shown().await..1_001 {
+        create(number).await;
+    }
+    assert_eq!(shown().await, 1_001);
+    create(1_001).await;
+    assert_eq!(shown().await, 1_001);
+    clock.advance_micros(60_000_000);
+    assert_eq!(shown().await, 1_002);
+}
+
 /// Goal: a quota is set and shown as MinIO's clients expect, and enforced with MinIO's error.
 #[tokio::test]
 async fn quota_is_set_shown_and_enforced() {

@@ -52,6 +52,13 @@ pub struct Kernel {
     pub open_files: Known<u64>,
     /// `fs.file-max`: the limit on open files for all processes together.
     pub open_files_of_all: Known<u64>,
+    /// `net.core.somaxconn`: the limit on the connections that wait to be accepted at one port.
+    #[serde(default = "not_reported")]
+    pub listen_queue: Known<u64>,
+}
+
+fn not_reported() -> Known<u64> {
+    Err("the node's release does not report this".to_owned())
 }
 
 impl Kernel {
@@ -71,6 +78,7 @@ impl Kernel {
             has_swap: machine.text("/proc/swaps").is_ok_and(|text| text.lines().count() > 1),
             open_files: machine.number("/proc/sys/fs/nr_open"),
             open_files_of_all: machine.number("/proc/sys/fs/file-max"),
+            listen_queue: machine.number("/proc/sys/net/core/somaxconn"),
         }
     }
 }

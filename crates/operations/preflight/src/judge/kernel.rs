@@ -10,6 +10,9 @@ use crate::{
 /// Above this value, Linux swaps out idle memory to grow the page cache.
 const SWAPPINESS_MAX: u64 = 10;
 
+/// The burst of connections that a node should take. It is Linux's default since 5.4.
+const LISTEN_QUEUE_MIN: u64 = 4096;
+
 /// The clock offset in seconds above which a check fails. Nodes reject each other if their clocks
 /// differ by 10 s, so each may be off by half of that.
 pub(super) const OFFSET_MAX: f64 = 5.0;
@@ -27,6 +30,7 @@ pub(super) fn all(kernel: &Kernel) -> Vec<Check> {
         swappiness(kernel),
         open_files(kernel),
         open_files_of_all(kernel),
+        listen_queue(kernel),
     ]
 }
 
@@ -158,6 +162,14 @@ fn open_files_of_all(kernel: &Kernel) -> Check {
     let why =
         "a node with many clients can use up the file handles that the rest of the machine needs";
     single("open-files-of-all", why, finding)
+}
+
+fn listen_queue(kernel: &Kernel) -> Check {
+    let finding =
+        at_least(&kernel.listen_queue, LISTEN_QUEUE_MIN, CheckVerdict::Warn, "net.core.somaxconn");
+    let why = "when more clients connect at once than the queue holds, the others wait a second \
+               or longer";
+    single("listen-queue", why, finding)
 }
 
 pub(super) fn clock(clock: &ClockFacts) -> Check {

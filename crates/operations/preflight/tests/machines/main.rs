@@ -23,7 +23,7 @@ fn good_machines_pass_every_check() {
         let report = judged(text, &nodes(2));
         let odd: Vec<_> =
             report.checks.iter().filter(|check| check.verdict != CheckVerdict::Pass).collect();
-        assert!(odd.is_empty() && report.checks.len() == 23, "{name}: {odd:#?}");
+        assert!(odd.is_empty() && report.checks.len() == 24, "{name}: {odd:#?}");
         assert!(report.checks.iter().all(|check| check.cure.is_empty() && !check.found.is_empty()));
     }
 }
@@ -40,6 +40,7 @@ fn a_bare_machine_is_told_what_to_do() {
         ("swappiness", Warn),
         ("open-files", Fail),
         ("open-files-of-all", Warn),
+        ("listen-queue", Warn),
         ("clock", Fail),
         ("drive-link", Fail),
         ("drive-transfers", Warn),
@@ -78,7 +79,7 @@ fn a_bare_machine_is_told_what_to_do() {
 #[test]
 fn a_virtual_machine_is_not_blamed() {
     let report = judged(VIRTUAL, &[]);
-    let reported = ["huge-pages", "swappiness", "open-files", "open-files-of-all"];
+    let reported = ["huge-pages", "swappiness", "open-files", "open-files-of-all", "listen-queue"];
     for check in &report.checks {
         let is_reported = reported.contains(&check.name) && check.name != "huge-pages";
         let expected = if is_reported { CheckVerdict::Pass } else { CheckVerdict::Unknown };
@@ -125,12 +126,13 @@ const PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const ROOM: &str = "room /mnt/holdfast2";
 
 /// A file or query, its faulty value, and the verdict and check that report it.
-const FAULTS: [(&str, &str, CheckVerdict, &str); 20] = [
+const FAULTS: [(&str, &str, CheckVerdict, &str); 21] = [
     ("/sys/devices/system/cpu/GOVERNOR", "powersave", CheckVerdict::Warn, "cpu-governor"),
     (PAGES, "[always] never", CheckVerdict::Warn, "huge-pages"),
     (PAGES, "?", CheckVerdict::Unknown, "huge-pages"),
     ("/proc/sys/fs/nr_open", "1024", CheckVerdict::Fail, "open-files"),
     ("/proc/sys/fs/file-max", "1048576", CheckVerdict::Warn, "open-files-of-all"),
+    ("/proc/sys/net/core/somaxconn", "1024", CheckVerdict::Warn, "listen-queue"),
     ("CLOCK", "LATE", CheckVerdict::Fail, "clock"),
     ("CLOCK", "EARLY", CheckVerdict::Warn, "clock"),
     ("/sys/devices/DRIVE/current_link_width", "2", CheckVerdict::Fail, "drive-link"),

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use holdfast_trace::Counter;
 use holdfast_types::DriveIo;
 
 /// Counters that all files of a device share.
@@ -18,12 +19,14 @@ impl Traffic {
     pub(crate) fn read(&self, bytes: usize) {
         self.reads.fetch_add(1, Relaxed);
         self.read_bytes.fetch_add(bytes as u64, Relaxed);
+        Counter::BytesRead.count(bytes);
     }
 
     /// Counts a write, whether or not it succeeds.
     pub(crate) fn write(&self, bytes: u64) {
         self.writes.fetch_add(1, Relaxed);
         self.written_bytes.fetch_add(bytes, Relaxed);
+        Counter::BytesWritten.count(bytes as usize);
     }
 
     /// The counts so far. The fields for calls and their durations are left at 0, for the drive's

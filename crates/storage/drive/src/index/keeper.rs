@@ -25,6 +25,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_trace::Counter;
 use holdfast_types::Lsn;
 use parking_lot::{Mutex, RwLock};
 
@@ -384,6 +385,7 @@ impl IndexKeeper {
                 return Ok(None);
             }
         };
+        Counter::EntriesRead.count(page.items.len());
         let mut found = Vec::with_capacity(page.items.len());
         for (key, held) in page.items {
             debug_assert!(span::holds(&key), "the index returns only keys in its span");

@@ -4,10 +4,12 @@
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, ListPending, PendingItem, PendingKind};
 use holdfast_register::HolderMask;
-use holdfast_types::{Ballot, BucketId, BucketPhase, OperationId, RegisterKey, VersionId};
+use holdfast_types::{
+    Ballot, BucketId, BucketPhase, Keyspace, OperationId, RegisterKey, VersionId,
+};
 
 use crate::{
-    lsm::layers::Page,
+    lsm::layers::{PAGES_MAX, Page, prefix_end},
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -27,6 +29,7 @@ impl Decide for ListPending {
             }
             PendingKind::NewRepairs => return take_new_repairs(&mut core.table, self.limit),
             PendingKind::Narrow => return narrow_versions(&mut core.table, self),
+            PendingKind::UploadBuckets => return upload_buckets(&core.table, self),
             PendingKind::Repairs => REPAIR_SPACE,
             PendingKind::Unsettled => UNSETTLED_SPACE,
             PendingKind::Tombstones => TOMBSTONE_SPACE,
@@ -132,15 +135,38 @@ fn known_buckets(table: &Table, list: &ListPending) -> Vec<PendingItem> {
     let mut ids: Vec<[u8; 16]> = known.map(|stamp| stamp.id.to_bytes()).filter(behind).collect();
     ids.sort_unstable();
     ids.truncate(list.limit as usize);
-    let item = |id: [u8; 16]| PendingItem {
+    ids.into_iter().map(bucket_item).collect()
+}
+
+/// Lists the buckets that have records of uploads, with one seek for each.
+fn upload_buckets(table: &Table, list: &ListPending) -> DriveDecision {
+    let space = Keyspace::Upload as u8;
+    let after = |id: &[u8]| prefix_end(&[&[space][..], id].concat());
+    let mut next = list.after.as_deref().map_or(Some(vec![space]), after);
+    let end = [space + 1];
+    let mut found = Vec::new();
+    // Each seek may have to wait for the device.
+    let limit = PAGES_MAX.min(list.limit as usize);
+    while let Some(start) = next.filter(|start| start[..] < end[..] && found.len() < limit) {
+        let page = table.layers.scan(&start, Some(&end), 1)?;
+        // A page of removed keys counts too, because the rest of their bucket may be long.
+        let first = page.items.first().map(|(key, _)| key).or(page.next.as_ref());
+        let Some(id) = first.and_then(|key| key.get(1..)?.first_chunk::<16>()) else { break };
+        found.push(bucket_item(*id));
+        next = after(id);
+    }
+    Ok(DriveReply::Pending(found))
+}
+
+fn bucket_item(id: [u8; 16]) -> PendingItem {
+    PendingItem {
         cursor: Bytes::copy_from_slice(&id),
         key: RegisterKey::object(BucketId::from_bytes(id), Bytes::new()),
         version: VersionId::NULL,
         operation: OperationId::NIL,
         ballot: Ballot::ZERO,
         missing: HolderMask::default(),
-    };
-    ids.into_iter().map(item).collect()
+    }
 }
 
 /// Describes a register's pending item: its settled entry for a repair, and otherwise its head.

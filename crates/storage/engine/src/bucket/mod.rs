@@ -9,6 +9,7 @@
 //! | `record` | the stored record of a bucket |
 //! | `routing` | the set that owns a key; waiting for its hand-over, or for free space |
 //! | `usage`, `quota` | the size of buckets, and the limit on it |
+//! | `with_uploads` | finding the buckets that have multipart uploads |
 //! | `move_document` | the document of a move between pools |
 //! | `backup` | whether that document says that a backup is in progress |
 //! | `cleanup` | erasing deleted buckets from drives that were offline |
@@ -24,10 +25,11 @@ mod registry;
 mod routing;
 mod suspension;
 mod usage;
+mod with_uploads;
 
 pub(crate) use self::{
     bucket_cache::LiveBucket,
     quota::{Reservation, check_quota, reserve_quota},
     registry::{Buckets, install},
-    usage::usage_of_all,
+    usage::{usage_of_all, usage_of_one},
 };

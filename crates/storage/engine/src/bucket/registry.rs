@@ -19,7 +19,10 @@ use holdfast_register::{
     Refusal,
     bucket::{BucketChange, BucketRequest, Registration},
 };
-use holdfast_types::{BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, limits};
+use holdfast_types::{
+    BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, limits,
+};
+use parking_lot::Mutex;
 
 use crate::{
     drives::{SetDrives, describe, messages::Calls},
@@ -46,6 +49,8 @@ pub(crate) struct Buckets {
     /// Serializes this node's changes of each bucket's settings.
     pub(super) configuring: Arc<KeyLocks>,
     pub(super) meters: Arc<QuotaMeters>,
+    /// The buckets that last had uploads. A deleted bucket has no name.
+    pub(super) upload_bucket_names: Arc<Mutex<BTreeMap<BucketId, Option<String>>>>,
     /// The request's authorization hook. Background work has none.
     hook: Option<Arc<dyn AuthorizationHook>>,
 }
@@ -58,6 +63,7 @@ impl Buckets {
             heartbeat: Arc::default(),
             configuring: Arc::default(),
             meters: Arc::default(),
+            upload_bucket_names: Arc::default(),
             hook: None,
         }
     }

@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_drive_api::{DriveReply, DriveRequest};
-use holdfast_engine_api::{StoreError, api::BucketReport, settings::Versioning};
+use holdfast_engine_api::{
+    StoreError,
+    api::BucketReport,
+    settings::{BucketSettings, Versioning},
+};
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{BucketId, BucketUsage, Keyspace, limits};
 
@@ -40,12 +44,27 @@ pub(crate) async fn usage_of_all(
         for ((name, settings), usage) in
             settings.into_iter().zip(usage_of(&buckets.sets, &ids).await?)
         {
-            let is_versioned = settings.versioning() != Versioning::Unversioned;
-            all.insert(name, BucketReport { usage, quota: settings.quota(), is_versioned });
+            all.insert(name, report(&settings, usage));
         }
         start = page.next;
     }
     Ok(all)
+}
+
+/// The usage of one bucket.
+pub(crate) async fn usage_of_one(
+    buckets: &Buckets,
+    name: &str,
+) -> Result<BucketReport, StoreError> {
+    let record = buckets.record(name).await?.filter(BucketRecord::is_visible);
+    let record = record.ok_or_else(|| StoreError::NoSuchBucket { bucket: name.to_owned() })?;
+    let usage = usage_of(&buckets.sets, &[record.stamp().id]).await?[0];
+    Ok(report(&record.settings(), usage))
+}
+
+fn report(settings: &BucketSettings, usage: BucketUsage) -> BucketReport {
+    let is_versioned = settings.versioning() != Versioning::Unversioned;
+    BucketReport { usage, quota: settings.quota(), is_versioned }
 }
 
 /// The usage of each of `buckets`.

@@ -279,7 +279,8 @@ impl Moves {
         let mut progress = read_progress(&self.buckets).await?;
         let now = self.sets.now_micros();
         progress.aim_at(goal, now);
-        let (buckets, left) = match progress.has_finished(goal) {
+        // Every bucket has reached the first map.
+        let (buckets, left) = match goal == MapId::FIRST.0 || progress.has_finished(goal) {
             true => (progress.buckets, Vec::new()),
             false => self.buckets_left(goal).await?,
         };

@@ -21,7 +21,7 @@ use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
 
 use crate::{
     body::admission::Admission,
-    bucket::{Buckets, usage_of_all},
+    bucket::{Buckets, usage_of_all, usage_of_one},
     multipart::Uploads,
     set::backup_gate::BackupGate,
 };
@@ -180,6 +180,14 @@ impl ObjectStore for Store {
 
     async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError> {
         usage_of_all(&self.buckets).await
+    }
+
+    async fn bucket_usage(&self, name: &str) -> Result<BucketReport, StoreError> {
+        usage_of_one(&self.buckets, name).await
+    }
+
+    async fn buckets_with_uploads(&self) -> Result<Vec<String>, StoreError> {
+        self.buckets.with_uploads().await
     }
 
     async fn put_object(

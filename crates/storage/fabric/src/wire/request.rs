@@ -289,6 +289,7 @@ const fn pending_kind(kind: PendingKind) -> u32 {
         PendingKind::Tombstones => 3,
         PendingKind::Buckets => 4,
         PendingKind::Narrow => 5,
+        PendingKind::UploadBuckets => 6,
     }
 }
 
@@ -299,6 +300,7 @@ fn read_pending_kind(number: u32) -> Result<PendingKind, WireError> {
         PendingKind::Tombstones,
         PendingKind::Buckets,
         PendingKind::Narrow,
+        PendingKind::UploadBuckets,
     ]
     .into_iter()
     .find(|kind| pending_kind(*kind) == number)

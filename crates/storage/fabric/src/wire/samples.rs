@@ -100,6 +100,7 @@ fn repair_requests(key: &RegisterKey) -> Vec<DriveRequest> {
         PendingKind::Unsettled,
         PendingKind::Tombstones,
         PendingKind::Buckets,
+        PendingKind::UploadBuckets,
     ] {
         let after = (kind == PendingKind::Repairs).then(Bytes::new);
         all.push(DriveRequest::ListPending(ListPending { kind, age_micros: 1, after, limit: 9 }));

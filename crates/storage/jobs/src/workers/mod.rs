@@ -6,8 +6,10 @@
 //! | `runner` | [`WorkerRunner`] and [`WorkerTask`]: timers, recovery from panics, and shutdown |
 //! | `election` | the choice of a node for work that needs only one node |
 //! | `history` | the results of a worker's rounds, and which of them are logged |
+//! | `gate` | [`RoundGate`], with which tests run one round at a time |
 
 mod election;
+mod gate;
 mod history;
 mod runner;
 mod worker;
@@ -15,6 +17,7 @@ mod worker;
 pub(crate) use self::runner::panic_message;
 pub use self::{
     election::{PeerWorkers, WorkerPeers},
+    gate::RoundGate,
     runner::{WorkerRunner, WorkerTask},
     worker::{Worker, WorkerError, WorkerScope},
 };

@@ -20,6 +20,7 @@ use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     election::{WorkerElection, WorkerPeers},
+    gate::RoundGate,
     history::{RoundHistory, RunningRound, add_view},
     worker::{Worker, WorkerError, WorkerScope},
 };
@@ -35,6 +36,8 @@ type HistoryKey = (&'static str, u64);
 
 /// The workers of this process, and the results of their rounds.
 pub struct WorkerRunner {
+    /// Lets tests run one round at a time.
+    pub gate: RoundGate,
     clock: Arc<dyn Clock>,
     before_round: Box<dyn Fn() + Send + Sync>,
     election: OnceLock<WorkerElection>,
@@ -58,6 +61,7 @@ impl WorkerTask {
         &self,
         round: BoxFuture<'_, Result<(), WorkerError>>,
     ) -> Result<(), WorkerError> {
+        let _permit = self.runner.gate.pass(self.key.0).await;
         let began = self.runner.clock.monotonic_micros();
         let round = async {
             (self.runner.before_round)();
@@ -91,6 +95,7 @@ impl WorkerRunner {
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, before_round: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
         Arc::new(Self {
+            gate: RoundGate::new(),
             clock,
             before_round,
             election: OnceLock::new(),
@@ -223,7 +228,13 @@ impl WorkerRunner {
     async fn run_rounds(&self, worker: &mut dyn Worker, mut pause: Duration) {
         let name = worker.name();
         while !worker.is_finished() {
-            let rank = self.wait_for_round(worker, pause).await;
+            let rank = tokio::select! {
+                biased;
+                rank = self.wait_for_round(worker, pause) => rank,
+                // A test decides when the next round starts.
+                () = self.gate.closed() => self.wait_for_round(worker, Duration::ZERO).await,
+            };
+            let _permit = self.gate.pass(name).await;
             let began = self.clock.monotonic_micros();
             (self.before_round)();
             let running = RunningRound { began, moved: began, rank, may_wait: worker.may_wait() };

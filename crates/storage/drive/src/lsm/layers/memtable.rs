@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use hashbrown::HashTable;
+use holdfast_trace::Counter;
 use holdfast_types::{Keyspace, VersionId};
 use itertools::Either;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -343,7 +344,10 @@ impl Memtable {
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> {
         self.indexes_in(start, end).flat_map(move |index| {
-            let slots = index.order.range(&self.slots, start, end).map(|slot| self.item(slot));
+            let slots = index.order.range(&self.slots, start, end).map(|slot| {
+                Counter::EntriesRead.count(1);
+                self.item(slot)
+            });
             if index.space == UNSETTLED_SPACE {
                 Either::Left(slots.chain(self.unsettled.range(start, end)))
             } else {

@@ -28,6 +28,7 @@ use std::{cell::RefCell, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_drive_api::{CorruptRange, member::Gap};
+use holdfast_trace::Counter;
 use holdfast_types::OperationId;
 use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
@@ -502,6 +503,7 @@ impl Layers {
     /// # Errors
     /// If the lookup in the base fails or has to wait.
     pub(crate) fn get_counted(&self, key: &[u8]) -> Result<Found, BaseError> {
+        Counter::EntriesRead.count(1);
         let cached = self.looked_up.borrow().get(key);
         if (cached.is_none() || !self.looked_up.borrow().is_current(key))
             && let Some(entry) = self.memtable.get(key).or_else(|| self.get_flushing(key))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::CorruptRange;
+use holdfast_trace::Counter;
 use holdfast_types::VersionId;
 
 use crate::lsm::{corruption::CorruptRanges, front::register_of, key_range::prefix_end};
@@ -315,6 +316,7 @@ impl MergeIter {
             }
         }
         let Some(item) = self.pop_least()? else { return Ok(None) };
+        Counter::EntriesRead.count(1);
         // If the newest item of a key is void, the older ones are too.
         let is_void = self.known.voids(&item.key, item.lsn);
         let is_kept = !is_void && (self.merge == Merge::KeepRemovals || is_live(&item));
