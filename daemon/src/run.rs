@@ -181,6 +181,7 @@ pub async fn run(
     other_runtimes: Vec<Handle>,
 ) -> Result<ExitReason, FatalError> {
     let process = Process::new(platform, config, env, check, other_runtimes)?;
+    process.workers.runtimes.include(&process.other_runtimes);
     let _health_url = process.platform.owns_process().then(|| {
         tls::keep_renewing(process.certs.clone(), &process.workers);
         container::publish_health_url(&container::health_url(

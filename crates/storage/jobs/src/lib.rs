@@ -36,5 +36,6 @@ pub use pages::{VersionPages, bucket_names, retry_outages};
 pub use run::{JobError, JobRun, JobWork};
 pub use runner::Jobs;
 pub use workers::{
-    PeerWorkers, RoundGate, Worker, WorkerError, WorkerPeers, WorkerRunner, WorkerScope, WorkerTask,
+    PeerWorkers, RoundGate, RuntimeRotation, Worker, WorkerError, WorkerPeers, WorkerRunner,
+    WorkerScope, WorkerTask,
 };

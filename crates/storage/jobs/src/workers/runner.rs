@@ -22,6 +22,7 @@ use super::{
     election::{WorkerElection, WorkerPeers},
     gate::RoundGate,
     history::{RoundHistory, RunningRound, add_view},
+    spread::RuntimeRotation,
     worker::{Worker, WorkerError, WorkerScope},
 };
 
@@ -38,6 +39,8 @@ type HistoryKey = (&'static str, u64);
 pub struct WorkerRunner {
     /// Lets tests run one round at a time.
     pub gate: RoundGate,
+    /// The runtimes for the items of long jobs. The workers themselves stay on one runtime.
+    pub runtimes: RuntimeRotation,
     clock: Arc<dyn Clock>,
     before_round: Box<dyn Fn() + Send + Sync>,
     election: OnceLock<WorkerElection>,
@@ -96,6 +99,7 @@ impl WorkerRunner {
     pub fn new(clock: Arc<dyn Clock>, before_round: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
         Arc::new(Self {
             gate: RoundGate::new(),
+            runtimes: RuntimeRotation::default(),
             clock,
             before_round,
             election: OnceLock::new(),
