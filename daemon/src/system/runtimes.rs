@@ -2,7 +2,8 @@
 //!
 //! The workers of a runtime share one timer lock, one epoll instance and one queue for wake-ups
 //! from other threads. A large machine therefore gets several runtimes, each with its own client
-//! connections and its own connections to peers. Background work runs on the first one.
+//! connections and its own connections to peers. Workers run on the first one, and long jobs give
+//! their items to all of them in turn (`holdfast_jobs::RuntimeRotation`).
 
 use std::io;
 
@@ -19,7 +20,7 @@ const PROCESSORS_PER_RUNTIME: usize = 16;
 
 /// All runtimes of the process.
 pub struct Runtimes {
-    /// The runtime for startup and background work. It serves clients, too.
+    /// The runtime for startup and workers. It serves clients, too.
     pub first: Runtime,
     others: Vec<Runtime>,
 }

@@ -1,9 +1,12 @@
 """Nodes with several tokio runtimes, as on large machines."""
 
+import os
+from collections import Counter
 from pathlib import Path
 
 import pytest
-from harness import shared
+from harness import shared, until
+from support.pools import operator
 
 
 def cpu_nanos_by_runtime(cluster, node):
@@ -33,3 +36,44 @@ def test_all_runtimes_serve_requests_and_reconnect_to_a_restarted_peer(tls):
         cluster.wait_healthy()
         assert cluster.bench("get", "--objects", 600, "--concurrency", 24)["objects_done"] == 600
         assert cluster.bench("get", "--size", "2MiB", "--objects", 24, "--concurrency", 24)["objects_done"] == 24
+
+
+def busiest_share(cluster, job):
+    """The largest share that one runtime has of the CPU time of all nodes' runtimes during a job."""
+
+    def measure():
+        nodes = range(1, len(cluster.facts["nodes"]) + 1)
+        return sum((Counter(cpu_nanos_by_runtime(cluster, node)) for node in nodes), Counter())
+
+    before = measure()
+    job()
+    used = measure() - before
+    assert len(used) == 8, used
+    return max(used.values()) / used.total()
+
+
+def test_a_rebuild_and_a_move_use_all_runtimes():
+    """An even share is an eighth. The first runtime also has the work of an idle node."""
+    with shared(2, 2, env={"HOLDFAST_RUNTIMES": "8"}) as cluster:
+        s3 = cluster.s3(1)
+        s3.create_bucket(Bucket="data")
+        body = os.urandom(4 << 20)
+        for number in range(96):
+            s3.put_object(Bucket="data", Key=str(number), Body=body)
+        admin = operator(cluster)
+
+        def rebuild():
+            admin("drive", "replace", cluster.drive(1, 1), "--yes")
+            until("the drive should be rebuilt", lambda: "a drive is rebuilt" in cluster.log(1))
+
+        def move():
+            admin("pool", "resume")
+            admin.wait_for("retired", "active")
+
+        assert busiest_share(cluster, rebuild) < 1 / 3
+        cluster.wait_healthy()
+        admin("pool", "pause")
+        admin("pool", "add", *cluster.start_pool(2, 2), "--yes")
+        admin("pool", "decommission", 0, "--yes")
+        assert busiest_share(cluster, move) < 1 / 3
+        assert s3.get_object(Bucket="data", Key="7")["Body"].read() == body

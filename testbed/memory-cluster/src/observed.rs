@@ -6,7 +6,9 @@ use std::{
 };
 
 use holdfast_drive::{Identity, drive::sim::SimDrive};
-use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest, DriveResult, Scan, Standing};
+use holdfast_drive_api::{
+    DriveFacts, DriveReply, DriveRequest, DriveResult, MemberReply, Scan, Standing,
+};
 use holdfast_types::{ClusterId, ClusterLevel, DriveId, Parity, seam::Clock};
 
 /// A [`SimDrive`] as a node presents it.
@@ -25,6 +27,8 @@ pub struct MemoryDrive {
     pub accepts: u64,
     /// Keys and repair records that it has listed, in full or as a digest.
     pub listed: u64,
+    /// Pages of its index that it has sent for comparisons with other drives.
+    pub index_pages: u64,
     /// Keys that its pages have carried in full.
     pub keys_sent: u64,
     /// Parts that its replies to reads have listed.
@@ -55,6 +59,7 @@ impl MemoryDrive {
             requests: 0,
             accepts: 0,
             listed: 0,
+            index_pages: 0,
             keys_sent: 0,
             parts_sent: 0,
         }
@@ -90,6 +95,7 @@ impl MemoryDrive {
                 self.keys_sent += page.keys.len() as u64;
             }
             (_, DriveReply::Pending(items)) => self.listed += items.len() as u64,
+            (_, DriveReply::Member(MemberReply::Index(_))) => self.index_pages += 1,
             (_, DriveReply::Facts(facts)) => self.adjust(facts),
             _ => {}
         }

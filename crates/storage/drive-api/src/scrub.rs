@@ -3,6 +3,10 @@
 
 use holdfast_types::codec::{CodecError, Reader, Writer};
 
+/// What each shard costs against the rate beyond its bytes, because even a small one needs a seek.
+/// The lowest automatic rate then allows 256 shards a second, about what a hard disk can do.
+pub const SEEK_BYTES: u64 = 64 << 10;
+
 /// A number of shards and their total size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ShardCount {
@@ -31,6 +35,12 @@ impl ShardCount {
     pub const fn take(&mut self, less: Self) {
         self.shards = self.shards.saturating_sub(less.shards);
         self.bytes = self.bytes.saturating_sub(less.bytes);
+    }
+
+    /// What reading these shards costs against the scrub's rate, in bytes.
+    #[must_use]
+    pub const fn cost(self) -> u64 {
+        self.bytes.saturating_add(self.shards.saturating_mul(SEEK_BYTES))
     }
 
     /// Whether both numbers are zero.
@@ -158,4 +168,13 @@ pub struct ScrubStatus {
     pub last: Option<ScrubPass>,
     /// The last pass that was [complete](ScrubPass::is_complete).
     pub complete: Option<ScrubPass>,
+}
+
+impl ScrubStatus {
+    /// The time that the rest of the pass takes at its rate. `None` if no pass is running.
+    #[must_use]
+    pub fn seconds_left(&self) -> Option<u64> {
+        let cost = self.owed.cost().saturating_add(self.runs_left);
+        (self.phase != ScrubPhase::Idle && !self.paused).then(|| cost / self.rate.max(1))
+    }
 }

@@ -145,7 +145,7 @@ impl Engine {
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
         let rebuilds = Arc::new(Rebuilds::new(&membership, &uploads, &quarantine, &throttle));
-        let moves = Arc::new(Moves::new(uploads.clone(), Throttle::new(&sets, admission.clone())));
+        let moves = Moves::new(uploads.clone(), Throttle::new(&sets, admission.clone()));
         let reencoder = Arc::new(Reencoder::new(uploads.clone(), throttle.clone()));
         let comparisons = Comparisons::new(&sets, &buckets, &quarantine, &throttle);
         let workers = Arc::new(Workers::new(
@@ -238,7 +238,11 @@ impl Engine {
     /// Finds the object versions that would be lost if an operator's command were carried out.
     #[must_use]
     pub fn losses(&self) -> LossFinder {
-        LossFinder { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }
+        LossFinder {
+            sets: self.membership.sets.clone(),
+            buckets: self.store.buckets.clone(),
+            comparisons: self.comparisons.clone(),
+        }
     }
 
     /// The steps after a restore from a backup.

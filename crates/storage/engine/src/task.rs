@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_jobs::WorkerRunner;
 use tokio::{
     task::{JoinError, JoinSet},
     time::{Instant, Sleep},
@@ -41,6 +42,15 @@ impl<T> Default for TaskGroup<T> {
 impl<T: Send + 'static> TaskGroup<T> {
     pub(crate) fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
         self.0.spawn(future.in_current_span());
+    }
+
+    /// As [`Self::spawn`], on the runtime whose turn it is.
+    pub(crate) fn spread(
+        &mut self,
+        runner: &WorkerRunner,
+        future: impl Future<Output = T> + Send + 'static,
+    ) {
+        self.0.spawn_on(future.in_current_span(), &runner.runtimes.next());
     }
 
     pub(crate) fn is_empty(&self) -> bool {

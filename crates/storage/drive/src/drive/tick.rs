@@ -113,8 +113,9 @@ impl Drive {
     }
 
     /// The next job that cannot wait for a tick. Such a job prepares a new log segment, releases
-    /// space, or takes the next step of emptying a segment or volume. A new segment is urgent
-    /// because a fast writer can fill one between two ticks.
+    /// space, or takes the next step of emptying a segment or volume or of the scrub. A new segment
+    /// is urgent because a fast writer can fill one between two ticks. Call
+    /// [`Self::take_load_jobs`] after this.
     pub fn urgent_job_for_log(&mut self) -> Option<BackgroundJob> {
         let Parts { core, log_segments, log_compaction, defragmentation, space, .. } =
             &mut self.parts;
@@ -130,7 +131,13 @@ impl Drive {
         if let Some(job) = log_compaction.next_job(core) {
             return Some(tagged(job, ComponentOutcome::LogCompaction));
         }
-        defragmentation.next_job(core).map(|job| tagged(job, ComponentOutcome::Defragmentation))
+        if let Some(job) = defragmentation.next_job(core) {
+            return Some(tagged(job, ComponentOutcome::Defragmentation));
+        }
+        if !self.parts.scrub.take_progress() {
+            return None;
+        }
+        self.scrub_step().map(|job| tagged(job, ComponentOutcome::Scrub))
     }
 
     /// Delivers a job's outcome to its component.

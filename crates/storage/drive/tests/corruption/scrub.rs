@@ -32,6 +32,19 @@ impl Rig {
         self.drive.flush();
     }
 
+    /// Runs the jobs and lookups that follow each other without a tick, as the drive's actor does.
+    fn work_until_the_next_tick(&mut self) {
+        loop {
+            let job = self.drive.urgent_job_for_log();
+            let loads = self.drive.take_load_jobs();
+            if job.is_none() && loads.is_empty() {
+                return;
+            }
+            loads.into_iter().for_each(|load| self.drive.on_loaded(load.run()));
+            job.into_iter().for_each(|job| self.drive.job_done(job.run()));
+        }
+    }
+
     /// Scrubs to the end of a pass.
     pub(super) fn scrub_through(&mut self) -> ScrubStatus {
         self.scrub(ScrubOrder::Start);
@@ -162,28 +175,46 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     assert!(corrupt.iter().all(|object| rig.shown(object).0 == ShardStatus::Missing));
 }
 
-/// A pass reads within 10 % of its rate, although its steps wait for ticks. Without making up for
-/// those waits, a pass of five days took eight. The test uses shards smaller and larger than a
-/// step, whose locations are not in memory.
+/// A pass keeps to its rate within 10 %, and takes the time that it announced. The test counts
+/// ticks, with shards that are smaller and larger than a step and whose locations are not in
+/// memory. The smallest need several pages in each tick.
 #[test]
-fn a_pass_reads_at_its_rate() {
-    const RATE: u64 = 2 << 20;
-    for (count, len) in [(400, 300_000), (20, 6_000_000)] {
-        let mut rig = Rig::with(DriveOptions { run_cache_bytes: 0, ..options() });
+fn a_pass_reads_at_its_rate_and_knows_its_time_left() {
+    let cases = [(400, 300_000, 2 << 20), (20, 6_000_000, 2 << 20), (12_000, 100, 32 << 20)];
+    for (count, len, rate) in cases {
+        let mut rig = Rig::with(DriveOptions { run_cache_bytes: 0, ..patient() });
         (1..=count).for_each(|n| rig.put(&object(n, len)));
         rig.drive.begin_checkpoint();
         run_jobs(&mut rig.drive);
         rig.sim.set_cold(true);
-        rig.scrub(ScrubOrder::Rate(RATE));
-        rig.scrub(ScrubOrder::Start);
+        rig.scrub(ScrubOrder::Rate(rate));
+        let announced = 5 * rig.scrub(ScrubOrder::Start).seconds_left().unwrap();
         let mut ticks = 0;
         while rig.drive.scrub_status().phase == ScrubPhase::Shards {
             rig.pass_a_tick();
+            rig.work_until_the_next_tick();
             ticks += 1;
         }
-        let due = rig.drive.scrub_status().pass.read.bytes * 5 / RATE;
+        let due = rig.drive.scrub_status().pass.read.cost() * 5 / rate;
         assert!(due > 100 && due.abs_diff(ticks) <= due / 10, "{ticks} ticks, not {due}, by {len}");
+        assert!(announced.abs_diff(ticks) <= due / 10, "{ticks} ticks, not {announced}, by {len}");
     }
+}
+
+/// With small shards, a step is short, and the next one does not wait for a tick. Waiting limited
+/// the scrub to about 2,300 shards a second, whatever its rate.
+#[test]
+fn steps_follow_each_other_between_ticks() {
+    let mut rig = Rig::with(DriveOptions { run_cache_bytes: 0, ..patient() });
+    (1..=3_000).for_each(|n| rig.put(&object(n, 100)));
+    rig.drive.begin_checkpoint();
+    run_jobs(&mut rig.drive);
+    rig.sim.set_cold(true);
+    rig.scrub(ScrubOrder::Rate(RATE_MAX));
+    rig.scrub(ScrubOrder::Start);
+    rig.pass_a_tick();
+    rig.work_until_the_next_tick();
+    assert_eq!(rig.drive.scrub_status().pass.read.shards, 3_000);
 }
 
 /// A paused pass reads nothing, stays paused after a restart, and completes once it is resumed.

@@ -14,6 +14,7 @@
 //! | `stall_watch` | whether a late drive is busy or stuck |
 //! | `restarts` | whether a drive has just restarted, and the read that then precedes a write |
 //! | `messages`, `cork` | one message for each node; many operations in one message |
+//! | `spread` | background work in several tasks, each with its own cork |
 //! | `read_query` | the parameters of a read, and sending it to all drives |
 //! | `preference`, `size_hint` | which drives are queried first, and how many |
 //! | `missed_entries` | the registers that wait for read repair |
@@ -35,6 +36,7 @@ pub(crate) mod reasons;
 pub(crate) mod report;
 pub(crate) mod restarts;
 mod size_hint;
+pub(crate) mod spread;
 mod stall_watch;
 pub(crate) mod state;
 pub(crate) mod watch;

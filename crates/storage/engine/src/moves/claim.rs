@@ -3,7 +3,7 @@
 //!
 //! The parent module defines *mover*, *worker*, *window*, *blocker*, *clear* and *left behind*.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_engine_api::StoreError;
 use holdfast_types::limits;
@@ -35,8 +35,8 @@ const CAUSE_CHARS: usize = 1_000;
 const STOP_POLL: Duration = Duration::from_millis(200);
 
 /// The lease of one mover or worker.
-pub(super) struct MoveLease<'a> {
-    moves: &'a Moves,
+pub(super) struct MoveLease {
+    moves: Arc<Moves>,
     bucket: String,
     /// The map that the bucket moves to; `None` for the registry, which no command interrupts.
     goal: Option<u32>,
@@ -92,13 +92,13 @@ pub(super) fn is_available(
     bucket.is_empty() || (is_wanted && !is_resting)
 }
 
-impl<'a> MoveLease<'a> {
+impl MoveLease {
     /// Takes the lease of `subject`, if it is available.
     pub(super) async fn take(
-        moves: &'a Moves,
+        moves: &Moves,
         subject: &MoveSubject,
         goal: u32,
-    ) -> Result<Option<Self>, StoreError> {
+    ) -> Result<Option<Arc<Self>>, StoreError> {
         let (claim, lease) = Self::new(moves, subject, goal, false);
         let now = moves.sets.now_micros();
         let take = |progress: &mut MoveDocument| {
@@ -120,10 +120,10 @@ impl<'a> MoveLease<'a> {
 
     /// Takes a worker's lease for `subject`, which another node is moving.
     pub(super) async fn join(
-        moves: &'a Moves,
+        moves: &Moves,
         subject: &MoveSubject,
         goal: u32,
-    ) -> Result<Self, StoreError> {
+    ) -> Result<Arc<Self>, StoreError> {
         let (claim, lease) = Self::new(moves, subject, goal, true);
         let now = moves.sets.now_micros();
         let join = |progress: &mut MoveDocument| {
@@ -135,13 +135,13 @@ impl<'a> MoveLease<'a> {
     }
 
     fn new(
-        moves: &'a Moves,
+        moves: &Moves,
         subject: &MoveSubject,
         goal: u32,
         is_worker: bool,
-    ) -> (Self, MoverLease) {
+    ) -> (Arc<Self>, MoverLease) {
         let claim = Self {
-            moves,
+            moves: moves.shared(),
             bucket: subject.name().to_owned(),
             goal: subject.is_bucket().then_some(goal),
             mover: moves.sets.seams.random.next_u64(),
@@ -157,7 +157,7 @@ impl<'a> MoveLease<'a> {
             until_micros: moves.sets.now_micros() + LEASE_MICROS,
             ..MoverLease::default()
         };
-        (claim, lease)
+        (Arc::new(claim), lease)
     }
 
     /// Renews the lease regularly. Returns only when the lease is lost, for example to another

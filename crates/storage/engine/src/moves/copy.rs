@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     body::hashed::{hash_of, hashed},
-    drives::read_query::ReadQuery,
+    drives::{read_query::ReadQuery, spread},
     repair::throttle::RepairPermit,
     set::{
         Set,
@@ -55,8 +55,8 @@ const PARTS_AT_ONCE: usize = 32;
 /// Copies the registers of one key.
 pub(super) struct Copier<'a> {
     pub(super) moves: &'a Moves,
-    pub(super) claim: &'a MoveLease<'a>,
-    pub(super) window_stamp: &'a WindowStamp<'a>,
+    pub(super) claim: &'a MoveLease,
+    pub(super) window_stamp: &'a WindowStamp,
     pub(super) source: &'a Set,
     pub(super) target: &'a Set,
     pub(super) kind: PassKind,
@@ -291,6 +291,7 @@ impl Copier<'_> {
     ) -> Result<Candidate, StoreError> {
         let Self { moves, window_stamp, source, target, .. } = *self;
         let TargetEntry { register, original, .. } = *entry;
+        let runner = &moves.sets.seams.runner;
         let key = register.0;
         let size = bytes.range.end - bytes.range.start;
         let mut draft = Draft { operation: moves.sets.draw_operation(), ..entry.draft.clone() };
@@ -302,10 +303,17 @@ impl Copier<'_> {
             let FoundValue { candidate, inline } = bytes.found;
             let query = self.query(source, (bytes.key, candidate.version))?;
             let found = FoundValue { candidate: candidate.clone(), inline: inline.clone() };
-            let body = hashed(source.open_found(&query, found, bytes.range.clone()).await?);
+            let source = source.clone();
+            let range = bytes.range.clone();
+            let bodies = target.bodies.clone();
             let stamp = window_stamp.stamp();
-            let received = target.bodies.receive(stamp, key, draft.operation, body, Some(size));
-            let received = received.await?;
+            let key = key.clone();
+            let operation = draft.operation;
+            let send = async move {
+                let body = hashed(source.open_found(&query, found, range).await?);
+                bodies.receive(stamp, &key, operation, body, Some(size)).await
+            };
+            let received = spread::body(runner, size, Box::pin(send)).await?;
             draft = draft.with_data(received.data);
             sent = Some((received.digest, received.permit));
         }
@@ -326,8 +334,10 @@ impl Copier<'_> {
             self.read(target, register).await?.filter(is_same).ok_or_else(|| differs(key))?;
         let query = self.query(target, register)?;
         let candidate = copy.candidate.clone();
+        let target = target.clone();
+        let hash = async move { hash_of(target.open_found(&query, copy, 0..size).await?).await };
         if let Some(sent) = sent
-            && hash_of(target.open_found(&query, copy, 0..size).await?).await? != sent
+            && spread::body(runner, size, Box::pin(hash)).await? != sent
         {
             return Err(differs(key));
         }

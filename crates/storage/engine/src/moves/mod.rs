@@ -60,12 +60,12 @@ pub(crate) mod workers;
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
 };
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, MapId, PoolState};
@@ -106,6 +106,7 @@ const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
 
 /// This process' part in moving data between pools.
 pub struct Moves {
+    me: Weak<Self>,
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
     uploads: Arc<Uploads>,
@@ -127,11 +128,12 @@ pub struct Moves {
 }
 
 impl Moves {
-    pub(crate) fn new(uploads: Arc<Uploads>, turns: Throttle) -> Self {
+    pub(crate) fn new(uploads: Arc<Uploads>, turns: Throttle) -> Arc<Self> {
         let knobs = &uploads.sets.seams.knobs;
         let bodies = (knobs.body_bytes_max / BUFFER_BYTES_PER_BODY).min(knobs.rebuilt_at_once / 2);
         let bodies = bodies.clamp(LARGE_BODIES_MIN, LARGE_BODIES_MAX);
-        Self {
+        Arc::new_cyclic(|me| Self {
+            me: me.clone(),
             started_micros: uploads.sets.now_micros(),
             sets: uploads.sets.clone(),
             buckets: uploads.buckets.clone(),
@@ -144,7 +146,12 @@ impl Moves {
             is_urgent: AtomicBool::new(false),
             reached: AtomicU32::new(MapId::FIRST.0),
             moving_registry: Mutex::default(),
-        }
+        })
+    }
+
+    /// A handle for work that runs in another task.
+    fn shared(&self) -> Arc<Self> {
+        self.me.upgrade().expect("`self` is borrowed from its `Arc`")
     }
 
     /// Moves the buckets that no other node is moving. Returns whether all have reached the goal.
@@ -168,7 +175,10 @@ impl Moves {
             return Ok(false);
         }
         let move_bucket = |(name, id): (String, BucketId)| async move {
-            let moving = self.move_bucket(&name, id, goal);
+            let moves = self.shared();
+            let bucket = name.clone();
+            let moving = async move { moves.move_bucket(&bucket, id, goal).await }.boxed();
+            let moving = self.sets.seams.runner.runtimes.spread(moving);
             if let Err(error) = isolate(&self.sets.seams.runner, workers::MOVER, moving).await {
                 tracing::warn!(bucket = name, %error, "cannot move the bucket now");
             }

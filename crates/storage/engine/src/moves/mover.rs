@@ -9,11 +9,11 @@
 //! A crash at any point leaves a state that the next mover can take over. That mover copies the
 //! window again, but reuses the verified parts of objects whose copy was not finished.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
-use holdfast_register::bucket::{KeyRange, Ownership, WindowState};
+use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership, WindowState};
 use holdfast_types::{
     HybridTime, OperationId,
     sabotage::{Bug, planted},
@@ -53,10 +53,10 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Mover<'a> {
     moves: &'a Moves,
     subject: &'a MoveSubject,
-    claim: &'a MoveLease<'a>,
+    claim: &'a Arc<MoveLease>,
     goal: u32,
     id: OperationId,
-    ledger: Mutex<CopyLedger>,
+    ledger: Arc<Mutex<CopyLedger>>,
     /// The mover ID under which other nodes may have copied for this window. Before the mover
     /// writes anything outside a task, it takes the window over under a new ID (INV-MOVE-8).
     shared_id: Option<OperationId>,
@@ -84,7 +84,7 @@ impl<'a> Mover<'a> {
     pub(super) fn new(
         moves: &'a Moves,
         subject: &'a MoveSubject,
-        claim: &'a MoveLease<'a>,
+        claim: &'a Arc<MoveLease>,
         goal: u32,
     ) -> Self {
         Self {
@@ -93,7 +93,7 @@ impl<'a> Mover<'a> {
             claim,
             goal,
             id: moves.sets.draw_operation(),
-            ledger: Mutex::default(),
+            ledger: Arc::default(),
             shared_id: None,
             cursors: BTreeMap::new(),
             busy_keys: Vec::new(),
@@ -152,7 +152,7 @@ impl<'a> Mover<'a> {
         if claim.must_stop() {
             return Ok(None);
         }
-        self.ledger = Mutex::default();
+        self.ledger = Arc::default();
         self.shared_id = None;
         if let Some(key) = self.busy_keys.pop().filter(|key| placed.ownership.map_of(key) < goal) {
             tokio::time::sleep(moves.sets.seams.knobs.window_every).await;
@@ -221,7 +221,7 @@ impl<'a> Mover<'a> {
         }
         self.claim.renew().await?;
         if !is_own {
-            self.ledger = Mutex::default();
+            self.ledger = Arc::default();
             self.shared_id = None;
         }
         Ok(ownership.taken_over(self.id).expect("there is a window"))
@@ -233,19 +233,19 @@ impl<'a> Mover<'a> {
     async fn copy(
         &mut self,
         placed: &SubjectRecord,
-        window_stamp: &WindowStamp<'_>,
+        window_stamp: &Arc<WindowStamp>,
     ) -> Result<Ownership, StoreError> {
         // Confirm the lease after the window was opened and before any copy, because the purger of
         // tombstones finds open windows through the leases (INV-MOVE-4).
         self.claim.renew().await?;
         let ownership = &placed.ownership;
-        self.ledger.get_mut().ownership_before = Some(ownership.clone());
+        self.ledger.lock().ownership_before = Some(ownership.clone());
         let given_up = || ownership.given_up().expect("the window is being copied");
         if window_stamp.window.to != self.goal || self.must_give_up() {
             return Ok(given_up());
         }
         window_stamp.install().await?;
-        let is_new = self.shared_id.is_none() && self.ledger.get_mut().synced.is_empty();
+        let is_new = self.shared_id.is_none() && self.ledger.lock().synced.is_empty();
         let tasks = match is_new {
             true => sharing::split(self.pass(placed, window_stamp, PassKind::First)).await?,
             false => Vec::new(),
@@ -273,7 +273,7 @@ impl<'a> Mover<'a> {
     async fn copy_alone(
         &self,
         placed: &SubjectRecord,
-        window_stamp: &WindowStamp<'_>,
+        window_stamp: &Arc<WindowStamp>,
     ) -> Result<(), StoreError> {
         for _ in 0..PASSES_MAX {
             let short = task::after(SHORT_PASS);
@@ -295,7 +295,7 @@ impl<'a> Mover<'a> {
     /// Runs `work`, and returns whether it ended before the window had to be given up.
     async fn unless_stopped(
         &self,
-        window_stamp: &WindowStamp<'_>,
+        window_stamp: &Arc<WindowStamp>,
         work: impl Future<Output = Result<(), StoreError>> + Send,
     ) -> Result<bool, StoreError> {
         tokio::select! {
@@ -318,7 +318,7 @@ impl<'a> Mover<'a> {
     async fn hand_over(
         &self,
         placed: &SubjectRecord,
-        window_stamp: &WindowStamp<'_>,
+        window_stamp: &Arc<WindowStamp>,
     ) -> Result<Ownership, StoreError> {
         let ownership = &placed.ownership;
         let last_pass = async {
@@ -328,7 +328,7 @@ impl<'a> Mover<'a> {
             }
             self.pass(placed, window_stamp, PassKind::Frozen).copy().await
         };
-        let limit = freeze_limit(window_stamp.window);
+        let limit = freeze_limit(&window_stamp.window);
         let mut unfrozen = ownership.unfrozen();
         let error = match tokio::time::timeout(limit, last_pass).await {
             Err(_) => {
@@ -360,13 +360,21 @@ impl<'a> Mover<'a> {
     async fn clear(
         &mut self,
         placed: &SubjectRecord,
-        window_stamp: &WindowStamp<'_>,
+        window_stamp: &Arc<WindowStamp>,
     ) -> Result<Ownership, StoreError> {
-        let window = window_stamp.window;
+        self.record_outcome(placed, &window_stamp.window);
+        window_stamp.install().await?;
+        self.pass(placed, window_stamp, PassKind::CatchUp).clear().await?;
+        self.failures = 0;
+        Ok(placed.ownership.closed().expect("the window is being cleared"))
+    }
+
+    /// Counts what a window has moved, and notes the keys that it left behind.
+    fn record_outcome(&mut self, placed: &SubjectRecord, window: &MoveWindow) {
         if self.opened.take_if(|opened| *opened == window.range).is_some() {
             self.cursors.insert(window.from, window.range.end.clone());
         }
-        let ledger = self.ledger.get_mut();
+        let mut ledger = self.ledger.lock();
         let outcome = std::mem::take(&mut ledger.outcome);
         let has_moved = |key: Bytes| placed.ownership.map_of(&key) == window.to;
         let lost = ledger.lost.drain(..).filter_map(|it| it.object_key()).map(has_moved);
@@ -389,16 +397,12 @@ impl<'a> Mover<'a> {
                 None => {}
             }
         }
-        window_stamp.install().await?;
-        self.pass(placed, window_stamp, PassKind::CatchUp).clear().await?;
-        self.failures = 0;
-        Ok(placed.ownership.closed().expect("the window is being cleared"))
     }
 
     fn pass<'p>(
         &'p self,
         placed: &'p SubjectRecord,
-        window_stamp: &'p WindowStamp<'p>,
+        window_stamp: &'p Arc<WindowStamp>,
         kind: PassKind,
     ) -> Pass<'p> {
         Pass::new(self.claim, placed, window_stamp, &self.ledger, kind)

@@ -8,10 +8,10 @@
 //! target. A register is *in sync* if both sets still show those IDs. That is sufficient, because
 //! each register of the target has only one writer at a time (INV-MOVE-3).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{
     Candidate, Verdict,
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::{
-    drives::cork,
+    drives::spread::{self, ItemConcurrency},
     multipart::UploadLocator,
     set::{
         Set,
@@ -46,7 +46,7 @@ use super::{
 };
 
 /// Keys that a pass works on at once, as far as the node's throttle allows.
-const KEYS_AT_ONCE: usize = 64;
+const KEYS_AT_ONCE: ItemConcurrency = ItemConcurrency { total: 64, per_task_min: 16 };
 
 /// Versions, uploads or parts of one key that a pass works on at once.
 const REGISTERS_OF_KEY_AT_ONCE: usize = WRITES_AT_ONCE;
@@ -103,29 +103,69 @@ pub(super) struct KeyWork {
 pub(super) struct Pass<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,
-    pub(super) claim: &'a MoveLease<'a>,
+    pub(super) claim: &'a Arc<MoveLease>,
     pub(super) placed: &'a SubjectRecord,
     pub(super) window: &'a MoveWindow,
-    pub(super) ledger: &'a Mutex<CopyLedger>,
-    pub(super) window_stamp: &'a WindowStamp<'a>,
+    pub(super) ledger: &'a Arc<Mutex<CopyLedger>>,
+    pub(super) window_stamp: &'a Arc<WindowStamp>,
     pub(super) kind: PassKind,
     /// The keys that the pass covers, which are within the window.
     pub(super) range: &'a KeyRange,
-    pub(super) spaces: &'a [Keyspace],
+    pub(super) spaces: &'static [Keyspace],
     /// The task that the pass carries out; `None` for the mover's own passes over the window.
     pub(super) task: Option<&'a CopyTask>,
 }
 
+/// What the work on single keys needs of a [`Pass`], in a form that other tasks can own.
+struct SharedPass {
+    claim: Arc<MoveLease>,
+    placed: SubjectRecord,
+    window_stamp: Arc<WindowStamp>,
+    ledger: Arc<Mutex<CopyLedger>>,
+    kind: PassKind,
+    task: Option<CopyTask>,
+    /// One for each of [`REGISTERS_AT_ONCE`].
+    permits: Semaphore,
+}
+
+impl SharedPass {
+    fn of(pass: Pass<'_>) -> Arc<Self> {
+        Arc::new(Self {
+            claim: pass.claim.clone(),
+            placed: pass.placed.clone(),
+            window_stamp: pass.window_stamp.clone(),
+            ledger: pass.ledger.clone(),
+            kind: pass.kind,
+            task: pass.task.cloned(),
+            permits: Semaphore::new(REGISTERS_AT_ONCE),
+        })
+    }
+
+    fn pass(&self) -> Pass<'_> {
+        let Self { claim, placed, window_stamp, ledger, kind, task, .. } = self;
+        Pass { task: task.as_ref(), ..Pass::new(claim, placed, window_stamp, ledger, *kind) }
+    }
+
+    async fn sync_key(self: Arc<Self>, key: KeyPairs) -> (KeyPairs, Result<bool, StoreError>) {
+        let synced = self.pass().sync_key(&key, &self.permits).await;
+        (key, synced)
+    }
+
+    async fn clear_key(self: Arc<Self>, key: KeyPairs) -> Result<(), StoreError> {
+        self.pass().clear_key(&key, &self.permits).await
+    }
+}
+
 impl<'a> Pass<'a> {
     /// A pass over everything in the window of `window_stamp`.
-    pub(super) const fn new(
-        claim: &'a MoveLease<'a>,
+    pub(super) fn new(
+        claim: &'a Arc<MoveLease>,
         placed: &'a SubjectRecord,
-        window_stamp: &'a WindowStamp<'a>,
-        ledger: &'a Mutex<CopyLedger>,
+        window_stamp: &'a Arc<WindowStamp>,
+        ledger: &'a Arc<Mutex<CopyLedger>>,
         kind: PassKind,
     ) -> Self {
-        let WindowStamp { moves, subject, window, .. } = *window_stamp;
+        let WindowStamp { moves, subject, window, .. } = &**window_stamp;
         let range = &window.range;
         let spaces = subject.spaces();
         Self {
@@ -146,23 +186,15 @@ impl<'a> Pass<'a> {
     /// Copies every register that is not in sync to the target.
     pub(super) async fn copy(self) -> Result<PassOutcome, StoreError> {
         let mut outcome = PassOutcome::default();
-        let permits = &Semaphore::new(REGISTERS_AT_ONCE);
         for space in self.spaces {
             let mut keys = self.compare(*space).await?;
             keys.retain(|key| !outcome.behind.contains_key(&key.name));
-            let pass = &self;
-            let syncs = stream::iter(keys).map(|key: KeyPairs| async move {
-                let synced = pass.sync_key(&key, permits).await;
-                (key, synced)
-            });
-            let mut syncs = syncs.buffer_unordered(KEYS_AT_ONCE);
-            let all = async {
-                while let Some((key, synced)) = syncs.next().await {
-                    pass.note(&mut outcome, key, synced)?;
-                }
-                Ok::<(), StoreError>(())
-            };
-            cork::gathered(all).await?;
+            let shared = SharedPass::of(self);
+            let sync = move |key: KeyPairs| shared.clone().sync_key(key).boxed();
+            let mut syncs = spread::items(&self.moves.sets.seams, keys, KEYS_AT_ONCE, sync);
+            while let Some((key, synced)) = syncs.next().await {
+                self.note(&mut outcome, key, synced)?;
+            }
         }
         Ok(outcome)
     }
@@ -172,12 +204,12 @@ impl<'a> Pass<'a> {
     /// (INV-MOVE-5).
     pub(super) async fn clear(self) -> Result<(), StoreError> {
         let _busy = self.claim.busy.read().await;
-        let permits = &Semaphore::new(REGISTERS_AT_ONCE);
         for space in self.spaces {
-            let pass = &self;
-            let keys = stream::iter(self.compare(*space).await?).map(Ok);
-            let clear = |key: KeyPairs| async move { pass.clear_key(&key, permits).await };
-            cork::gathered(keys.try_for_each_concurrent(KEYS_AT_ONCE, clear)).await?;
+            let keys = self.compare(*space).await?;
+            let shared = SharedPass::of(self);
+            let clear = move |key: KeyPairs| shared.clone().clear_key(key).boxed();
+            let cleared = spread::items(&self.moves.sets.seams, keys, KEYS_AT_ONCE, clear);
+            cleared.try_collect::<()>().await?;
         }
         Ok(())
     }
@@ -461,7 +493,7 @@ impl<'a> Pass<'a> {
         self.copier_between(set_in(self.window.from), set_in(self.window.to))
     }
 
-    const fn copier_between<'c>(&'c self, source: &'c Set, target: &'c Set) -> Copier<'c> {
+    fn copier_between<'c>(&'c self, source: &'c Set, target: &'c Set) -> Copier<'c> {
         let Self { moves, claim, window_stamp, kind, .. } = *self;
         Copier { moves, claim, window_stamp, source, target, kind }
     }

@@ -52,7 +52,7 @@ struct WindowBudget {
 /// The first keys of `range` that fit in one window, and at least one key.
 pub(super) async fn next_window(
     moves: &Moves,
-    claim: &MoveLease<'_>,
+    claim: &MoveLease,
     placed: &SubjectRecord,
     range: KeyRange,
     (from, to): (u32, u32),

@@ -6,7 +6,7 @@
 //! *receipts*. The mover then raises the bucket's epoch and goes on alone, so a task that fails
 //! here only costs time (INV-MOVE-8).
 
-use std::{collections::BTreeSet, pin::pin, time::Duration};
+use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
 use holdfast_engine_api::StoreError;
@@ -211,7 +211,7 @@ pub(super) async fn assist(moves: &Moves) -> Result<(), StoreError> {
 struct TaskWorker<'a> {
     moves: &'a Moves,
     subject: &'a MoveSubject,
-    claim: &'a MoveLease<'a>,
+    claim: &'a Arc<MoveLease>,
 }
 
 impl TaskWorker<'_> {
@@ -268,13 +268,14 @@ impl TaskWorker<'_> {
             return Ok(());
         }
         self.claim.set_position(&taken.first_key);
-        let ledger = Mutex::default();
+        let ledger = Arc::<Mutex<CopyLedger>>::default();
         if let Err(error) = Box::pin(self.copy(&taken, &ledger)).await {
             tracing::info!(bucket = taken.bucket, %error, "a task is left to the bucket's mover");
             // Pause, because a node that cannot copy would otherwise take and fail all tasks.
             tokio::time::sleep(WORKER_IDLE).await;
         }
-        let finished = CopyTask { receipts: Some(ledger.into_inner().receipts()), ..taken.clone() };
+        let receipts = Some(ledger.lock().receipts());
+        let finished = CopyTask { receipts, ..taken.clone() };
         self.advance(&taken, &finished).await.map(drop)
     }
 
@@ -291,7 +292,11 @@ impl TaskWorker<'_> {
         }
     }
 
-    async fn copy(&self, task: &CopyTask, ledger: &Mutex<CopyLedger>) -> Result<(), StoreError> {
+    async fn copy(
+        &self,
+        task: &CopyTask,
+        ledger: &Arc<Mutex<CopyLedger>>,
+    ) -> Result<(), StoreError> {
         let Self { moves, subject, claim } = *self;
         let Some(placed) = subject.read(moves).await? else { return Ok(()) };
         let window = placed.ownership.window().filter(|window| is_valid(task, window));

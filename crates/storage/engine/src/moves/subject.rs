@@ -22,12 +22,14 @@ pub(super) const BUCKET_SPACES: [Keyspace; 3] =
     [Keyspace::Upload, Keyspace::Object, Keyspace::Part];
 
 /// A bucket, or the registry.
+#[derive(Clone)]
 pub(super) enum MoveSubject {
     Bucket { name: String, id: BucketId },
     Registry,
 }
 
 /// What a subject's record says.
+#[derive(Clone)]
 pub(super) struct SubjectRecord {
     pub(super) stamp: BucketStamp,
     pub(super) ownership: Ownership,

@@ -6,7 +6,7 @@
 //! ends the work (INV-MOVE-2). Work on a frozen window never continues under a new stamp
 //! (INV-MOVE-3).
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::try_join_all;
 use holdfast_engine_api::StoreError;
@@ -31,26 +31,31 @@ const ATTEMPTS_MAX: u32 = 4;
 pub(super) const WRITES_AT_ONCE: usize = 64;
 
 /// One state of a window, and the newest known stamp under which the window has that state.
-pub(super) struct WindowStamp<'a> {
-    pub(super) moves: &'a Moves,
-    pub(super) subject: &'a MoveSubject,
-    pub(super) window: &'a MoveWindow,
+pub(super) struct WindowStamp {
+    pub(super) moves: Arc<Moves>,
+    pub(super) subject: MoveSubject,
+    pub(super) window: MoveWindow,
     pub(super) writes: Semaphore,
     stamp: Mutex<BucketStamp>,
     /// Lets one request read the record on behalf of all that have failed.
     refreshing: tokio::sync::Mutex<()>,
 }
 
-impl<'a> WindowStamp<'a> {
+impl WindowStamp {
     pub(super) fn new(
-        moves: &'a Moves,
-        subject: &'a MoveSubject,
+        moves: &Moves,
+        subject: &MoveSubject,
         stamp: BucketStamp,
-        window: &'a MoveWindow,
-    ) -> Self {
-        let refreshing = tokio::sync::Mutex::default();
-        let writes = Semaphore::new(WRITES_AT_ONCE);
-        Self { moves, subject, window, writes, stamp: Mutex::new(stamp), refreshing }
+        window: &MoveWindow,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            moves: moves.shared(),
+            subject: subject.clone(),
+            window: window.clone(),
+            writes: Semaphore::new(WRITES_AT_ONCE),
+            stamp: Mutex::new(stamp),
+            refreshing: tokio::sync::Mutex::default(),
+        })
     }
 
     pub(super) fn stamp(&self) -> BucketStamp {
@@ -126,9 +131,9 @@ impl<'a> WindowStamp<'a> {
         if self.stamp() != used {
             return Ok(true);
         }
-        let placed = self.subject.read(self.moves).await?;
+        let placed = self.subject.read(&self.moves).await?;
         let current = placed.as_ref().map_or(BucketStamp::gone(used.id), |it| it.stamp);
-        if placed.is_none_or(|it| it.ownership.window() != Some(self.window)) {
+        if placed.is_none_or(|it| it.ownership.window() != Some(&self.window)) {
             return Err(StoreError::BucketChanged { current });
         }
         if current != used {
@@ -140,7 +145,7 @@ impl<'a> WindowStamp<'a> {
 
     async fn install_stamp(&self, stamp: BucketStamp) -> Result<(), StoreError> {
         let mut installs = Vec::new();
-        for set in self.subject.sets_in(self.moves, &[self.window.from, self.window.to])? {
+        for set in self.subject.sets_in(&self.moves, &[self.window.from, self.window.to])? {
             installs.push(install(&set.drives, stamp, set.quorum().write()));
         }
         try_join_all(installs).await.map(drop)

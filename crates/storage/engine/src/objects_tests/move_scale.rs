@@ -86,6 +86,21 @@ async fn four_nodes_move_a_bucket_three_times_as_fast_once_the_level_allows_it()
     assert!(times[0] >= 3 * times[1], "{times:?}");
 }
 
+/// A node with many cores divides the keys of a pass among several tasks.
+#[tokio::test(start_paused = true)]
+async fn a_large_node_copies_and_clears_each_key_once() {
+    let pools = Pools::new(4).await;
+    let objects = fill(&pools.gateway, 200).await;
+    pools.aim([0, 1]).await;
+    let knobs = Knobs { rebuilt_at_once: 512, move_task_bytes: 1 << 30, ..quiet() };
+    let engine = pools.cluster.engine(Some(NodeIndex(1)), 21, knobs);
+    engine.read_layout().await.unwrap();
+    finish(&engine).await;
+    assert_eq!(bytes_moved(&pools).await, 200 * 1_000);
+    assert_eq!(pools.shards_on(0..4).await, 0);
+    check(&pools.gateway, &objects).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn nodes_share_the_parts_of_one_object() {
     let pools = Pools::new(4).await;

@@ -14,7 +14,7 @@ use super::{
     multipart::{completion, create, part},
     pattern, put_object, quiet, read_whole, remove,
 };
-use crate::{Engine, Knobs, testing::Cluster};
+use crate::{Engine, Knobs, LossScope, testing::Cluster};
 
 /// Nodes with one drive each and a bucket `b`. Only comparisons and read repair run by themselves.
 struct Scene {
@@ -137,6 +137,60 @@ impl Scene {
         self.engine.comparisons.request_all().await.unwrap();
         self.finished().await
     }
+
+    /// The keys that need the first drive, and whether indexes were read to find them.
+    async fn check_replacement(&self) -> (Vec<String>, bool) {
+        let node = &self.cluster.nodes[0];
+        let drive = node.drives()[0];
+        let pages = || node.with_drive(drive, |it| it.index_pages);
+        let before = pages();
+        let scope = LossScope::Needing(drive);
+        let page = self.engine.losses().page(SetIndex(0), &scope, "").await.unwrap();
+        (page.keys.into_iter().map(|it| it.key).collect(), pages() > before)
+    }
+}
+
+/// INV-ACCEPT-3. Each step leaves the set in a state that is not known to be complete.
+#[tokio::test(start_paused = true)]
+async fn a_replacement_reads_no_index_only_if_the_set_is_known_to_lack_nothing() {
+    let scene = Scene::new(4).await;
+    let nodes = &scene.cluster.nodes;
+    let skipped = (Vec::new(), false);
+    let scanned = (Vec::new(), true);
+    scene.put("old", 400_000).await;
+    wait(5).await;
+    assert_eq!(scene.check_replacement().await, scanned, "never compared");
+    scene.compare().await;
+    scene.put("new", 400_000).await;
+    wait(5).await;
+    assert_eq!(scene.check_replacement().await, skipped);
+
+    down(&nodes[3], true);
+    assert_eq!(scene.check_replacement().await, scanned, "a drive does not reply");
+    scene.put("old", 400_000).await;
+    wait(10).await;
+    down(&nodes[3], false);
+    wait(10).await;
+    scene.engine.workers.work_off(NodeIndex(0)).await;
+    assert_eq!(scene.check_replacement().await, scanned, "a drive has returned");
+    scene.compare().await;
+    assert_eq!(scene.check_replacement().await, skipped);
+
+    scene.erase_shards(1, "new");
+    scene.erase_shards(2, "new");
+    scene.engine.scrubs.order(ScrubOrder::Start).await;
+    wait(5).await;
+    assert_eq!(scene.check_replacement().await, (vec!["new".to_owned()], true));
+}
+
+/// Without parity, every version needs every drive.
+#[tokio::test(start_paused = true)]
+async fn the_only_drive_of_a_complete_set_is_needed() {
+    let scene = Scene::new(1).await;
+    scene.put("k", 10).await;
+    wait(5).await;
+    scene.compare().await;
+    assert!(scene.check_replacement().await.0.contains(&"k".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -147,6 +147,21 @@ impl ComparisonRecord {
         })
     }
 
+    /// Whether a pass that started at or after `seconds` has left every version on every drive, and
+    /// nothing has put that in doubt since.
+    pub(super) fn is_clean_since(&self, seconds: u64) -> bool {
+        let is_clean = |pass: &PassRecord| {
+            let ComparisonView { degraded, unrecoverable, drives_unseen, .. } = pass.totals;
+            degraded == 0 && unrecoverable == 0 && drives_unseen == 0
+        };
+        self.last.as_ref().is_some_and(|last| last.totals.started_at >= seconds)
+            && self.last.iter().chain(&self.current).all(is_clean)
+            && self.shortfalls().next().is_none()
+            && self.suspects.is_empty()
+            && self.restored_floor.is_none()
+            && !self.requested
+    }
+
     pub(super) fn suspect_slots(&self) -> HolderMask {
         self.suspects.keys().copied().fold(HolderMask::default(), HolderMask::with)
     }

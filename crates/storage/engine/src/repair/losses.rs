@@ -3,7 +3,8 @@
 //!
 //! The search needs no quorum and writes nothing. The indexes of the drives that respond show which
 //! versions may be lost. Each of those versions is then read to confirm the loss, because the
-//! indexes were listed at different moments.
+//! indexes were listed at different moments. A set that is known to lack nothing needs no single
+//! drive, so its indexes are not read before a replacement.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +19,10 @@ use holdfast_types::{
     view::{LossKind, LossPage, LossView},
 };
 
-use super::compare::{ComparedRegister, IndexMerge};
+use super::{
+    compare::{ComparedRegister, IndexMerge},
+    redundancy::Comparisons,
+};
 use crate::{
     bucket::{Buckets, record::BucketRecord},
     drives::read_query::ReadQuery,
@@ -55,6 +59,7 @@ pub enum LossScope {
 pub struct LossFinder {
     pub(crate) sets: Arc<Sets>,
     pub(crate) buckets: Arc<Buckets>,
+    pub(crate) comparisons: Arc<Comparisons>,
 }
 
 impl LossFinder {
@@ -78,6 +83,12 @@ impl LossFinder {
             _ => Keyspace::Feed,
         };
         set.drives.fetch_membership().await;
+        if matches!(scope, LossScope::Needing(_))
+            && set.quorum().parity() > 0
+            && Box::pin(self.comparisons.lacks_nothing(set)).await
+        {
+            return Ok(LossPage::default());
+        }
         let first = first.max(vec![Keyspace::Object as u8]).into();
         let mut merge = IndexMerge::new(set, Gap { first, end: Some(vec![end as u8].into()) });
         let (buckets, has_all_buckets) = self.read_buckets().await;

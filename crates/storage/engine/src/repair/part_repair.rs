@@ -17,7 +17,7 @@ use crate::{
         stored::{RegisterLocator, StoredBody},
     },
     drives::{describe, read_query::check_scope},
-    task::{self, TaskGroup},
+    task,
 };
 
 use super::throttle::Throttle;
@@ -30,7 +30,7 @@ const TIMEOUT_MICROS: u64 = 30_000_000;
 const PARTS_INDEXED: usize = 32;
 
 /// Restores `shards` of one body or part when the throttle allows it. A streamed body gets a task
-/// of its own, so that the parts of one object use several cores.
+/// of its own, so that the parts of one object use several cores and runtimes.
 pub(super) async fn restore_body(
     bodies: &Bodies,
     body: &StoredBody,
@@ -47,12 +47,12 @@ pub(super) async fn restore_body(
     }
     let size = body.geometry.size;
     let begun = task::after(Duration::ZERO);
+    let runtimes = &bodies.drives.runner.runtimes;
     let bodies = bodies.clone();
     let body = body.clone();
     let shards = shards.to_vec();
-    let mut task = TaskGroup::default();
-    task.spawn(async move { bodies.restore(&body, &shards).await });
-    let restored = task.next().await.expect("the group has one task")?;
+    let restored = runtimes.spread(Box::pin(async move { bodies.restore(&body, &shards).await }));
+    let restored = restored.await?;
     if let Some(throttle) = throttle {
         throttle.yield_to_clients(size, task::since(begun)).await;
     }

@@ -58,14 +58,12 @@ impl Scrubs {
 }
 
 fn row(status: &ScrubStatus, seat: ScrubRow) -> ScrubRow {
-    let left = status.owed.bytes + status.runs_left;
     let state = match status.phase {
         _ if status.paused => "paused",
         ScrubPhase::Idle => "idle",
         ScrubPhase::Shards => "shards",
         ScrubPhase::Runs => "runs",
     };
-    let runs = status.phase != ScrubPhase::Idle && !status.paused;
     ScrubRow {
         state: state.to_owned(),
         bytes_per_second: status.rate,
@@ -74,9 +72,9 @@ fn row(status: &ScrubStatus, seat: ScrubRow) -> ScrubRow {
         shards_read: status.pass.read.shards,
         bytes_read: status.pass.read.bytes + status.pass.run_bytes,
         shards_left: status.owed.shards,
-        bytes_left: left,
+        bytes_left: status.owed.bytes + status.runs_left,
         found: status.pass.found,
-        seconds_left: runs.then(|| left / status.rate.max(1)),
+        seconds_left: status.seconds_left(),
         last: status.last.as_ref().map(pass),
         last_complete: status.complete.as_ref().map(pass),
         ..seat

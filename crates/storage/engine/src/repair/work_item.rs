@@ -43,7 +43,7 @@ pub(super) enum HealClaim {
 pub(super) struct HealOptions<'a> {
     pub(super) claim: HealClaim,
     pub(super) throttle: &'a Arc<Throttle>,
-    pub(super) shortcut: Option<&'a ReencodeShortcut<'a>>,
+    pub(super) shortcut: Option<&'a ReencodeShortcut>,
 }
 
 /// The outcome of processing one item.

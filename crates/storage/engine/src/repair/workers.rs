@@ -19,7 +19,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::stream::{self, StreamExt};
+use futures::{FutureExt, StreamExt, future::BoxFuture};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
@@ -34,7 +34,7 @@ use crate::{
     background::HEALER,
     background::{isolate, keep_worst},
     bucket::{Buckets, move_document::open_windows},
-    drives::cork,
+    drives::spread::{self, ItemConcurrency},
     set::{Set, actor::repairs::RepairJob, sets::Sets},
 };
 
@@ -62,6 +62,9 @@ const STALL_RANK_MAX: usize = 3;
 /// The number of registers that are resolved or purged at once. Their requests to a node are
 /// batched.
 const SMALL_AT_ONCE: usize = 128;
+
+/// The fewest registers that one task heals at once.
+const HEALED_PER_TASK_MIN: usize = 16;
 
 /// The most registers that a pass remembers having worked on. The pass skips these registers when
 /// the node's other drives list them too. Working on a register twice does no harm.
@@ -172,7 +175,7 @@ enum PassScope {
 
 /// One pass of one worker over the drives that a node has in one set.
 struct SetPass<'a> {
-    workers: &'a Workers,
+    workers: &'a Arc<Workers>,
     job: WorkerKind,
     node: NodeIndex,
     set: &'a Set,
@@ -180,7 +183,7 @@ struct SetPass<'a> {
     /// How long healing of the current drive's records has stalled. It is measured only if another
     /// node is responsible for some of them.
     stalled_for: Option<Duration>,
-    stamps: &'a StampCache,
+    stamps: &'a Arc<StampCache>,
     /// The items already processed in this pass. The operation is part of the key, so that a
     /// returned drive's stale record does not hide the current one.
     seen: HashSet<(RegisterKey, VersionId, OperationId)>,
@@ -238,16 +241,17 @@ impl Workers {
     }
 
     /// Runs one pass of every worker over this node's drives immediately.
-    #[dyn_async]
-    pub async fn heal_now(&self) {
-        if let Some(node) = self.sets.seams.local {
-            self.work_off(node).await;
-        }
+    pub fn heal_now(self: &Arc<Self>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(node) = self.sets.seams.local {
+                self.work_off(node).await;
+            }
+        })
     }
 
     /// Runs one pass of every worker over the drives of `node`, including the items for which other
     /// nodes are responsible. Then retries the quarantine.
-    pub(crate) async fn work_off(&self, node: NodeIndex) -> WorkerPass {
+    pub(crate) async fn work_off(self: &Arc<Self>, node: NodeIndex) -> WorkerPass {
         let mut sum = WorkerPass::default();
         for job in WorkerKind::ALL {
             for set in self.sets.all() {
@@ -266,7 +270,7 @@ impl Workers {
 
     /// One pass of a worker over the drives that `node` has in `set`. Adds its result to `sum`.
     async fn pass(
-        &self,
+        self: &Arc<Self>,
         job: WorkerKind,
         set: &Set,
         node: NodeIndex,
@@ -275,7 +279,7 @@ impl Workers {
         sum: &mut WorkerPass,
     ) {
         let set = &set.for_repair();
-        let stamps = &StampCache::default();
+        let stamps = &Arc::default();
         let mut pass = SetPass {
             workers: self,
             job,
@@ -522,17 +526,28 @@ impl SetPass<'_> {
         let claimed = items.into_iter().filter_map(|item| Some((self.claim(slot, &item)?, item)));
         let mut due: Vec<_> = claimed.collect();
         due.retain(|(_, item)| self.seen.insert((item.key.clone(), item.version, item.operation)));
-        let at_once =
-            if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
-        assert!(at_once > 0, "at least one repair worker is needed");
+        let concurrency = if job == WorkerKind::Heal {
+            ItemConcurrency { total: workers.throttle.width(), per_task_min: HEALED_PER_TASK_MIN }
+        } else {
+            ItemConcurrency { total: SMALL_AT_ONCE, per_task_min: SMALL_AT_ONCE }
+        };
+        assert!(concurrency.total > 0, "at least one repair worker is needed");
         let shortcut = ReencodeShortcut::new(&workers.reencoder, set);
-        let shortcut = (reach != PassScope::All).then_some(&shortcut);
-        let work = stream::iter(due).map(|(claim, item)| async move {
-            let options = HealOptions { claim, throttle: &workers.throttle, shortcut };
-            let working = workers.process_item(job, set, &item, stamps, &options);
-            (isolate(&set.drives.runner, job.name(), working).await, item)
-        });
-        let outcomes: Vec<_> = cork::gathered(work.buffer_unordered(at_once).collect()).await;
+        let shortcut = (reach != PassScope::All).then_some(shortcut);
+        let shared = Arc::new((workers.clone(), set.clone(), stamps.clone(), shortcut));
+        let work = move |(claim, item): (HealClaim, PendingItem)| {
+            let shared = shared.clone();
+            let process = async move {
+                let (workers, set, stamps, shortcut) = &*shared;
+                let shortcut = shortcut.as_ref();
+                let options = HealOptions { claim, throttle: &workers.throttle, shortcut };
+                let working = workers.process_item(job, set, &item, stamps, &options);
+                (isolate(&set.drives.runner, job.name(), working).await, item)
+            };
+            process.boxed()
+        };
+        let outcomes = spread::items(&workers.sets.seams, due, concurrency, work);
+        let outcomes: Vec<_> = outcomes.collect().await;
         let tried = outcomes.len();
         let mut failed = Vec::new();
         for (outcome, item) in outcomes {

@@ -31,7 +31,10 @@ impl RuntimeRotation {
     #[must_use]
     pub fn next(&self) -> Handle {
         self.runtimes.get().map_or_else(Handle::current, |all| {
-            all[self.turn.fetch_add(1, Ordering::Relaxed) % all.len()].clone()
+            // Each lap starts one runtime later. Otherwise a job that alternates between cheap and
+            // costly work would give all costly work to every second runtime.
+            let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+            all[(turn + turn / all.len()) % all.len()].clone()
         })
     }
 
@@ -49,5 +52,45 @@ impl RuntimeRotation {
             // The runtime is shutting down. The caller must not conclude that the work is done.
             Some(Err(Err(_))) | None => std::future::pending().await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::HashMap, panic::AssertUnwindSafe};
+
+    use futures::{FutureExt as _, channel::oneshot};
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn every_second_turn_still_reaches_all_runtimes_equally() {
+        let others: Vec<_> =
+            (0..7).map(|_| Builder::new_current_thread().build().unwrap()).collect();
+        let rotation = RuntimeRotation::default();
+        rotation.include(&others.iter().map(|it| it.handle().clone()).collect::<Vec<_>>());
+        let turns: Vec<_> = (0..128).map(|_| rotation.next().id()).collect();
+        others.into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
+        let mut counts = HashMap::new();
+        for runtime in turns.into_iter().step_by(2) {
+            *counts.entry(runtime).or_insert(0) += 1;
+        }
+        assert_eq!(Vec::from_iter(counts.into_values()), [8; 8]);
+    }
+
+    #[tokio::test]
+    async fn a_panic_reaches_the_caller_and_a_drop_cancels_the_work() {
+        let rotation = RuntimeRotation::default();
+        let failing = rotation.spread::<()>(async { panic!("a test") });
+        assert!(AssertUnwindSafe(failing).catch_unwind().await.is_err());
+
+        let (sender, receiver) = oneshot::channel::<()>();
+        let endless = rotation.spread(async move {
+            std::future::pending::<()>().await;
+            drop(sender);
+        });
+        assert!(endless.now_or_never().is_none());
+        assert!(receiver.await.is_err());
     }
 }

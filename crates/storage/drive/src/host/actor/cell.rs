@@ -468,17 +468,17 @@ impl DriveCell {
         self.pump();
     }
 
-    /// Starts the work that the drive has ready: lookups, urgent jobs for the log, and the next
+    /// Starts the work that the drive has ready: urgent jobs, lookups, and the next
     /// batch. If the drive is being released, this starts no work. Instead it passes the parts to
     /// the `releasing` callback, unless the log's thread is still writing.
     fn pump(&mut self) {
         if self.releasing.is_some() {
             return self.hand_out_if_idle();
         }
-        self.send_loads();
         if let Some(Some(job)) = self.with_drive("its log", Drive::urgent_job_for_log) {
             self.send_job(job);
         }
+        self.send_loads();
         self.start_log_if_due();
     }
 

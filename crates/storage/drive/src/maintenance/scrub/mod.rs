@@ -12,8 +12,9 @@
 //! logged every ten seconds and stored in every checkpoint. After a restart, the steps since the
 //! book was last saved are repeated.
 //!
-//! One step runs at a time. As with a client's read, the space that a step reads cannot be reused
-//! until the step has ended.
+//! One step runs at a time, and the next follows at once if the rate allows it. Otherwise the scrub
+//! waits for a tick. As with a client's read, the space that a step reads cannot be reused until
+//! the step has ended.
 
 pub(crate) mod owners;
 mod pace;
@@ -56,12 +57,8 @@ use super::{
     pace::Pace,
 };
 
-/// The least that a shard costs against the rate limit, because even a small one needs a seek. The
-/// lowest automatic rate then allows 256 shards a second, about what a hard disk can do.
-const SHARD_BYTES_MIN: u64 = 64 << 10;
-
-/// The most shard locations that are looked up for one step.
-const PAGE: usize = 512;
+/// The most shard locations that are looked up for one step. Requests wait for that lookup.
+const PAGE: usize = 128;
 
 /// The pause after a read failed without showing corruption, for example for lack of a descriptor.
 const AGAIN_MICROS: u64 = 1_000_000;
@@ -79,6 +76,8 @@ pub(crate) struct Scrub {
     turn: Turn,
     /// The shards of the current step, while no job is reading them.
     ready: Option<Box<ScrubQueue>>,
+    /// Whether the scrub has made progress since [`Self::take_progress`] was last called.
+    has_progressed: bool,
     run: RunAt,
     /// The position in the manifests and their pages.
     named_from: ManifestScrubPosition,
@@ -184,6 +183,13 @@ impl Scrub {
         self.is_dirty = true;
     }
 
+    /// Whether to call [`Self::next`] without waiting for a tick. This is true only after a step
+    /// was planned or read, so that a failing lookup is not repeated at once, and a client's
+    /// request does not have to start the scrub after a rest.
+    pub fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progressed)
+    }
+
     /// The next action, if one is due.
     pub fn next(&mut self, core: &mut Core) -> Option<ScrubNext> {
         self.begin_when_due(core);
@@ -217,6 +223,8 @@ impl Scrub {
         let ready = self.ready.take()?;
         if ready.batch > core.commits.durable() {
             self.ready = Some(ready);
+            // Continue as soon as the batch is written, which takes far less than a tick.
+            self.has_progressed = true;
             return None;
         }
         let (now, token, budget) = (core.micros(), self.turn.token(), step_budget(core));
@@ -269,12 +277,13 @@ impl Scrub {
                 self.owners.want(operation);
                 continue;
             }
-            cost += len.max(SHARD_BYTES_MIN);
+            cost += ShardCount::one(len).cost();
             if let Some(reader) = core.reader(operation, record, plain(len, block_guess(record))) {
                 items.push_back(Item { operation, len, reader });
             }
         }
         core.table.usage.scrub.ledger.step(to, taken);
+        self.has_progressed = true;
         self.ready = Some(Box::new(ScrubQueue {
             batch: page.basis,
             items,
@@ -399,6 +408,7 @@ impl Scrub {
         };
         self.pace.note(begun, cost, rate(core));
         self.not_before = begun + pause;
+        self.has_progressed = true;
         self.is_dirty = true;
     }
 

@@ -3,14 +3,14 @@
 //! A *pass* reads all live data once, in *steps*. A *tick* is one call of the drive's maintenance
 //! timer, which fires five times a second.
 
-use holdfast_drive_api::scrub::ScrubPhase;
+use holdfast_drive_api::scrub::{ScrubPhase, ShardCount};
 
 use crate::{
     state::core::Core,
     value::scrub_state::{RATE_DEFAULT, rate_for},
 };
 
-use super::{SHARD_BYTES_MIN, Scrub};
+use super::Scrub;
 
 /// The limits of a step's size in bytes. The smallest step is one read. The largest occupies an I/O
 /// thread for some tenths of a second, or for a second or two if a hard disk has to seek.
@@ -33,22 +33,19 @@ impl Scrub {
 }
 
 /// The scrub's rate in bytes per second. Unless an operator has set one, it is the rate at which a
-/// pass over the drive's current content ends well before the next is due. Each shard adds
-/// [`SHARD_BYTES_MIN`] for its seek.
+/// pass over the drive's current content ends well before the next is due.
 pub(super) fn rate(core: &Core) -> u64 {
     match (core.table.usage.scrub.rate, core.options.scrub_every_micros) {
         (RATE_DEFAULT, Some(every)) => {
             let facts = &core.table.facts;
-            let shards = facts.used_bytes + facts.shards * SHARD_BYTES_MIN;
-            rate_for(shards + core.saved.run_bytes(), every)
+            let shards = ShardCount { shards: facts.shards, bytes: facts.used_bytes };
+            rate_for(shards.cost() + core.saved.run_bytes(), every)
         }
         (rate, _) => rate.max(1),
     }
 }
 
-/// The size of the next step: one second's worth of bytes, within [`STEP_BYTES`]. A tick's worth
-/// would be too little, because a page of shard locations can take three ticks: one to look it up,
-/// one to read it, and one for the rest of its last shard.
+/// The size of the next step: one second's worth of bytes, within [`STEP_BYTES`].
 pub(super) fn step_budget(core: &Core) -> u64 {
     rate(core).clamp(*STEP_BYTES.start(), *STEP_BYTES.end())
 }

@@ -2,7 +2,10 @@
 
 use std::collections::VecDeque;
 
-use holdfast_drive_api::{DriveError, scrub::ShardCount};
+use holdfast_drive_api::{
+    DriveError,
+    scrub::{SEEK_BYTES, ShardCount},
+};
 use holdfast_types::{ErrorClass, Geometry, OperationId, limits};
 
 use crate::{
@@ -12,7 +15,7 @@ use crate::{
     volume::read::{Medium, ShardReader},
 };
 
-use super::{SHARD_BYTES_MIN, ScrubStep};
+use super::ScrubStep;
 
 /// The size of one read.
 const READ_BYTES: u64 = 1 << 20;
@@ -76,7 +79,8 @@ pub(crate) fn read_shards(
         let geometry = item.reader.geometry;
         let bytes =
             read.as_ref().map_or(READ_BYTES, |(count, _)| count * u64::from(geometry.block_bytes));
-        cost += bytes.min(item.len).max(SHARD_BYTES_MIN);
+        let unread = item.len.saturating_sub(queue.block * u64::from(geometry.block_bytes));
+        cost += bytes.min(unread) + if queue.block == 0 { SEEK_BYTES } else { 0 };
         match read {
             Ok((count, is_headed)) => {
                 // A shard with corrupt headers is reported too, so that `verification` rewrites

@@ -322,8 +322,9 @@ impl Rebuild {
     ) -> Result<ScanFailures, StoreError> {
         let at_once = self.set.drives.knobs.rebuilt_at_once.div_ceil(REGISTERS_PER_SCAN);
         let mut scans = ranges.into_iter().map(|range| RangeScan::new(self.clone(), pass, range));
+        let runner = &self.set.drives.runner;
         let mut running = TaskGroup::default();
-        scans.by_ref().take(at_once).for_each(|scan| running.spawn(scan.run()));
+        scans.by_ref().take(at_once).for_each(|scan| running.spread(runner, scan.run()));
         let mut failures = ScanFailures::default();
         let mut outcome = Ok(());
         self.publish();
@@ -331,7 +332,7 @@ impl Rebuild {
             let (failed, shown) = scanned.unwrap_or_else(|error| (Default::default(), Err(error)));
             failures.add(failed);
             outcome = outcome.and(shown);
-            scans.by_ref().take(1).for_each(|scan| running.spawn(scan.run()));
+            scans.by_ref().take(1).for_each(|scan| running.spread(runner, scan.run()));
         }
         self.publish();
         outcome.map(|()| failures)

@@ -1,5 +1,5 @@
 //! One pass over one key range: the indexes are compared, and each register that a new drive lacks
-//! is restored in a task of its own.
+//! is restored in a task of its own, on each runtime in turn.
 //!
 //! The *urgent pass* restores the versions with the lowest *margin*, the number of spare shards.
 //! The *proof* is the last pass of a rebuild, which compares all registers again.
@@ -131,7 +131,7 @@ impl RangeScan {
                 let lacking =
                     MissingRegister { is_shown: comparison.is_shown(&compared), compared, short };
                 let scan = self.clone();
-                repairs.spawn(async move {
+                repairs.spread(&self.rebuild.set.drives.runner, async move {
                     Box::pin(scan.restore(register, lacking)).await;
                     drop(turn);
                 });

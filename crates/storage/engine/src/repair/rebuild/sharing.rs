@@ -226,7 +226,7 @@ async fn work_on(
     let first = range.first.clone().max(task.position.clone());
     let scan = RangeScan::new(rebuild.clone(), task.pass(), Gap { first, ..range });
     let mut running = TaskGroup::default();
-    running.spawn(scan.clone().run());
+    running.spread(&set.drives.runner, scan.clone().run());
     loop {
         let scanned = tokio::time::timeout(SAVE_EVERY, running.next()).await.ok().flatten();
         task.revision += 1;

@@ -24,6 +24,7 @@ mod view;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use holdfast_drive_api::{DriveReply, DriveRequest};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -37,12 +38,14 @@ use crate::{
     replica::register_of,
     set::{
         Set,
+        membership::Membership,
         sets::{DriveResults, Sets},
     },
 };
 
 use self::{
     check::{Outcome, RegisterCheck, Trigger},
+    pass::unusable_slots,
     read_repair::ReadRepair,
     schedule::{ComparisonSchedule, is_duplicate_request},
     unhealed::Unhealed,
@@ -68,6 +71,10 @@ pub struct Comparisons {
     throttle: Arc<Throttle>,
     /// The comparison record of each set, as it was last read or written.
     known: Mutex<BTreeMap<SetIndex, ComparisonRecord>>,
+    /// For each set, the wall time in seconds at which this node started or last saw a drive
+    /// return. A return causes a pass, because the drive may have been rolled back. Its progress
+    /// marks do not show a short rollback.
+    returned_at: Mutex<BTreeMap<SetIndex, u64>>,
 }
 
 impl Comparisons {
@@ -83,6 +90,7 @@ impl Comparisons {
             quarantine: quarantine.clone(),
             throttle: throttle.clone(),
             known: Mutex::default(),
+            returned_at: Mutex::default(),
         })
     }
 
@@ -184,6 +192,30 @@ impl Comparisons {
             }
             Some(Outcome::Intact | Outcome::Healed | Outcome::Removed) | None => None,
         })
+    }
+
+    /// Whether every drive of a set is known to hold every version. A comparison must have shown
+    /// that since the last return of a drive, and all drives must reply that they have missed and
+    /// lost nothing since. Anything that is unknown counts as lacking (INV-ACCEPT-3).
+    pub(super) async fn lacks_nothing(&self, set: &Set) -> bool {
+        let Some(returned_at) = self.returned_at.lock().get(&set.index()).copied() else {
+            return false;
+        };
+        if !unusable_slots(set).is_empty() || self.is_suspended() {
+            return false;
+        }
+        if !self.read(set).await.is_ok_and(|record| record.is_clean_since(returned_at)) {
+            return false;
+        }
+        let slots: Vec<usize> = (0..usize::from(set.drives.n())).collect();
+        let requests = slots.iter().map(|slot| (*slot, DriveRequest::Facts)).collect();
+        let mut facts = set.drives.ask_slots(requests).await;
+        facts.retain(|(_, reply)| {
+            matches!(reply, Ok(DriveReply::Facts(it)) if it.state.counts() && it.repairs == 0)
+        });
+        let mut standings = Membership::standings(set, slots.clone()).await;
+        standings.retain(|drive| drive.unfilled == 0);
+        facts.len() == slots.len() && standings.len() == slots.len()
     }
 
     /// Reads the records of all sets for [`Self::describe`]. Returns the sets where that failed.

@@ -57,8 +57,7 @@ pub(super) struct ComparisonSchedule {
     comparisons: Weak<Comparisons>,
     set: usize,
     started_at: u64,
-    /// When this node started, or last saw a drive return. A return causes a pass, because the
-    /// drive may have been rolled back. Its progress marks do not show a short rollback.
+    /// The value that is published in `Comparisons::returned_at`.
     returned_at: u64,
     unusable: Vec<usize>,
     next_poll: Instant,
@@ -78,6 +77,9 @@ impl RepairJob for ComparisonSchedule {
         let Some(comparisons) = self.comparisons.upgrade() else { return Ok(()) };
         let set = &comparisons.sets.every()[self.set].for_repair();
         self.note_returns(set);
+        // While a drive is unusable, its return is still to come.
+        let returned_at = if self.unusable.is_empty() { self.returned_at } else { u64::MAX };
+        comparisons.returned_at.lock().insert(set.index(), returned_at);
         let is_requested = comparisons.known(set).is_some_and(|record| record.requested);
         let is_poll_due = is_requested || task::until(self.next_poll).is_zero();
         let is_paused =

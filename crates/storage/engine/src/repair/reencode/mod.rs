@@ -22,7 +22,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
@@ -33,7 +33,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use crate::{
     background::{isolate, keep_worst},
     bucket::backup,
-    drives::cork,
+    drives::spread::{self, ItemConcurrency},
     multipart::Uploads,
     set::{Set, actor::repairs::RepairJob, key_locks::KeyLocks, space::SetSpace},
     task,
@@ -184,7 +184,7 @@ impl Reencoder {
 
     /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded,
     /// and the worst error.
-    async fn run_round(&self, set: &Set, node: NodeIndex) -> (u64, Option<StoreError>) {
+    async fn run_round(self: &Arc<Self>, set: &Set, node: NodeIndex) -> (u64, Option<StoreError>) {
         let mut round =
             ReencodeRound { reencoder: self, set, node, done: 0, failure: None, worst: None };
         let error = round.run().await.err();
@@ -197,14 +197,14 @@ impl Reencoder {
 
     /// Runs one round immediately. Returns how many versions it re-encoded.
     #[cfg(test)]
-    pub(crate) async fn round(&self, set: &Set, node: NodeIndex) -> u64 {
+    pub(crate) async fn round(self: &Arc<Self>, set: &Set, node: NodeIndex) -> u64 {
         self.run_round(set, node).await.0
     }
 }
 
 /// One round of one node over a set.
 struct ReencodeRound<'a> {
-    reencoder: &'a Reencoder,
+    reencoder: &'a Arc<Reencoder>,
     set: &'a Set,
     node: NodeIndex,
     done: u64,
@@ -235,7 +235,7 @@ impl ReencodeRound<'_> {
                 names = reencoder.bucket_names().await?;
             }
             check_space(set, 0).await?;
-            cork::gathered(self.reencode_page(page, &names)).await;
+            self.reencode_page(page, &names).await;
         }
         Ok(())
     }
@@ -257,13 +257,25 @@ impl ReencodeRound<'_> {
 
     async fn reencode_page(&mut self, page: Vec<PendingItem>, names: &HashMap<BucketId, String>) {
         let Self { reencoder, set, .. } = *self;
-        let work = stream::iter(page).map(|PendingItem { key, version, .. }| async move {
-            let Some(bucket) = names.get(&key.bucket) else { return Ok(false) };
-            let narrow = NarrowVersion { reencoder, set, bucket, key: &key, version };
-            let outcome = isolate(&set.drives.runner, WORKER, Box::pin(narrow.reencode())).await;
-            outcome.map_err(|it| (format!("{bucket}/{}", String::from_utf8_lossy(&key.name)), it))
-        });
-        let mut outcomes = work.buffer_unordered(VERSIONS_AT_ONCE);
+        let named = |item: PendingItem| Some((names.get(&item.key.bucket)?.clone(), item));
+        let page: Vec<_> = page.into_iter().filter_map(named).collect();
+        let shared = Arc::new((reencoder.clone(), set.clone()));
+        let work = move |(bucket, item): (String, PendingItem)| {
+            let shared = shared.clone();
+            let reencode = async move {
+                let (reencoder, set) = &*shared;
+                let key = &item.key;
+                let narrow =
+                    NarrowVersion { reencoder, set, bucket: &bucket, key, version: item.version };
+                let name = || format!("{bucket}/{}", String::from_utf8_lossy(&key.name));
+                let outcome = isolate(&set.drives.runner, WORKER, Box::pin(narrow.reencode()));
+                outcome.await.map_err(|error| (name(), error))
+            };
+            reencode.boxed()
+        };
+        let concurrency =
+            ItemConcurrency { total: VERSIONS_AT_ONCE, per_task_min: VERSIONS_AT_ONCE };
+        let mut outcomes = spread::items(&reencoder.uploads.sets.seams, page, concurrency, work);
         while let Some(outcome) = outcomes.next().await {
             match outcome {
                 Ok(false) => {}

@@ -3,7 +3,7 @@
 //! Healing the version first would read its body once more, to restore shards that the re-encoding
 //! then discards.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use holdfast_register::HolderMask;
 use holdfast_types::{BucketId, ClusterLevel, Entry, Footprint, Keyspace, RegisterKey, VersionId};
@@ -17,16 +17,16 @@ use super::{
 };
 
 /// Re-encodes versions for the healer, which creates an instance for each page of repair records.
-pub(in crate::repair) struct ReencodeShortcut<'a> {
-    reencoder: &'a Reencoder,
-    set: &'a Set,
+pub(in crate::repair) struct ReencodeShortcut {
+    reencoder: Arc<Reencoder>,
+    set: Set,
     /// The names of the buckets, or `None` if nothing can be re-encoded now.
     names: OnceCell<Option<HashMap<BucketId, String>>>,
 }
 
-impl<'a> ReencodeShortcut<'a> {
-    pub(in crate::repair) fn new(reencoder: &'a Reencoder, set: &'a Set) -> Self {
-        Self { reencoder, set, names: OnceCell::new() }
+impl ReencodeShortcut {
+    pub(in crate::repair) fn new(reencoder: &Arc<Reencoder>, set: &Set) -> Self {
+        Self { reencoder: reencoder.clone(), set: set.clone(), names: OnceCell::new() }
     }
 
     /// Whether an entry should be re-encoded. Healing is faster, so it comes first if the `holders`
@@ -42,12 +42,12 @@ impl<'a> ReencodeShortcut<'a> {
                 > 0
             && holders.count() >= entry.body_shards() + self.set.quorum().parity()
             && self.reencoder.uploads.sets.level() >= ClusterLevel::INTEGRITY
-            && self.reencoder.obstacle(self.set).is_none()
+            && self.reencoder.obstacle(&self.set).is_none()
     }
 
     /// Returns whether the version was replaced.
     pub(in crate::repair) async fn reencode(&self, key: &RegisterKey, version: VersionId) -> bool {
-        let Self { reencoder, set, .. } = *self;
+        let Self { reencoder, set, .. } = self;
         let names = self.names.get_or_init(|| Box::pin(self.prepare())).await;
         let Some(bucket) = names.as_ref().and_then(|names| names.get(&key.bucket)) else {
             return false;
@@ -69,7 +69,7 @@ impl<'a> ReencodeShortcut<'a> {
         if self.reencoder.is_backing_up().await.ok()? {
             return None;
         }
-        check_space(self.set, 0).await.ok()?;
+        check_space(&self.set, 0).await.ok()?;
         self.reencoder.bucket_names().await.ok()
     }
 }

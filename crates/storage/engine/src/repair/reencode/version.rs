@@ -21,7 +21,7 @@ use crate::{
         reupload::Uploader,
     },
     bucket::{LiveBucket, backup},
-    drives::read_query::ReadQuery,
+    drives::{read_query::ReadQuery, spread},
     multipart::{
         UploadLocator, UploadParts,
         staging::{draw_staging_id, staged_metadata},
@@ -256,8 +256,15 @@ impl NarrowVersion<'_> {
         };
         let scope = self.as_owner(|stamp| async move { Ok(stamp) }).await?;
         let operation = reencoder.uploads.sets.draw_operation();
-        let body = hashed(set.open_found(query, found, range).await?);
-        let received = set.bodies.receive(scope, to, operation, body, Some(size)).await?;
+        let runner = &set.drives.runner;
+        let copier = set.clone();
+        let query = query.clone();
+        let key = to.clone();
+        let copy = async move {
+            let body = hashed(copier.open_found(&query, found, range).await?);
+            copier.bodies.receive(scope, &key, operation, body, Some(size)).await
+        };
+        let received = spread::body(runner, size, Box::pin(copy)).await?;
         assert_eq!(received.size, size, "a body keeps its size");
         if let Data::Uploaded(shards) = &received.data {
             if shards.geometry.is_narrow(set.quorum().stored_parity())
@@ -266,7 +273,8 @@ impl NarrowVersion<'_> {
                 return Err(lost_a_drive());
             }
             let uploader = Uploader { bodies: &set.bodies, scope, route: &set.drives.route(to)? };
-            if hash_of(uploader.read_back(shards.clone())).await? != received.digest {
+            let hashing = Box::pin(hash_of(uploader.read_back(shards.clone())));
+            if spread::body(runner, size, hashing).await? != received.digest {
                 let message = "the new encoding differs from the old one".to_owned();
                 return Err(StoreError::Internal { message });
             }
