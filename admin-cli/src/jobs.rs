@@ -27,6 +27,14 @@ pub(crate) enum JobsCommand {
         /// Job ID.
         id: String,
     },
+    /// Show until when lifecycle rules skip each bucket, and why.
+    Lifecycle {
+        /// Only this bucket.
+        bucket: Option<String>,
+        /// Start a job that applies the bucket's rules now. It deletes only what is due.
+        #[arg(long, requires = "bucket")]
+        now: bool,
+    },
     /// Cancel a job. Lifecycle jobs and necessary repairs start again by themselves; pause them
     /// with `pace` instead.
     Cancel {
@@ -58,6 +66,19 @@ struct ShownJob {
     verdict: String,
 }
 
+#[derive(Serialize, Deserialize)]
+struct ShownScans {
+    buckets: Vec<ShownScan>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ShownScan {
+    bucket: String,
+    last_scan_micros: Option<u64>,
+    skipped_until_micros: Option<u64>,
+    reason: String,
+}
+
 pub(crate) async fn run(
     client: &Client,
     command: &JobsCommand,
@@ -71,6 +92,18 @@ pub(crate) async fn run(
         JobsCommand::Show { id } => {
             let shown = fetch(client, "/_admin/v1/jobs/show", id).await?;
             print(json, &shown, || describe_with(&shown.job, &shown.verdict))
+        }
+        JobsCommand::Lifecycle { bucket, now } => {
+            let path = "/_admin/v1/jobs/lifecycle";
+            let query = [("bucket", bucket.as_deref().unwrap_or_default())];
+            if *now {
+                let job: JobView = serde_json::from_str(&client.post(path, &query).await?)?;
+                let started =
+                    || format!("started lifecycle job {}; see `adminctl jobs list`", job.id);
+                return print(json, &job, started);
+            }
+            let view: ShownScans = serde_json::from_slice(&client.get(path, &query).await?)?;
+            print(json, &view, || list_scans(&view.buckets))
         }
         JobsCommand::Cancel { id } => client.post("/_admin/v1/jobs/cancel", &[("id", id)]).await,
         JobsCommand::Pace { kind, percent } => {
@@ -129,6 +162,22 @@ fn list(view: &ShownJobs) -> String {
     let jobs = if view.jobs.is_empty() { "no recent jobs".to_owned() } else { rows.to_string() };
     let paces: Vec<_> = view.paces.iter().map(|(kind, pace)| format!("{kind} {pace}%")).collect();
     format!("{jobs}\npace: {}", paces.join(", "))
+}
+
+fn list_scans(scans: &[ShownScan]) -> String {
+    if scans.is_empty() {
+        return "no lifecycle rules".to_owned();
+    }
+    let time = |micros: Option<u64>, otherwise: &str| {
+        micros.map_or_else(|| otherwise.to_owned(), |micros| format_timestamp(micros / 1_000_000))
+    };
+    let mut rows = table(&["BUCKET", "LAST SCAN", "SKIPPED UNTIL", "REASON"]);
+    for scan in scans {
+        let last = time(scan.last_scan_micros, "-");
+        let until = time(scan.skipped_until_micros, "-");
+        rows.add_row([&scan.bucket, &last, &until, &scan.reason]);
+    }
+    format!("{rows}\nto scan a bucket now, run `adminctl jobs lifecycle BUCKET --now`")
 }
 
 /// Describes a job in several lines.

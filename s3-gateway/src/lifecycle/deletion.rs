@@ -11,31 +11,48 @@ use holdfast_engine_api::{
     meta::ObjectMeta,
     settings::{AuthorizationHook, BucketSettings, Versioning},
 };
-use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
+use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_notify::event::EventOrigin;
 use holdfast_services::events::Notifier;
 use holdfast_types::limits::PAGE_KEYS_MAX;
+use tokio::sync::Semaphore;
 
 use super::{
     abandoned, audit,
+    parts::{self, ScanPart},
     planner::{DueDeletion, ExpiryPlanner},
     rule::VersionFacts,
-    schedule::Schedule,
+    scans::{FinishedScan, LifecycleScans, active_rules, read_rules, scan_basis},
+    schedule::{EarliestDue, Schedule},
 };
-use crate::{activity::Activity, identity::rules::names, inventory::UploadPages};
+use crate::{activity::Activity, inventory::UploadPages};
 
 /// The job argument with the time at which the rules are evaluated. That time has passed the clock
 /// check in [`super::calendar`].
 pub(super) const DUE_AT: &str = "due_at_micros";
+
+/// The job argument that identifies the job's round and the version of the bucket's settings. A job
+/// that an operator has started has none.
+pub(super) const ROUND: &str = "round";
+
+/// The argument of a job that leaves the objects alone, because none can be due.
+pub(super) const UPLOADS_ONLY: &str = "uploads_only";
+
+/// The job argument with the [`scan_basis`] at the start of the scan, which parts inherit.
+const BASIS: &str = "basis";
 
 /// The counters of a job.
 pub(super) const FAILED: &str = "failed";
 const DELETED: &str = "deleted";
 const ABORTED: &str = "aborted_uploads";
 
-/// The number of keys whose versions are deleted concurrently.
-const AT_ONCE: usize = 64;
+/// The number of keys whose deletions share their messages to the drives. A full page has a batch
+/// for each of eight runtimes.
+const BATCH_KEYS: usize = 128;
+
+/// The most batches that all jobs of a node delete at once.
+pub(super) const BATCHES_MAX: usize = 16;
 
 /// This many failures end a job, because their cause is then unlikely to be individual keys.
 const FAILED_MAX: u64 = 100;
@@ -66,6 +83,7 @@ impl ExpiryKind {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct ExpiryWork {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) activity: Arc<Activity>,
@@ -73,6 +91,12 @@ pub(super) struct ExpiryWork {
     pub(super) notifier: Option<Arc<Notifier>>,
     pub(super) day: Duration,
     pub(super) kind: ExpiryKind,
+    pub(super) scans: Arc<LifecycleScans>,
+    pub(super) workers: Arc<WorkerRunner>,
+    /// The number of nodes in the cluster.
+    pub(super) nodes: Arc<dyn Fn() -> usize + Send + Sync>,
+    /// Has [`BATCHES_MAX`] permits.
+    pub(super) batches: Arc<Semaphore>,
 }
 
 #[dyn_async]
@@ -82,7 +106,8 @@ impl JobWork for ExpiryWork {
     }
 
     async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
-        let pass = ExpiryPass { work: self, now: run.job.argument(DUE_AT).parse().unwrap_or(0) };
+        let now = run.job.argument(DUE_AT).parse().unwrap_or(0);
+        let pass = ExpiryPass { work: self.clone(), now };
         let outcome = match self.kind {
             ExpiryKind::Rules => pass.bucket(bucket, run).await,
             ExpiryKind::IdleUploads(expiry) => pass.idle_uploads(bucket, expiry, run).await,
@@ -99,12 +124,6 @@ impl JobWork for ExpiryWork {
     }
 }
 
-/// A bucket's lifecycle rules; `None` if it has none, is being imported, or is read-only at this
-/// site.
-pub(super) fn active_rules(settings: &BucketSettings) -> Option<&str> {
-    settings.get(names::LIFECYCLE).filter(|_| !settings.is_paused())
-}
-
 /// Records that a key could not be deleted, unless the cause is a concurrent write, changed rules
 /// or a deleted bucket. Returns the error if it must end the job.
 fn record_failure(run: &mut JobRun, key: &[u8], error: StoreError) -> Result<(), StoreError> {
@@ -119,64 +138,140 @@ fn record_failure(run: &mut JobRun, key: &[u8], error: StoreError) -> Result<(),
 }
 
 /// Deletes what was due at `now`.
-struct ExpiryPass<'a> {
-    work: &'a ExpiryWork,
+#[derive(Clone)]
+struct ExpiryPass {
+    work: ExpiryWork,
     now: u64,
 }
 
-impl ExpiryPass<'_> {
-    async fn bucket(&self, bucket: &str, run: &mut JobRun) -> Result<(), StoreError> {
-        let settings = self.work.store.known_settings(bucket).await?;
+/// A bucket with its rules.
+struct RuledBucket {
+    name: String,
+    schedule: Schedule,
+    /// Refuses writes once the rules have changed.
+    store: Arc<dyn ObjectStore>,
+    is_versioned: bool,
+}
+
+impl ExpiryPass {
+    async fn bucket(&self, name: &str, run: &mut JobRun) -> Result<(), StoreError> {
+        let ExpiryWork { store, notifier, scans, day, .. } = &self.work;
+        let settings = store.newest_settings(name).await?;
+        let basis = run.job.arguments.entry(BASIS.to_owned());
+        let basis = basis.or_insert_with(|| scan_basis(&**store, &settings)).clone();
         let Some(text) = active_rules(&settings) else { return Ok(()) };
-        let read = Schedule::read(text, self.work.day);
-        let schedule = read.map_err(|error| {
-            let message = format!("cannot read the rules: {}", error.message().unwrap_or_default());
-            StoreError::Internal { message }
-        })?;
-        let store = self
-            .work
-            .store
-            .under(Arc::new(RulesUnchangedHook(text.to_owned(), self.work.notifier.clone())));
-        let is_versioned = settings.versioning() != Versioning::Unversioned;
-        for prefix in schedule.prefixes_of_objects(is_versioned) {
-            self.objects(&store, (bucket, prefix), &schedule, run).await?;
+        let bucket = Arc::new(RuledBucket {
+            name: name.to_owned(),
+            schedule: read_rules(text, *day)?,
+            store: store.under(Arc::new(RulesUnchangedHook(text.to_owned(), notifier.clone()))),
+            is_versioned: settings.versioning() != Versioning::Unversioned,
+        });
+        let part = ScanPart::of(&run.job);
+        let earliest = match run.job.argument(UPLOADS_ONLY) {
+            "" => self.objects(&bucket, part.as_ref(), run).await?,
+            _ => None,
+        };
+        if let Some(mut earliest_due_micros) = earliest.filter(|_| run.job.count(FAILED) == 0) {
+            if let Some(part) = &part
+                && store.bucket_sets(name).await?.epoch != part.epoch
+            {
+                // Keys may have moved to a set whose part had passed them.
+                earliest_due_micros = 0;
+            }
+            let is_part = part.is_some();
+            let part = part.clone();
+            let scan = FinishedScan { basis, started_micros: self.now, earliest_due_micros, part };
+            scans.note(name, scan);
+            if is_part || run.job.argument(ROUND).is_empty() {
+                scans.store_noted().await;
+            }
         }
-        for prefix in schedule.prefixes_of_uploads() {
-            self.uploads(&store, (bucket, prefix), &schedule, run).await?;
+        if part.is_none() {
+            for prefix in bucket.schedule.prefixes_of_uploads() {
+                self.uploads(&bucket.store, (name, prefix), &bucket.schedule, run).await?;
+            }
         }
         Ok(())
     }
 
+    /// Deletes the due versions. Returns a time before which no version that it has seen can be
+    /// due, or `None` if it has handed the rest of the bucket to parts. A version that stays
+    /// although it is due, for whatever reason, makes that a time in the past.
     async fn objects(
         &self,
-        store: &Arc<dyn ObjectStore>,
-        (bucket, prefix): (&str, &str),
-        schedule: &Schedule,
+        bucket: &Arc<RuledBucket>,
+        part: Option<&ScanPart>,
         run: &mut JobRun,
-    ) -> Result<(), StoreError> {
-        let list = ListObjects {
-            bucket: bucket.to_owned(),
-            prefix: Bytes::copy_from_slice(prefix.as_bytes()),
-            limit: PAGE_KEYS_MAX,
-            with_attributes: schedule.asks_for_tags(),
-            ..ListObjects::default()
-        };
-        let mut pages = VersionPages::new(&**store, run, list);
-        let mut planner = ExpiryPlanner::new(schedule, self.now);
-        while let Some(page) = pages.next(run).await? {
-            let due = planner.plan(page.versions, page.next.is_none());
-            let by_key: Vec<_> = due.chunk_by(|one, other| one.key == other.key).collect();
-            for some in by_key.chunks(AT_ONCE) {
-                let deleting =
-                    some.iter().map(|due| self.delete_all(&**store, bucket, schedule, due));
-                let outcomes = join_all(deleting).await;
-                for (due, (deleted, error)) in some.iter().zip(outcomes) {
-                    run.add(DELETED, deleted);
-                    error.map_or(Ok(()), |error| record_failure(run, &due[0].key, error))?;
+    ) -> Result<Option<u64>, StoreError> {
+        let RuledBucket { name, schedule, store, is_versioned } = &**bucket;
+        let mut earliest = EarliestDue::new(parts::earliest_due_so_far(&run.job));
+        let mut may_share = part.is_none();
+        let mut listed = 0;
+        for prefix in schedule.prefixes_of_objects(*is_versioned) {
+            let list = ListObjects {
+                bucket: name.clone(),
+                prefix: Bytes::copy_from_slice(prefix.as_bytes()),
+                limit: PAGE_KEYS_MAX,
+                with_attributes: schedule.asks_for_tags(),
+                ..ListObjects::default()
+            };
+            let mut pages = VersionPages::new(&**store, run, list).in_set(part.map(|it| it.set));
+            let mut planner = ExpiryPlanner::new(schedule, self.now);
+            while let Some(mut page) = pages.next(run).await? {
+                let deleted = run.job.count(DELETED);
+                if may_share && page.next.is_some() && parts::is_large(listed, deleted) {
+                    may_share = false;
+                    let nodes = parts::useful_nodes((self.work.nodes)(), listed, deleted);
+                    if parts::share(&**store, run, nodes, earliest.micros).await? {
+                        return Ok(None);
+                    }
                 }
+                listed += page.versions.len() as u64;
+                page.versions.retain(|it| part.is_none_or(|part| part.has(&it.object.key)));
+                earliest.add(schedule, &page.versions);
+                let due = planner.plan(page.versions, page.next.is_none());
+                self.delete_page(bucket, &due, run).await?;
             }
         }
+        Ok(Some(earliest.micros))
+    }
+
+    /// Carries out the deletions of a page in batches, each of which runs on the next runtime.
+    async fn delete_page(
+        &self,
+        bucket: &Arc<RuledBucket>,
+        due: &[DueDeletion],
+        run: &mut JobRun,
+    ) -> Result<(), StoreError> {
+        let by_key: Vec<_> = due.chunk_by(|one, other| one.key == other.key).collect();
+        let mut batches = Vec::new();
+        for batch in by_key.chunks(BATCH_KEYS) {
+            let batch = self.clone().delete_batch(bucket.clone(), batch.concat());
+            batches.push(self.work.workers.runtimes.spread(batch));
+        }
+        let outcomes: Vec<_> = join_all(batches).await.into_iter().flatten().collect();
+        run.add(DELETED, outcomes.iter().map(|(deleted, _)| deleted).sum());
+        for (due, (_, error)) in by_key.iter().zip(outcomes) {
+            error.map_or(Ok(()), |error| record_failure(run, &due[0].key, error))?;
+        }
         Ok(())
+    }
+
+    /// Returns the result of [`Self::delete_all`] for each key.
+    async fn delete_batch(
+        self,
+        bucket: Arc<RuledBucket>,
+        due: Vec<DueDeletion>,
+    ) -> Vec<(u64, Option<StoreError>)> {
+        let _permit = self.work.batches.acquire().await;
+        let RuledBucket { name, schedule, store, .. } = &*bucket;
+        let mut deletions = Vec::new();
+        for of_key in due.chunk_by(|one, other| one.key == other.key) {
+            deletions.push(self.delete_all(&**store, name, schedule, of_key));
+        }
+        let mut outcomes = Vec::new();
+        store.in_one_batch(Box::pin(async { outcomes = join_all(deletions).await })).await;
+        outcomes
     }
 
     /// Carries out the deletions of one key in order. Skips locked versions. Returns the number of
@@ -186,7 +281,7 @@ impl ExpiryPass<'_> {
         store: &dyn ObjectStore,
         bucket: &str,
         schedule: &Schedule,
-        deletions: &[DueDeletion<'_>],
+        deletions: &[DueDeletion],
     ) -> (u64, Option<StoreError>) {
         let mut deleted = 0;
         for due in deletions {
@@ -206,7 +301,7 @@ impl ExpiryPass<'_> {
         store: &dyn ObjectStore,
         bucket: &str,
         schedule: &Schedule,
-        DueDeletion { key, version, anchor, rule }: &DueDeletion<'_>,
+        DueDeletion { key, version, anchor, rule }: &DueDeletion,
     ) -> Result<bool, StoreError> {
         let (anchor, listed) = anchor.unzip();
         let is_expired = |meta: &ObjectMeta| {
@@ -370,12 +465,16 @@ mod tests {
         let schedule = Schedule::read(rules, day).expect("rules");
         let work = ExpiryWork {
             store: store.clone(),
-            activity: Activity::new(clock, String::new()),
+            activity: Activity::new(clock.clone(), String::new()),
+            scans: LifecycleScans::new(store.clone(), clock.clone(), day),
+            workers: WorkerRunner::new(clock, Box::new(|| ())),
+            nodes: Arc::new(|| 1),
+            batches: Arc::new(Semaphore::new(BATCHES_MAX)),
             notifier: None,
             day,
             kind: ExpiryKind::Rules,
         };
-        let pass = ExpiryPass { work: &work, now: 9_000_000 };
+        let pass = ExpiryPass { work, now: 9_000_000 };
         let cases =
             [("a", false, false), ("b", true, false), ("c", false, true), ("d", true, true)];
         for (key, is_restored, is_anchored) in cases {
@@ -387,7 +486,7 @@ mod tests {
             let newer = delete(None).await;
             let listed = Neighbours { successor_micros: 1_000_000, is_oldest: true };
             let anchor = newer.filter(|_| is_anchored).map(|newer| (newer, listed));
-            let due = DueDeletion { key: key.into(), version, anchor, rule: "" };
+            let due = DueDeletion { key: key.into(), version, anchor, rule: String::new() };
             if is_restored {
                 delete(newer).await;
             }

@@ -19,6 +19,8 @@
 //! | `calendar` | Pausing expiration after a clock jump |
 //! | `abandoned` | Finding uploads that receive no more parts |
 //! | `audit` | Audit records of deletions |
+//! | `scans` | Remembering until when a bucket need not be read |
+//! | `parts` | Dividing a large bucket among the nodes |
 //! | `deletion` | The bucket jobs that delete what is due |
 //! | `scheduler` | Deciding when those jobs start, and on which node |
 
@@ -30,13 +32,20 @@ mod deletion;
 mod expiry;
 mod forecast;
 mod index;
+mod parts;
 mod planner;
 mod rule;
 pub(crate) mod rules;
+mod scans;
 mod schedule;
 mod scheduler;
+#[cfg(test)]
+mod tests;
 
 pub use abandoned::AbandonedCounter;
 pub(crate) use expiry::Expiries;
 pub use forecast::ExpiryForecast;
-pub use scheduler::{BucketAssignment, expire_uploads, start_lifecycle_worker};
+pub use scans::{LifecycleScans, NextScan};
+pub use scheduler::{
+    BucketAssignment, expire_uploads, start_lifecycle_job, start_lifecycle_worker,
+};

@@ -19,14 +19,14 @@ use super::{
 
 /// A deletion that was due when its key was listed. The write that carries it out decides again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct DueDeletion<'s> {
+pub(super) struct DueDeletion {
     pub(super) key: Bytes,
     /// The version to delete permanently; `None` to expire the current version.
     pub(super) version: Option<VersionId>,
     /// The anchor, and what the listing showed of the version's neighbours. A write that has an
     /// anchor does not read the neighbours again.
     pub(super) anchor: Option<(VersionId, Neighbours)>,
-    pub(super) rule: &'s str,
+    pub(super) rule: String,
 }
 
 /// Finds the due deletions in one listing.
@@ -35,7 +35,7 @@ pub(super) struct ExpiryPlanner<'s> {
     now: u64,
     kept_max: usize,
     key: Option<KeyProgress>,
-    due: Vec<DueDeletion<'s>>,
+    due: Vec<DueDeletion>,
 }
 
 /// The key whose versions are being listed.
@@ -89,7 +89,7 @@ impl<'s> ExpiryPlanner<'s> {
     }
 
     /// Takes the next page. The deletions of one key must be carried out in the order returned.
-    pub(super) fn plan(&mut self, page: Vec<ListedVersion>, is_last: bool) -> Vec<DueDeletion<'s>> {
+    pub(super) fn plan(&mut self, page: Vec<ListedVersion>, is_last: bool) -> Vec<DueDeletion> {
         for version in page {
             match self.key.take() {
                 Some(mut key) if key.current.object.key == version.object.key => {
@@ -142,7 +142,7 @@ impl<'s> ExpiryPlanner<'s> {
         };
         let anchor = unless_null(&last).and(key.anchor).map(|anchor| (anchor, neighbours));
         let version = Some(last.object.version);
-        self.due.push(DueDeletion { key: last.object.key, version, anchor, rule });
+        self.due.push(DueDeletion { key: last.object.key, version, anchor, rule: rule.to_owned() });
     }
 
     /// Plans the remaining deletions of a key whose versions have all been listed. The current
@@ -164,7 +164,7 @@ impl<'s> ExpiryPlanner<'s> {
             key,
             version,
             anchor: None,
-            rule,
+            rule: rule.to_owned(),
         }));
     }
 }

@@ -6,6 +6,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use holdfast_engine_api::api::ListedVersion;
+use holdfast_types::BucketUsage;
 use s3s::{S3Result, dto::ExpirationStatus};
 
 use super::{
@@ -45,6 +48,31 @@ pub(super) struct VersionPosition<'a> {
 pub(super) struct Neighbours {
     pub(super) successor_micros: u64,
     pub(super) is_oldest: bool,
+}
+
+/// Finds a time before which none of the versions in a listing can be due.
+pub(super) struct EarliestDue {
+    pub(super) micros: u64,
+    /// The last key, and the earliest creation time of its versions so far.
+    last: Option<(Bytes, u64)>,
+}
+
+impl EarliestDue {
+    /// Starts with the result for the keys before the listing.
+    pub(super) const fn new(micros: u64) -> Self {
+        Self { micros, last: None }
+    }
+
+    /// Takes the next page.
+    pub(super) fn add(&mut self, schedule: &Schedule, page: &[ListedVersion]) {
+        for version in page {
+            let facts = VersionFacts::listed(version);
+            let key = &version.object.key;
+            let newer = self.last.take().filter(|(last, _)| last == key).map(|(_, micros)| micros);
+            self.micros = self.micros.min(schedule.earliest_due(&facts, newer));
+            self.last = Some((key.clone(), newer.unwrap_or(u64::MAX).min(facts.modified_micros)));
+        }
+    }
 }
 
 impl Schedule {
@@ -201,6 +229,56 @@ impl Schedule {
                 || rule.deleted.is_some_and(is_older)
                 || (has_ended && (rule.all_versions || version.is_marker))
                 || (version.is_marker && rule.lone_markers)
+        })
+    }
+
+    /// A time before which a version cannot be due, whatever clients do. It depends only on what
+    /// never changes, and not on tags, locks, or the version's position among those of its key.
+    /// `oldest_newer_micros` is the earliest creation time of the key's newer versions.
+    fn earliest_due(&self, version: &VersionFacts<'_>, oldest_newer_micros: Option<u64>) -> u64 {
+        let modified = version.modified_micros;
+        let selects = |rule: &&ExpiryRule| {
+            rule.selects_key(version.key) && (version.is_marker || rule.selects_size(version.size))
+        };
+        let times = self.rules.iter().filter(selects).flat_map(|rule| {
+            let noncurrent = rule.noncurrent.zip(oldest_newer_micros).map(|(age, since)| {
+                age.days.map_or(0, |days| self.midnight_after(since.max(modified), days))
+            });
+            let purge = rule.deleted.filter(|_| version.is_marker);
+            [
+                self.end_by(rule, version),
+                noncurrent,
+                purge.map(|days| self.midnight_after(modified, days)),
+                (version.is_marker && rule.lone_markers).then_some(0),
+            ]
+        });
+        times.flatten().min().unwrap_or(u64::MAX)
+    }
+
+    /// A time before which no write after `since` makes a version due, except by the actions of
+    /// [`Self::may_delete_at_any_age`]. This includes the version that the write makes noncurrent.
+    pub(super) fn earliest_due_after(&self, since: u64, is_versioned: bool) -> u64 {
+        let after = |days| self.midnight_after(since, days);
+        let times = self.rules.iter().flat_map(|rule| {
+            let current = rule.current.map(|age| match age {
+                Age::Days(days) => after(days),
+                Age::From(moment) => moment,
+            });
+            let days = [rule.noncurrent.and_then(|age| age.days), rule.deleted];
+            let [noncurrent, purge] = days.map(|days| days.filter(|_| is_versioned).map(after));
+            [current, noncurrent, purge]
+        });
+        times.flatten().min().unwrap_or(u64::MAX)
+    }
+
+    /// Whether an action without a number of days may apply to a bucket with this usage. `None`
+    /// stands for an unknown usage.
+    pub(super) fn may_delete_at_any_age(&self, usage: Option<&BucketUsage>) -> bool {
+        let has_markers = usage.is_none_or(|it| it.delete_markers > 0);
+        let has_history = has_markers || usage.is_some_and(|it| it.versions != it.objects);
+        self.rules.iter().any(|rule| {
+            (has_markers && rule.lone_markers)
+                || (has_history && rule.noncurrent.is_some_and(|age| age.days.is_none()))
         })
     }
 

@@ -1,28 +1,31 @@
-//! Starts the lifecycle jobs of this node's buckets four times a day.
+//! Starts the lifecycle jobs of this node's buckets.
 //!
-//! Each such pass over the buckets is a *round*. (`Worker::round` runs much more often, and checks
-//! whether a round must start.) A round also starts soon after the node starts, so that a machine
-//! that runs only a few hours a day still expires objects. Each round assigns a bucket to the next
-//! node in rotation, so an offline node delays a bucket's expiration by only one round. If an
-//! expiry is configured for abandoned uploads, the jobs that abort them run in separate rounds.
+//! Four times a day, a *round* looks at the buckets, and starts a job for each one whose next
+//! [scan](super::scans) is due. (`Worker::round` runs much more often, and checks whether a round
+//! must start.) A round also starts soon after the node starts, so that a machine that runs only a
+//! few hours a day still expires objects. Each round assigns a bucket to the next node in rotation,
+//! so an offline node delays a bucket's expiration by only one round. If an expiry is configured
+//! for abandoned uploads, the jobs that abort them run in separate rounds.
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_engine_api::StoreError;
+use futures::{StreamExt as _, stream};
+use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_jobs::{JobError, Jobs, Worker, WorkerError, bucket_names};
 use holdfast_macros::dyn_async;
 use holdfast_services::events::Notifier;
 use holdfast_types::view::{JobState, JobView};
-use tokio::task::JoinHandle;
+use tokio::{sync::Semaphore, task::JoinHandle};
 
 use super::{
     calendar,
-    deletion::{DUE_AT, ExpiryKind, ExpiryWork, FAILED, active_rules},
+    deletion::{BATCHES_MAX, DUE_AT, ExpiryKind, ExpiryWork, FAILED, ROUND, UPLOADS_ONLY},
+    scans::{LifecycleScans, active_rules, read_rules},
 };
 use crate::activity::Activity;
 
 /// Expiry times are rounded up to midnight UTC, so the first round after midnight finds nearly
-/// everything that is due that day.
+/// everything that is due that day. The others are for changed rules, and for scans that failed.
 const ROUNDS_A_DAY: u32 = 4;
 
 /// The scheduler reads the clock at least this often, because the clock may be set to another time
@@ -32,8 +35,12 @@ const CHECK_MAX: Duration = Duration::from_secs(60);
 /// However short the expiry of uploads is, rounds are at least this far apart.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// The job argument that identifies the job's round and the version of the bucket's settings.
-const ROUND: &str = "round";
+/// The number of buckets that a round works on at once.
+const BUCKETS_AT_ONCE: usize = 4;
+
+/// The next round replaces an unfinished one only after this time, by which the jobs that hold it
+/// up are in the list of jobs.
+const REPLACE_AFTER_MICROS: u64 = 10_000_000;
 
 /// Assigns each bucket to one node in each round.
 #[derive(Clone)]
@@ -74,9 +81,7 @@ pub fn start_lifecycle_worker(
     turns: BucketAssignment,
     notifier: &Arc<Notifier>,
 ) {
-    let notifier = Some(notifier.clone());
-    let kind = ExpiryKind::Rules;
-    start(jobs, turns, ExpiryWork { store: jobs.store.clone(), activity, notifier, day, kind });
+    start(jobs, activity, day, turns, Some(notifier.clone()), ExpiryKind::Rules);
 }
 
 /// Starts the worker that aborts uploads that have received no part for `expiry`. Must be called
@@ -88,28 +93,85 @@ pub fn expire_uploads(
     turns: BucketAssignment,
     expiry: Duration,
 ) {
-    let store = jobs.store.clone();
-    let kind = ExpiryKind::IdleUploads(expiry);
-    start(jobs, turns, ExpiryWork { store, activity, notifier: None, day, kind });
+    start(jobs, activity, day, turns, None, ExpiryKind::IdleUploads(expiry));
 }
 
-fn start(jobs: &Arc<Jobs>, turns: BucketAssignment, work: ExpiryWork) {
-    let ExpiryWork { day, kind, .. } = work;
+/// Starts a job that applies a bucket's lifecycle rules now, even if its next scan is not due.
+///
+/// # Errors
+/// When the bucket has no active rules, such a job is unfinished, or expiration is paused.
+#[dyn_async]
+pub async fn start_lifecycle_job(
+    jobs: &Arc<Jobs>,
+    day: Duration,
+    bucket: &str,
+) -> Result<JobView, StoreError> {
+    let refuse = |message| Err(StoreError::InvalidArgument { message });
+    if active_rules(&*jobs.store.newest_settings(bucket).await?).is_none() {
+        return refuse(format!(
+            "bucket {bucket} has no lifecycle rules, or they are paused; see `adminctl jobs \
+             lifecycle`"
+        ));
+    }
+    let kind = ExpiryKind::Rules.job_kind();
+    let is_same = |job: &JobView| job.kind == kind && job.bucket == bucket && !job.has_ended();
+    if let Some(JobView { id, .. }) = jobs.list().await?.jobs.into_iter().find(is_same) {
+        return refuse(format!(
+            "lifecycle job {id} is working on bucket {bucket}; wait for it, or run `adminctl jobs \
+             cancel {id}`"
+        ));
+    }
+    let Some(now) = calendar::check_clock(&jobs.store, &*jobs.clock, micros(day)).await? else {
+        let message = "expiration is paused for a day, because the cluster was down or its clock \
+                       jumped ahead; check the clocks, and retry tomorrow";
+        return refuse(message.to_owned());
+    };
+    jobs.start(jobs.draft(kind, bucket, &[(DUE_AT, &now.to_string())])).await
+}
+
+pub(super) fn start(
+    jobs: &Arc<Jobs>,
+    activity: Arc<Activity>,
+    day: Duration,
+    turns: BucketAssignment,
+    notifier: Option<Arc<Notifier>>,
+    kind: ExpiryKind,
+) {
+    let scans = LifecycleScans::new(jobs.store.clone(), jobs.clock.clone(), day);
+    let others = turns.others.clone();
+    let work = ExpiryWork {
+        store: jobs.store.clone(),
+        activity,
+        notifier,
+        day,
+        kind,
+        scans: scans.clone(),
+        workers: jobs.workers.clone(),
+        nodes: Arc::new(move || others().len() + 1),
+        batches: Arc::new(Semaphore::new(BATCHES_MAX)),
+    };
     jobs.register(kind.job_kind(), Arc::new(work));
     jobs.workers.start_after_pause(ExpiryScheduler {
         jobs: jobs.clone(),
+        scans,
         day,
         turns,
         kind,
         checked: None,
         next: None,
         running: None,
+        began_micros: 0,
         scan_error: None,
     });
 }
 
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
 struct ExpiryScheduler {
     jobs: Arc<Jobs>,
+    scans: Arc<LifecycleScans>,
     day: Duration,
     turns: BucketAssignment,
     kind: ExpiryKind,
@@ -119,6 +181,8 @@ struct ExpiryScheduler {
     /// The round that is waiting to start, and the time that the calendar confirmed for it.
     next: Option<(u64, u64)>,
     running: Option<JoinHandle<Result<(), StoreError>>>,
+    /// The monotonic time at which the running round began.
+    began_micros: u64,
     /// The error of the last finished scan, if it failed.
     scan_error: Option<String>,
 }
@@ -144,9 +208,19 @@ impl Worker for ExpiryScheduler {
         // Check the calendar even while a long round is running. Otherwise the gap between two
         // checks would look like a clock jump.
         let calendar = self.check_calendar().await;
+        self.scans.store_noted().await;
+        self.end_overdue_round().await;
         if let Some((round, now)) = self.next.take_if(|_| self.running.is_none()) {
-            let jobs = self.jobs.clone();
-            let new = ExpiryRound { jobs, turns: self.turns.clone(), kind: self.kind, round, now };
+            let new = ExpiryRound {
+                jobs: self.jobs.clone(),
+                scans: self.scans.clone(),
+                day: self.day,
+                turns: self.turns.clone(),
+                kind: self.kind,
+                round,
+                now,
+            };
+            self.began_micros = self.jobs.clock.monotonic_micros();
             self.running = Some(tokio::spawn(async move { new.run().await }));
         }
         let problem = match (calendar, &self.scan_error) {
@@ -167,8 +241,22 @@ impl ExpiryScheduler {
         }
     }
 
+    /// Ends the running round if the next one is waiting. The jobs that it has started continue,
+    /// and the next round takes its remaining buckets.
+    async fn end_overdue_round(&mut self) {
+        let is_old = self.jobs.clock.monotonic_micros() > self.began_micros + REPLACE_AFTER_MICROS;
+        if self.next.is_none() || self.running.is_none() || !is_old {
+            return;
+        }
+        // While the jobs are paused, each new round would only add more of them.
+        let list = self.jobs.list().await;
+        let is_working = list.is_ok_and(|it| it.paces.get(self.kind.job_kind()) != Some(&0));
+        if let Some(overdue) = self.running.take_if(|_| is_working) {
+            overdue.abort();
+        }
+    }
+
     async fn check_calendar(&mut self) -> Result<(), StoreError> {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let Jobs { store, clock, .. } = &*self.jobs;
         let round = clock.wall_micros() / micros(self.period());
         if self.checked != Some(round) {
@@ -183,6 +271,8 @@ impl ExpiryScheduler {
 /// This node's part of one round.
 struct ExpiryRound {
     jobs: Arc<Jobs>,
+    scans: Arc<LifecycleScans>,
+    day: Duration,
     turns: BucketAssignment,
     kind: ExpiryKind,
     round: u64,
@@ -192,39 +282,87 @@ struct ExpiryRound {
 }
 
 impl ExpiryRound {
-    /// Runs the job of each assigned bucket. Most errors of a job are only logged. If the store is
+    /// Runs the jobs of the assigned buckets. Most errors of a job are only logged. If the store is
     /// full, the round fails and is therefore retried soon, because its deletions would free space.
     async fn run(&self) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
-        let buckets = bucket_names(&*self.jobs.store).await?;
-        for bucket in buckets.iter().filter(|bucket| self.turns.is_mine(bucket, self.round)) {
-            match self.run_job(bucket).await {
-                Ok(()) | Err(JobError::Store(StoreError::NoSuchBucket { .. })) => {}
-                Err(JobError::Store(error @ StoreError::Full { .. })) => outcome = Err(error),
+        let mut runs = Vec::new();
+        for draft in self.drafts().await? {
+            runs.push(self.run_job(draft));
+        }
+        let outcomes: Vec<_> = stream::iter(runs).buffer_unordered(BUCKETS_AT_ONCE).collect().await;
+        self.scans.store_noted().await;
+        outcomes.into_iter().collect()
+    }
+
+    /// The jobs that this node must run. Small buckets come first, so that they wait for no large
+    /// one.
+    async fn drafts(&self) -> Result<Vec<JobView>, StoreError> {
+        let store = &self.jobs.store;
+        let has_rules = matches!(self.kind, ExpiryKind::Rules);
+        let mut buckets = Vec::new();
+        for bucket in bucket_names(&**store).await? {
+            if !self.turns.is_mine(&bucket, self.round) {
+                continue;
+            }
+            match store.recent_settings(&bucket).await {
+                Ok(settings) if has_rules && active_rules(&settings).is_none() => {}
+                Ok(settings) => buckets.push((bucket, settings)),
+                Err(StoreError::NoSuchBucket { .. }) => {}
                 Err(error) => tracing::warn!(bucket, "cannot apply {}: {error}", self.kind.name()),
             }
         }
-        outcome
+        if buckets.is_empty() || !has_rules {
+            return Ok(buckets.iter().map(|(name, settings)| self.draft(name, settings)).collect());
+        }
+        // Without the stored scans, every bucket is read.
+        let known = self.scans.known().await.unwrap_or_default();
+        buckets.sort_by_key(|(name, _)| known.size(name));
+        let mut drafts = Vec::new();
+        for (name, settings) in &buckets {
+            let mut draft = self.draft(name, settings);
+            if self.scans.next(&known, name, settings).micros > Some(self.now) {
+                let rules = active_rules(settings).and_then(|text| read_rules(text, self.day).ok());
+                if rules.is_some_and(|rules| rules.prefixes_of_uploads().is_empty()) {
+                    continue;
+                }
+                draft.arguments.insert(UPLOADS_ONLY.to_owned(), true.to_string());
+            }
+            drafts.push(draft);
+        }
+        Ok(drafts)
     }
 
-    async fn run_job(&self, bucket: &str) -> Result<(), JobError> {
-        let settings = self.jobs.store.known_settings(bucket).await?;
-        if matches!(self.kind, ExpiryKind::Rules) && active_rules(&settings).is_none() {
-            return Ok(());
-        }
-        let kind = self.kind.job_kind();
+    fn draft(&self, bucket: &str, settings: &BucketSettings) -> JobView {
         let round = format!("{}/{}", self.round, settings.id);
+        let due_at = self.now.to_string();
+        self.jobs.draft(self.kind.job_kind(), bucket, &[(ROUND, &round), (DUE_AT, &due_at)])
+    }
+
+    async fn run_job(&self, draft: JobView) -> Result<(), StoreError> {
         let has_the_work = |job: &JobView| {
             let is_complete = job.state == JobState::Done && job.count(FAILED) == 0;
-            job.kind == kind
-                && job.bucket == bucket
-                && (!job.has_ended() || (is_complete && job.argument(ROUND) == round))
+            let is_same_round = job.argument(ROUND) == draft.argument(ROUND);
+            job.kind == draft.kind
+                && job.bucket == draft.bucket
+                && (!job.has_ended() || (is_complete && is_same_round))
         };
         if self.jobs.list().await.is_ok_and(|list| list.jobs.iter().any(has_the_work)) {
             return Ok(());
         }
-        let due_at = self.now.to_string();
-        self.jobs.run(self.jobs.draft(kind, bucket, &[(ROUND, &round), (DUE_AT, &due_at)])).await
+        let jobs = self.jobs.clone();
+        let name = self.kind.name();
+        // The job has a task of its own, so that it can outlive its round.
+        let job = tokio::spawn(async move {
+            let bucket = draft.bucket.clone();
+            let now = jobs.clock.wall_micros();
+            match jobs.run(JobView { started_micros: now, updated_micros: now, ..draft }).await {
+                Ok(()) | Err(JobError::Store(StoreError::NoSuchBucket { .. })) => {}
+                Err(JobError::Store(error @ StoreError::Full { .. })) => return Err(error),
+                Err(error) => tracing::warn!(bucket, "cannot apply {name}: {error}"),
+            }
+            Ok(())
+        });
+        job.await.unwrap_or_else(|panic| Err(StoreError::Internal { message: panic.to_string() }))
     }
 }
 

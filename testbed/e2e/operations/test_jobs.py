@@ -61,6 +61,22 @@ def test_lifecycle_continues_after_a_restart():
         assert deleted == stored["counts"]["deleted"] + left - 1
 
 
+def test_lifecycle_divides_a_large_bucket_into_parts():
+    with shared(2, 1) as cluster:
+        s3 = cluster.s3()
+        create_versioned(s3, "markers")
+        for page in range(8):
+            s3.delete_objects(Bucket="markers", Delete={"Objects": [{"Key": f"{page}/{n}"} for n in range(1000)]})
+        cluster.adminctl("jobs", "pace", "lifecycle", 100)
+        s3.put_bucket_lifecycle_configuration(Bucket="markers", LifecycleConfiguration=REMOVE_MARKERS)
+        cluster.adminctl("jobs", "lifecycle", "markers", "--now")
+        until("all jobs should end", lambda: {job["state"] for job in jobs_of(cluster, "lifecycle")} == {"done"})
+        whole, *parts = jobs_of(cluster, "lifecycle")
+        assert whole["verdict"].endswith("2 parts started for the rest") and not versions(s3, "markers")
+        assert sum(job["progress"]["counts"]["deleted"] for job in (whole, *parts)) == 8000
+        assert [part["verdict"].split(" in ")[1] for part in parts] == ["part 1 of 2", "part 2 of 2"]
+
+
 @pytest.fixture(scope="module")
 def node():
     with shared(1, 4) as cluster:

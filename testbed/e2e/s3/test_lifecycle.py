@@ -60,6 +60,27 @@ def test_old_objects_go_and_others_stay(cluster):
     assert left()[0] == kept
 
 
+def test_a_bucket_with_nothing_due_is_skipped_until_an_operator_asks(cluster):
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="young")
+    s3.put_object(Bucket="young", Key="kept")
+    assert "has no lifecycle rules" in cluster.adminctl("jobs", "lifecycle", "young", "--now", check=False).stderr
+    rule = {"Filter": {}, "Status": "Enabled", "Expiration": {"Days": 1000}}
+    s3.put_bucket_lifecycle_configuration(Bucket="young", LifecycleConfiguration={"Rules": [rule]})
+
+    def scan():
+        [shown] = cluster.ask("jobs", "lifecycle", "young", node=2)["buckets"]
+        return shown
+
+    until("the bucket should be skipped", lambda: scan()["skipped_until_micros"], details=scan)
+    first = scan()
+    assert first["skipped_until_micros"] > first["last_scan_micros"] + 29 * DAY * 10**6
+    assert "once in 30 days" in cluster.adminctl("jobs", "lifecycle").stdout
+    job = cluster.ask("jobs", "lifecycle", "young", "--now")
+    until("the job should end", lambda: cluster.ask("jobs", "show", job["id"])["state"] == "done")
+    assert scan()["last_scan_micros"] > first["last_scan_micros"] and list(listed(s3, "young")) == ["kept"]
+
+
 def test_repeated_deletes_do_not_use_up_the_versions_that_a_rule_keeps(cluster):
     """Four DELETEs erased all versions under "keep 3". Histories are newest first: `v` is an object, `m` a marker."""
     s3 = cluster.s3(1)

@@ -149,6 +149,8 @@ implement_store! {
         Err(StoreError::NoSuchBucket { bucket: name.to_owned() });
     buckets_with_uploads() -> Vec<String> = Ok(Vec::new());
     put_object(put: PutObject, body: BoxBody) -> ObjectInfo = self.put(put, body).await;
+    bucket_sets(_: &str) -> BucketSets = Ok(BucketSets::default());
+    list_versions_in(_: u16, _: ListVersions) -> VersionPage = Ok(VersionPage::default());
     put_replica_marker(_: &str, _: &Bytes, _: &Replica) -> () = Ok(());
     delete_replica(_: &str, _: &Bytes, _: &Replica) -> Deleted = Ok(Deleted::default());
     head_object(get: GetObject) -> ObjectRead = self.get(get).await;

@@ -57,11 +57,15 @@ fn result(job: &JobView) -> Option<String> {
         "heal" | "rewrap" if job.count("examined") == 0 => "examined no versions".to_owned(),
         "heal" => share("healed", "examined"),
         "rewrap" => share("rewrapped", "examined"),
-        "lifecycle" => format!(
-            "deleted {} and {}",
-            counted("deleted", "version"),
-            counted("aborted_uploads", "upload")
-        ),
+        "lifecycle" if !job.argument("part").is_empty() => {
+            let [part, parts] = ["part", "parts"].map(|name| job.argument(name));
+            format!("deleted {} in part {part} of {parts}", counted("deleted", "version"))
+        }
+        "lifecycle" => {
+            remarks.push((job.count("parts"), "parts started for the rest"));
+            let uploads = counted("aborted_uploads", "upload");
+            format!("deleted {} and {uploads}", counted("deleted", "version"))
+        }
         _ => return None,
     };
     remarks.extend([(job.count("degraded"), "still degraded"), (job.count("failed"), "failed")]);

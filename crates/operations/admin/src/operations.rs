@@ -1,6 +1,6 @@
 //! [`Admin`]: the operations on a cluster that all admin APIs share, and their dependencies.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine::Feed;
@@ -53,6 +53,8 @@ pub struct AdminConfig {
     pub random: Arc<dyn Random>,
     /// The cluster's region.
     pub region: String,
+    /// The length of a day in lifecycle rules.
+    pub lifecycle_day: Duration,
     /// The drives and sets. Without it, requests about them get `NotImplemented`.
     pub view: Option<Arc<dyn AdminView>>,
     /// The cluster level. Without it, requests about it get `NotImplemented`.
@@ -91,6 +93,7 @@ impl AdminConfig {
             clock: gateway.clock.clone(),
             random: gateway.random.clone(),
             region: gateway.region.clone(),
+            lifecycle_day: gateway.lifecycle_day,
             view: None,
             level: None,
             pools: None,
@@ -134,6 +137,7 @@ pub struct Admin {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) region: String,
+    pub(crate) lifecycle_day: Duration,
     /// This node's URL.
     pub(crate) node: String,
     pub(crate) restart_lock: RestartLock,
@@ -183,6 +187,7 @@ impl Admin {
             clock: config.clock,
             random: config.random,
             region: config.region,
+            lifecycle_day: config.lifecycle_day,
             node,
             restart_lock: RestartLock::default(),
             sealed: SealedBodies::new(),

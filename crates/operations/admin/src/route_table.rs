@@ -293,6 +293,10 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "jobs", Action("admin:ListBatchJobs"), Repeatable => jobs::list(admin).await?;
     GET "jobs/show", Action("admin:DescribeBatchJob"), Repeatable =>
         json(&JobWithVerdict::from(jobs::find(admin, request, &[]).await?));
+    GET "jobs/lifecycle", Action("admin:ListBatchJobs"), Repeatable =>
+        jobs::lifecycle_scans(admin, request).await?;
+    POST "jobs/lifecycle", Action("admin:StartBatchJob"), Once =>
+        jobs::start_lifecycle(admin, request).await?;
     POST "jobs/cancel", Action("admin:CancelBatchJob"), Once => jobs::cancel(admin, request).await?;
     POST "jobs/pace", Action("admin:ConfigUpdate"), Once => jobs::set_pace(admin, request).await?;
 

@@ -108,6 +108,15 @@ pub struct BucketReport {
     pub is_versioned: bool,
 }
 
+/// The erasure sets that have a bucket's keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BucketSets {
+    /// Their indexes.
+    pub sets: Vec<u16>,
+    /// Changes whenever keys move to another set, and for other reasons too.
+    pub epoch: u64,
+}
+
 /// A page of buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPage {

@@ -10,16 +10,18 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, BucketReport, ByteStream, CompleteUpload, Copied,
-        CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue,
-        ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo,
-        PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, BucketSets, ByteStream, CompleteUpload,
+        Copied, CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue,
+        IsVersionDue, ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead,
+        PartInfo, PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage,
+        VersionPage,
     },
     error::StoreError,
     meta::ObjectMeta,
@@ -189,6 +191,12 @@ pub trait ObjectStore: Send + Sync + 'static {
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError>;
 
+    /// Runs `work`, and combines the concurrent operations that it makes on this store into one
+    /// message for each node, as DeleteObjects does.
+    async fn in_one_batch(&self, work: BoxFuture<'_, ()>) {
+        work.await;
+    }
+
     /// S3: CopyObject.
     async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError>;
 
@@ -238,6 +246,17 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// and not always a version's ID. If a page ends at the version `null` of a key that has other
     /// versions, the marker is an ID that no version has.
     async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError>;
+
+    /// The sets among which a bucket's keys are divided, after a check against the registry.
+    async fn bucket_sets(&self, name: &str) -> Result<BucketSets, StoreError>;
+
+    /// As [`Self::list_versions`], for the keys of one set. The listings of all sets together can
+    /// miss keys if [`BucketSets::epoch`] changes meanwhile.
+    async fn list_versions_in(
+        &self,
+        set: u16,
+        list: ListVersions,
+    ) -> Result<VersionPage, StoreError>;
 
     /// S3: CreateMultipartUpload.
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError>;

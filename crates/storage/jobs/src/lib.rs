@@ -12,6 +12,8 @@
 //!                                      `---' resumed if its owner restarts or is silent
 //! ```
 //!
+//! A large job can hand the rest of its work to *parts*, which are jobs too. All nodes take them.
+//!
 //! Ownership only avoids duplicate work. An owner that is cut off keeps working, and a new owner
 //! repeats the work since the last stored position, so all work must be safe to do twice.
 //!
@@ -33,6 +35,7 @@ mod workers;
 
 pub use document::JsonDocument;
 pub use pages::{VersionPages, bucket_names, retry_outages};
+pub use records::PART_OF;
 pub use run::{JobError, JobRun, JobWork};
 pub use runner::Jobs;
 pub use workers::{

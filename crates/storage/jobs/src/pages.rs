@@ -54,6 +54,8 @@ pub async fn retry_outages<T, F: Future<Output = Result<T, StoreError>>>(
 /// versions are all done, so a resumed job never starts in the middle of a key's versions.
 pub struct VersionPages<'a> {
     store: &'a dyn ObjectStore,
+    /// The erasure set whose keys are listed; `None` for all sets.
+    set: Option<u16>,
     /// The next request; `None` after the last page.
     request: Option<ListVersions>,
     /// The position that is reached when the last returned page is done.
@@ -65,7 +67,14 @@ impl<'a> VersionPages<'a> {
     #[must_use]
     pub fn new(store: &'a dyn ObjectStore, run: &JobRun, list: ListObjects) -> Self {
         let list = ListObjects { after: run.job.progress.key.clone().into(), ..list };
-        Self { store, request: Some(ListVersions { list, after_version: None }), reached: None }
+        let request = Some(ListVersions { list, after_version: None });
+        Self { store, set: None, request, reached: None }
+    }
+
+    /// Lists only the keys of one erasure set, if `set` names one.
+    #[must_use]
+    pub fn in_set(self, set: Option<u16>) -> Self {
+        Self { set, ..self }
     }
 
     /// Advances the job's position over the previous page, and returns the next page. After the
@@ -78,7 +87,11 @@ impl<'a> VersionPages<'a> {
         if let Some(key) = &self.reached {
             run.advance(key).await;
         }
-        let page = retry_outages(|| self.store.list_versions(request.clone())).await?;
+        let list = || match self.set {
+            Some(set) => self.store.list_versions_in(set, request.clone()),
+            None => self.store.list_versions(request.clone()),
+        };
+        let page = retry_outages(list).await?;
         match page.next.clone() {
             Some(next) => (request.list.after, request.after_version) = next,
             None => self.request = None,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::view::{JobState, JobView, JobsView};
+use holdfast_types::view::{JobProgress, JobState, JobView, JobsView};
 
 /// An owner that has stored nothing for this long loses its job. This is well above the time
 /// between checkpoints plus the allowed clock skew.
@@ -15,6 +15,12 @@ const HISTORY_MAX: usize = 16;
 /// An ended job stays in the list at least this long, even beyond [`HISTORY_MAX`], so that a client
 /// that waits for the job sees its result.
 const RESULT_MICROS_MIN: u64 = 20_000_000;
+
+/// The most unfinished jobs in the cluster. The limit keeps the stored list small.
+pub(crate) const UNFINISHED_MAX: usize = 1000;
+
+/// The argument of a part that has the ID of the job whose work it continues.
+pub const PART_OF: &str = "part_of";
 
 pub(crate) fn find<'a>(list: &'a JobsView, id: &str) -> Option<&'a JobView> {
     list.jobs.iter().find(|job| job.id == id)
@@ -36,6 +42,43 @@ pub(crate) fn update(list: &mut JobsView, job: &JobView) {
         None => list.jobs.push(job.clone()),
     }
     trim_history(list, job.updated_micros);
+}
+
+pub(crate) fn has_parts(list: &JobsView, whole: &JobView) -> bool {
+    list.jobs.iter().any(|job| job.argument(PART_OF) == whole.id)
+}
+
+/// Adds a waiting part for each element of `arguments`, which starts at the position of `whole`.
+/// Adds none if `whole` was cancelled, has parts already, or if they would leave less than half of
+/// the list to other jobs.
+pub(crate) fn add_parts(
+    list: &mut JobsView,
+    whole: &JobView,
+    arguments: &[BTreeMap<String, String>],
+    now: u64,
+) {
+    let unfinished = list.jobs.iter().filter(|job| !job.has_ended()).count();
+    if unfinished + arguments.len() > UNFINISHED_MAX / 2
+        || has_parts(list, whole)
+        || find(list, &whole.id).is_some_and(JobView::has_ended)
+    {
+        return;
+    }
+    for (index, own) in arguments.iter().enumerate() {
+        let JobProgress { bucket, key, .. } = whole.progress.clone();
+        let mut part = JobView {
+            id: format!("{}{index:02x}", whole.id),
+            state: JobState::Waiting,
+            owner: String::new(),
+            started_micros: now,
+            updated_micros: now,
+            progress: JobProgress { bucket, key, ..JobProgress::default() },
+            ..whole.clone()
+        };
+        part.arguments.extend(own.clone());
+        part.arguments.insert(PART_OF.to_owned(), whole.id.clone());
+        list.jobs.push(part);
+    }
 }
 
 fn trim_history(list: &mut JobsView, now: u64) {
@@ -75,6 +118,23 @@ mod tests {
             let mut list = JobsView { jobs: vec![stored.clone()], ..JobsView::default() };
             update(&mut list, &job(1, "a", JobState::Done));
             assert_eq!(list.jobs, [stored]);
+        }
+    }
+
+    #[test]
+    fn parts_are_added_once_and_only_for_a_live_job_in_a_short_list() {
+        let whole = job(1, "a", JobState::Running);
+        let cases = [
+            (JobState::Running, 2, 2),
+            (JobState::Cancelled, 2, 0),
+            (JobState::Running, UNFINISHED_MAX / 2, 0),
+        ];
+        for (stored, asked, added) in cases {
+            let mut list = JobsView { jobs: vec![job(1, "a", stored)], ..JobsView::default() };
+            for _ in 0..2 {
+                add_parts(&mut list, &whole, &vec![BTreeMap::new(); asked], 0);
+            }
+            assert_eq!(list.jobs.len(), 1 + added);
         }
     }
 

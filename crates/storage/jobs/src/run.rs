@@ -2,7 +2,7 @@
 //! is done. Its *pace* is the percentage of the time in which it works, and it *rests* for the
 //! remainder.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
@@ -11,8 +11,9 @@ use holdfast_types::{
     view::{JobView, JobsView},
 };
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use crate::document::JsonDocument;
+use crate::{document::JsonDocument, records};
 
 /// The most findings (descriptions of problems) that a job keeps. They are limited because they are
 /// written each time that the job's position is stored.
@@ -59,6 +60,8 @@ pub struct JobRun {
     pub(crate) checkpoint: Arc<Mutex<JobView>>,
     pub(crate) list: Arc<JsonDocument<JobsView>>,
     pub(crate) clock: Arc<dyn Clock>,
+    /// Makes this node look for waiting jobs at once.
+    pub(crate) new_parts: Arc<Notify>,
     pub(crate) default_pace: u8,
     /// The monotonic time of the end of the last rest.
     pub(crate) rested_micros: u64,
@@ -91,6 +94,18 @@ impl JobRun {
         key.clone_into(&mut self.job.progress.key);
         self.checkpoint.lock().clone_from(&self.job);
         self.rest().await;
+    }
+
+    /// Hands the work after the job's position to one part for each element of `arguments`. Each
+    /// part also has this job's arguments. Returns `false` if this job must do the work itself,
+    /// because the parts cannot be stored or too many jobs are unfinished.
+    #[dyn_async]
+    pub async fn start_parts(&mut self, arguments: &[BTreeMap<String, String>]) -> bool {
+        let now = self.clock.wall_micros();
+        let add = |list: &mut JobsView| records::add_parts(list, &self.job, arguments, now);
+        let stored = self.list.change(&add).await;
+        self.new_parts.notify_one();
+        stored.is_ok_and(|list| records::has_parts(&list, &self.job))
     }
 
     pub(crate) async fn rest(&mut self) {

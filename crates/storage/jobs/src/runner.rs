@@ -14,11 +14,12 @@ use holdfast_types::{
     view::{JobProgress, JobState, JobView, JobsView},
 };
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::{
     document::JsonDocument,
     pages::bucket_names,
-    records,
+    records::{self, PART_OF, UNFINISHED_MAX},
     run::{JobError, JobRun, JobWork},
     workers::{Worker, WorkerError, WorkerRunner, panic_message},
 };
@@ -44,11 +45,8 @@ const FAILED_ON: &str = "failed_on";
 const AVOID_MICROS: u64 = 10_000_000;
 
 /// A node takes no further background job of a kind while it runs this many. [`Jobs::run`] ignores
-/// the limit.
+/// the limit. Parts ignore it and do not count, so that a large job holds up no other.
 const SLOTS_PER_KIND: usize = 4;
-
-/// The most unfinished jobs in the cluster. The limit keeps the stored list small.
-const UNFINISHED_MAX: usize = 1000;
 
 /// The jobs of the cluster, and this node's part in running them.
 pub struct Jobs {
@@ -62,8 +60,9 @@ pub struct Jobs {
     node: String,
     list: Arc<JsonDocument<JobsView>>,
     kinds: Mutex<BTreeMap<&'static str, Arc<dyn JobWork>>>,
-    /// The kind of each job that this node runs, by ID.
-    running: Mutex<BTreeMap<String, String>>,
+    /// The kind of each job that this node runs, by ID; `None` for a part.
+    running: Mutex<BTreeMap<String, Option<String>>>,
+    new_parts: Arc<Notify>,
 }
 
 /// Marks a job as running on this node until it is dropped.
@@ -92,7 +91,8 @@ impl Jobs {
         let list = Arc::new(JsonDocument::new(DOCUMENT, store.clone(), clock.clone()));
         let kinds = Mutex::default();
         let running = Mutex::default();
-        Arc::new(Self { store, clock, workers, random, node, list, kinds, running })
+        let new_parts = Arc::default();
+        Arc::new(Self { store, clock, workers, random, node, list, kinds, running, new_parts })
     }
 
     /// Lets this node run the jobs of a kind.
@@ -226,18 +226,25 @@ impl Jobs {
             return None;
         }
         let mut running = self.running.lock();
-        let used = running.values().filter(|kind| **kind == job.kind).count();
+        let kind = job.argument(PART_OF).is_empty().then(|| job.kind.clone());
+        let used = running.values().filter(|other| other.is_some() && **other == kind).count();
         if used >= slots || running.contains_key(&job.id) {
             return None;
         }
-        running.insert(job.id.clone(), job.kind.clone());
+        running.insert(job.id.clone(), kind);
         Some(JobSlot { jobs: self.clone(), id: job.id.clone(), work })
     }
 
     async fn resume_free_jobs(self: &Arc<Self>) -> Result<(), StoreError> {
         let now = self.clock.wall_micros();
         let list = self.list.read().await?;
+        // A node takes one part of each job at a time, which leaves the others to the other nodes.
+        let mut shared = Vec::new();
         for free in list.jobs.iter().filter(|job| records::is_free_for(job, &self.node, now)) {
+            let whole = free.arguments.get(PART_OF);
+            if whole.is_some_and(|whole| shared.contains(&whole)) {
+                continue;
+            }
             let Some(slot) = self.take_slot(free, SLOTS_PER_KIND) else { continue };
             let owner = self.node.clone();
             let job =
@@ -251,6 +258,7 @@ impl Jobs {
                 let JobView { id, kind, bucket, progress, .. } = &job;
                 tracing::info!(id, bucket, after = progress.key, "resuming a {kind} job");
                 slot.spawn(job);
+                shared.extend(whole);
             }
         }
         Ok(())
@@ -285,6 +293,10 @@ impl Worker for JobResumer {
     async fn round(&mut self) -> Result<(), WorkerError> {
         Ok(self.0.resume_free_jobs().await?)
     }
+
+    async fn wait_for_trigger(&mut self) {
+        self.0.new_parts.notified().await;
+    }
 }
 
 impl JobSlot {
@@ -304,6 +316,7 @@ impl JobSlot {
             checkpoint: checkpoint.clone(),
             list: jobs.list.clone(),
             clock: jobs.clock.clone(),
+            new_parts: jobs.new_parts.clone(),
             default_pace: self.work.default_pace(),
             rested_micros: jobs.clock.monotonic_micros(),
         };

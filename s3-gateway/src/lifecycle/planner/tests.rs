@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     meta::ListedMeta,
 };
 
-use super::*;
+use super::{super::schedule::EarliestDue, *};
 
 const DAY: u64 = 1000;
 const PREFIXES: [&str; 4] = ["", "a", "a/b", "b"];
@@ -222,6 +222,35 @@ fn planner_agrees_with_a_naive_walk() {
         }
     }
     assert!(deletions.iter().all(|count| *count > 100), "too few were due: {deletions:?}");
+}
+
+/// Goal: nothing is due before the time that a scan remembers, whichever versions clients delete or
+/// tag afterwards. Method: `naive` on random subsets of random histories, with new tags.
+#[test]
+fn nothing_is_due_before_the_earliest_due_time() {
+    let mut skipped = 0;
+    for seed in 0..3000 {
+        let mut dice = Dice(seed);
+        let rules: Vec<_> = (0..=dice.below(2)).map(|_| NaiveRule::random(&mut dice)).collect();
+        let xml: String = rules.iter().map(NaiveRule::xml).collect();
+        let xml = format!("<LifecycleConfiguration>{xml}</LifecycleConfiguration>");
+        let schedule = Schedule::read(&xml, Duration::from_micros(DAY)).expect("rules");
+        let versions = random_versions(&mut dice, "a/b/c", 100 * DAY);
+        let mut earliest = EarliestDue::new(1000 * DAY);
+        versions.chunks(2).for_each(|page| earliest.add(&schedule, page));
+        let Some(before) = earliest.micros.checked_sub(1) else { continue };
+        skipped += usize::from(earliest.micros < 1000 * DAY);
+        for _ in 0..10 {
+            let mut left = versions.clone();
+            left.retain(|_| dice.below(3) > 0);
+            for attributes in left.iter_mut().filter_map(|it| it.object.attributes.as_mut()) {
+                attributes.tags = TAGS.iter().map(|tag| ((*tag).to_owned(), "1".into())).collect();
+            }
+            let is_kept = left.is_empty() || naive(&rules, &left, before).is_empty();
+            assert!(is_kept, "seed {seed}: {rules:?}");
+        }
+    }
+    assert!(skipped > 100, "too few had a due time: {skipped}");
 }
 
 /// Goal: the write that deletes a version reads only as many newer ones as the rule keeps, and

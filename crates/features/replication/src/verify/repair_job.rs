@@ -11,6 +11,7 @@ use holdfast_engine_api::{
 };
 use holdfast_jobs::{JobError, JobRun, JobWork};
 use holdfast_macros::dyn_async;
+use holdfast_s3_gateway::lifecycle::LifecycleScans;
 use holdfast_types::{
     HybridTime,
     view::{JobState, JobView},
@@ -124,7 +125,13 @@ impl RepairWork {
             }
             Box::pin(recheck_corrupt(&pair, run, &keys)).await?;
             Box::pin(fetch_lost_bodies(&pair, run, &keys)).await;
-            Box::pin(unmatched.resolve(run, keys, &blank)).await?;
+            let fetched = run.job.count("fetched");
+            let resolved = Box::pin(unmatched.resolve(run, keys, &blank)).await;
+            if run.job.count("fetched") > fetched {
+                let scans = LifecycleScans::new(store.clone(), clock.clone(), self.context.day);
+                scans.rescan(bucket).await;
+            }
+            resolved?;
             run.advance(&listing.position).await;
         }
         Ok(())

@@ -29,8 +29,8 @@ const DOCUMENT: &str = "replication-held-versions";
 /// The most buckets of one destination that have an example.
 const EXAMPLES_MAX: usize = 8;
 
-/// The minimum lifetime of an example. The lifetime is normally one day, but tests shorten the day.
-/// Lifecycle jobs run four times a day, and each run renews the example.
+/// The minimum lifetime of an example. The lifetime is normally two days, but tests shorten the
+/// day. A bucket with such a version is scanned daily, and each scan renews the example.
 const KEPT_MIN: Duration = Duration::from_secs(60);
 
 /// How many waiting changes are searched for unblocked writes, which are among the oldest.
@@ -134,7 +134,7 @@ pub async fn held_version(
     destination: &RemoteDestination,
 ) -> Result<Option<HeldVersion>, StoreError> {
     let all = verifier.held.stored.read().await?;
-    let kept = verifier.context.day.max(KEPT_MIN).as_micros() as u64;
+    let kept = (2 * verifier.context.day).max(KEPT_MIN).as_micros() as u64;
     let since = verifier.context.clock.wall_micros().saturating_sub(kept);
     for example in all.get(&destination.id).map(Vec::as_slice).unwrap_or_default() {
         if example.noted_micros < since {

@@ -1,8 +1,11 @@
 //! Bucket jobs.
 
-use holdfast_s3_gateway::admin::{
-    AdminRequest,
-    error::{AdminResult, invalid},
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest,
+        error::{AdminResult, invalid},
+    },
+    lifecycle::{LifecycleScans, start_lifecycle_job},
 };
 use holdfast_types::view::{JobView, JobsView};
 use serde_json::{Value, json};
@@ -13,6 +16,23 @@ pub(crate) async fn list(admin: &Admin) -> AdminResult<Value> {
     let JobsView { jobs, paces } = admin.jobs.list().await?;
     let jobs: Vec<_> = jobs.into_iter().map(JobWithVerdict::from).collect();
     Ok(json!({ "jobs": jobs, "paces": paces }))
+}
+
+/// When lifecycle rules next scan the bucket of the optional parameter `bucket`, or each bucket.
+pub(crate) async fn lifecycle_scans(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Value> {
+    let scans = LifecycleScans::new(admin.store.clone(), admin.clock.clone(), admin.lifecycle_day);
+    Ok(json!({ "buckets": scans.list(request.value("bucket")).await? }))
+}
+
+pub(crate) async fn start_lifecycle(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Value> {
+    let bucket = request.required("bucket")?;
+    Ok(json!(start_lifecycle_job(&admin.jobs, admin.lifecycle_day, bucket).await?))
 }
 
 pub(crate) async fn cancel(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

@@ -39,6 +39,8 @@ use super::list_merge::{
 /// Lists over all sets.
 pub(super) struct Lists {
     pub(super) buckets: Arc<Buckets>,
+    /// Leaves out the keys of all other sets.
+    pub(super) only_set: Option<Set>,
 }
 
 /// What one set lists for a [`ScanFetch`].
@@ -161,7 +163,7 @@ impl Lists {
     {
         let range = query.keys();
         let mut listed = self.buckets.allowed(bucket).await?;
-        let mut sets = self.buckets.sets_of(&listed);
+        let mut sets = self.listed_sets(&listed);
         let mut merger = Merger::new(query.clone(), sets.len());
         while let MergeStep::Fetch(fetches) = merger.step() {
             let scan = |live: LiveBucket| {
@@ -184,7 +186,7 @@ impl Lists {
             };
             let (live, pages) = self.buckets.with_live(bucket, scan).await?;
             let Some(pages) = pages else {
-                sets = self.buckets.sets_of(&live);
+                sets = self.listed_sets(&live);
                 if live.stamp.id == listed.stamp.id {
                     // Keys have moved, perhaps to a set whose scan has already passed them.
                     merger.rewind(sets.len());
@@ -209,6 +211,10 @@ impl Lists {
             }
         }
         Ok(merger.into_page())
+    }
+
+    fn listed_sets(&self, live: &LiveBucket) -> Vec<&Set> {
+        self.only_set.as_ref().map_or_else(|| self.buckets.sets_of(live), |set| vec![set])
     }
 
     /// The first position from `start` on at which `set` can own a name. Between `start` and that

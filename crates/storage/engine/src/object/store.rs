@@ -4,24 +4,27 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_engine_api::{
     ObjectMeta, ObjectStore, StoreError,
     api::{
-        BoxBody, BucketInfo, BucketPage, BucketReport, ByteStream, CompleteUpload, Copied,
-        CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue,
-        ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo,
-        PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, BucketSets, ByteStream, CompleteUpload,
+        Copied, CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue,
+        IsVersionDue, ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead,
+        PartInfo, PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage,
+        VersionPage,
     },
     replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{AuthorizationHook, BucketSettings, Edit},
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
+use holdfast_types::{BucketId, ClusterLevel, OperationId, SetIndex, VersionId};
 
 use crate::{
     body::admission::Admission,
     bucket::{Buckets, usage_of_all, usage_of_one},
+    drives::cork,
     multipart::Uploads,
     set::backup_gate::BackupGate,
 };
@@ -67,7 +70,7 @@ impl Store {
         uploads: Arc<Uploads>,
     ) -> Self {
         let copies = Copies { objects: objects.clone(), uploads: uploads.clone() };
-        let lists = Lists { buckets: buckets.clone() };
+        let lists = Lists { buckets: buckets.clone(), only_set: None };
         Self { admission, buckets, objects, uploads, copies, lists, document_upgrades }
     }
 }
@@ -268,6 +271,10 @@ impl ObjectStore for Store {
         self.objects.expire_version(bucket, key, version, anchor, is_due).await
     }
 
+    async fn in_one_batch(&self, work: BoxFuture<'_, ()>) {
+        cork::gathered(work).await;
+    }
+
     async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {
         let _in_flight = self.admission.operation();
         self.copies.copy(copy).await
@@ -322,6 +329,23 @@ impl ObjectStore for Store {
     async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError> {
         let _in_flight = self.admission.operation();
         self.lists.versions(&list).await
+    }
+
+    async fn bucket_sets(&self, name: &str) -> Result<BucketSets, StoreError> {
+        let _in_flight = self.admission.operation();
+        let live = self.buckets.newest(name).await?;
+        let sets = self.buckets.sets_of(&live).iter().map(|set| set.index().0).collect();
+        Ok(BucketSets { sets, epoch: live.stamp.epoch.0 })
+    }
+
+    async fn list_versions_in(
+        &self,
+        set: u16,
+        list: ListVersions,
+    ) -> Result<VersionPage, StoreError> {
+        let _in_flight = self.admission.operation();
+        let only_set = Some(self.objects.sets.at(SetIndex(set))?.clone());
+        Lists { buckets: self.buckets.clone(), only_set }.versions(&list).await
     }
 
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError> {
