@@ -327,9 +327,15 @@ pub struct Scan {
     /// a digest of the keys is enough
     #[prost(bool, tag = "9")]
     pub digest: bool,
-    /// skip_deleted also covers keys behind delete markers
+    /// skip_deleted also covers delete markers and completed uploads
     #[prost(bool, tag = "10")]
     pub skip_markers: bool,
+    /// one live key of each common prefix is enough
+    #[prost(bytes = "bytes", tag = "11")]
+    pub delimiter: ::prost::bytes::Bytes,
+    /// where in a name the search for the delimiter begins
+    #[prost(uint32, tag = "12")]
+    pub prefix_bytes: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListPending {

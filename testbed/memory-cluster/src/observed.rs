@@ -17,6 +17,8 @@ pub struct MemoryDrive {
     pub(super) path: String,
     /// Whether it ignores the optional fields of requests, as an older release does.
     pub is_old_release: bool,
+    /// Whether it ignores only the delimiter of scans, as release 0.4 does.
+    pub ignores_delimiter: bool,
     /// Whether it drops Settles, as if their senders had died.
     pub loses_settles: bool,
     /// The space for shards that it reports, if that is limited.
@@ -54,6 +56,7 @@ impl MemoryDrive {
             drive: SimDrive::new(&identity, standing, clock),
             path,
             is_old_release: false,
+            ignores_delimiter: false,
             loses_settles: false,
             size_bytes: None,
             requests: 0,
@@ -70,6 +73,9 @@ impl MemoryDrive {
         self.drive.set_level(level);
         if self.is_old_release {
             drop_optional_fields(&mut request);
+        }
+        if let DriveRequest::Scan(scan) = &mut request {
+            scan.rollup.take_if(|_| self.ignores_delimiter || self.is_old_release);
         }
         self.requests += 1;
         let is_settle = matches!(request, DriveRequest::Settle(_) | DriveRequest::SettleBatch(_));

@@ -470,7 +470,11 @@ impl Worker {
     /// ListObjectsV2 of one group, page by page: what it shows and what it does not.
     pub async fn list(&mut self, group: usize) {
         let prefix = group_prefix(group);
-        let most = self.random.random_range(2..20).to_string();
+        let most: u32 = self.random.random_range(2..20);
+        if most.is_multiple_of(4) {
+            return self.list_groups(group).await;
+        }
+        let most = most.to_string();
         let (mut found, mut token, mut span) = (Vec::new(), None::<String>, None::<(u64, u64)>);
         loop {
             let mut query = vec![("list-type", "2"), ("prefix", &*prefix), ("max-keys", &*most)];
@@ -493,6 +497,25 @@ impl Worker {
             }
         }
         self.listed_keys(group, &found, span.unwrap_or_default());
+    }
+
+    /// ListObjectsV2 with a delimiter, of a group and up to 99 others. If the group's prefix is
+    /// missing, each of its keys was absent at some time during the request.
+    async fn list_groups(&mut self, group: usize) {
+        let prefix = group_prefix(group);
+        let query =
+            [("list-type", "2"), ("prefix", &prefix[..prefix.len() - 3]), ("delimiter", "/")];
+        let outcome = self.ask(None, Method::GET, "", &query, &[], Payload::EMPTY).await;
+        let Outcome::Answered { called, returned, answer } = outcome else { return };
+        if answer.status != StatusCode::OK {
+            return self.unexpected(group, 0, &answer);
+        }
+        let shown = answer.texts("Prefix").iter().filter(|it| **it == prefix).count();
+        if shown > 1 {
+            self.shared.book.violation(format!("{prefix}: listed {shown} times"));
+        } else if shown == 0 && answer.texts("NextContinuationToken").is_empty() {
+            self.listed_keys(group, &[], (called, returned));
+        }
     }
 
     fn listed_keys(

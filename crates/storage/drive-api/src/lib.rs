@@ -9,6 +9,7 @@
 //! | [`request`] | [`DriveRequest`] and its commands |
 //! | [`reply`] | [`DriveReply`] |
 //! | [`digest`] | [`DigestInput`], by which pages of a scan are compared |
+//! | [`rollup`] | [`Rollup`], with which a scan skips the keys of a common prefix |
 //! | [`error`] | [`DriveError`] |
 //! | [`stream`] | the parameters of shard uploads and reads |
 //! | [`member`] | requests for joining a set, and for comparing the drives' indexes |
@@ -24,6 +25,7 @@ pub mod member;
 pub mod node;
 pub mod reply;
 pub mod request;
+pub mod rollup;
 pub mod scrub;
 pub mod stream;
 pub mod traced;
@@ -44,5 +46,6 @@ pub use request::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,
     Scan, Scope, Settle, SettleBatch, SettleItem, ShardSource, UploadHandle, Verify,
 };
+pub use rollup::{ListingKind, Rollup};
 pub use scrub::ScrubStatus;
 pub use stream::{Excerpt, ShardRead, UploadTarget};

@@ -9,7 +9,7 @@ use holdfast_types::{
     ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
 };
 
-use crate::MemberRequest;
+use crate::{MemberRequest, Rollup};
 
 /// What every request carries, reads too: the caller's view of bucket and set. A drive with a newer
 /// one refuses and names it; a drive with an older bucket stamp installs the request's first.
@@ -213,7 +213,8 @@ pub struct Scan {
     /// drives ignore it.
     pub skip_deleted: bool,
     /// With `skip_deleted` and fronts, also allows the drive to leave out the keys whose latest
-    /// version is a settled delete marker. Older drives ignore it.
+    /// version is a settled delete marker, and from cluster level 7 on the uploads that are settled
+    /// as completed. Older drives ignore it.
     pub skip_markers: bool,
     /// Asks for all versions of each key instead of its front, and for those of the key `start`
     /// from this one on. `limit` then counts versions, and the page may end within a key; see
@@ -222,6 +223,9 @@ pub struct Scan {
     /// Allows the drive to send [`crate::ScanPage::digest`] instead of the keys. Older drives
     /// ignore it.
     pub digest: bool,
+    /// With `skip_deleted`, allows the drive to leave out the rest of each common prefix after one
+    /// live key; see [`crate::rollup`]. Older drives ignore it.
+    pub rollup: Option<Box<Rollup>>,
 }
 
 /// A reader could not read a shard that the drive says it holds. The drive takes nobody's word: it

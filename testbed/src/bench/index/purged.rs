@@ -128,6 +128,7 @@ fn list_first_key(subject: &mut Subject, prefix: &'static str) -> Result<(f64, u
             metadata: true,
             skip_deleted: true,
             skip_markers: false,
+            rollup: None,
             versions_from: None,
             digest: false,
         };

@@ -96,6 +96,7 @@ fn list(subject: &mut Subject) -> Result<Timed> {
             metadata: true,
             skip_deleted: false,
             skip_markers: false,
+            rollup: None,
             versions_from: None,
             digest: false,
         };

@@ -85,6 +85,12 @@ impl SimDrive {
         }
     }
 
+    /// Writes the memtable to a sorted run.
+    pub fn checkpoint(&mut self) {
+        self.drive.begin_checkpoint();
+        run_jobs(&mut self.drive);
+    }
+
     /// Carries out a request.
     pub fn call(&mut self, request: DriveRequest) -> DriveResult {
         self.complete(|drive, done| drive.handle(request, done))
@@ -305,8 +311,7 @@ impl SimDrive {
 
     /// Records the keys from `first` up to, but not including, `end` as lost in a corrupt run.
     pub fn hide(&mut self, first: RegisterKey, end: RegisterKey) {
-        self.drive.begin_checkpoint();
-        run_jobs(&mut self.drive);
+        self.checkpoint();
         self.record(&Record::Corruption(CorruptRange {
             start: first.encode().into(),
             end: end.encode().into(),

@@ -223,6 +223,7 @@ impl Rig {
                 metadata: true,
                 skip_deleted: false,
                 skip_markers: false,
+                rollup: None,
                 versions_from: None,
                 digest: false,
             };

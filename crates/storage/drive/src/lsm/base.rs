@@ -15,6 +15,7 @@ use crate::{
     lsm::{
         corruption::CorruptRanges,
         front::{FrontEnds, after_key, key_of, version_of},
+        listing::ListingLoad,
         runs::{CorruptBlockRange, ReadMode, RunContent, RunError, RunItem, RunStore, set},
     },
     value::Value,
@@ -89,15 +90,8 @@ pub enum Missing {
         /// times [`REMOVED_MAX`] of them.
         budgets: usize,
     },
-    /// A page of [`Depth::Fronts`] for a scan that returns only a digest.
-    Digest {
-        /// The first key, inclusive.
-        start: Bytes,
-        /// The end, exclusive.
-        end: Option<Bytes>,
-        /// The maximum number of records.
-        limit: usize,
-    },
+    /// The records for a page of a listing.
+    Listing(Box<ListingLoad>),
 }
 
 /// A page of raw records.
@@ -121,7 +115,8 @@ pub struct RemovedKeys {
     /// Pairs of a key and a count, in ascending key order. Each stretch of at least `STRETCH_MIN`
     /// consecutive removed keys adds two pairs: `(first key, 1)` and `(last key, length - 1)`.
     pub marks: Vec<(Bytes, usize)>,
-    /// If the removed keys ended the page early, the first key that the page does not cover.
+    /// If the page ended early, usually because of removed keys, the first key that it does not
+    /// cover.
     pub stopped_at: Option<Bytes>,
 }
 
@@ -342,6 +337,9 @@ impl Base for RunsBase {
         let set = self.runs.set();
         if let Some(index) = &self.index
             && let Some((items, more)) = index.scan(&set, start, end, limit)?
+            // The runs may no longer have any of the keys, and an empty page cannot say where the
+            // range continues.
+            && !(more && items.is_empty())
         {
             return Ok(BasePage { items, more, ..BasePage::default() });
         }

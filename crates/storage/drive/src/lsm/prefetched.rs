@@ -9,13 +9,14 @@
 //! value of a key can change only if a memtable has that key too, and so hides the base's value.
 //! Results of an earlier generation are dropped (INV-SEARCH-1).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
 
 use crate::{
     lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan},
     lsm::digested::DigestedPage,
+    lsm::listing::{BaseSegment, ListingLoad, LoadedSegments},
     value::Value,
 };
 
@@ -31,6 +32,10 @@ pub struct Prefetched {
     pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
     /// The start and end of a range, and its first page.
     digested: Option<Box<(Bytes, Option<Bytes>, DigestedPage)>>,
+    /// The segments of a listing with a delimiter, by their start.
+    segments: BTreeMap<Bytes, BaseSegment>,
+    /// The number of loads that have added to `pages`, `digested` or `segments`.
+    page_count: usize,
     /// The number of deleted keys that earlier attempts have read and cached. Later attempts skip
     /// these keys.
     pub(crate) deleted_cached: usize,
@@ -68,18 +73,35 @@ impl Prefetched {
                     Depth::Fronts => base.scan_fronts(&start, end.as_deref(), limit)?,
                 };
                 prefetched.pages.insert((start, end, depth), Arc::new(page.try_into()?));
+                prefetched.page_count = 1;
             }
-            Missing::Digest { start, end, limit } => {
-                match DigestedPage::new(base.scan_fronts(&start, end.as_deref(), limit)?) {
-                    Ok(page) => prefetched.digested = Some(Box::new((start, end, page))),
-                    Err(page) => {
-                        let page = Arc::new(page.try_into()?);
-                        prefetched.pages.insert((start, end, Depth::Fronts), page);
-                    }
-                }
-            }
+            Missing::Listing(load) => prefetched.add_listing(&load, load.read(base)?)?,
         }
         Ok(prefetched)
+    }
+
+    fn add_listing(&mut self, load: &ListingLoad, loaded: LoadedSegments) -> Result<(), BaseError> {
+        self.page_count = 1;
+        for (start, mut page) in loaded.segments {
+            if load.digest && loaded.is_ordinary {
+                match DigestedPage::new(page) {
+                    Ok(page) => {
+                        self.digested = Some(Box::new((start, load.end.clone(), page)));
+                        continue;
+                    }
+                    Err(stored) => page = stored,
+                }
+            }
+            let page = Arc::new(DecodedPage::try_from(page)?);
+            if start == load.start {
+                self.pages.insert((start.clone(), load.end.clone(), load.depth), page.clone());
+            }
+            if load.prefixes.is_some() {
+                let end = page.next().or_else(|| load.end.clone());
+                self.segments.insert(start, BaseSegment { page, end });
+            }
+        }
+        Ok(())
     }
 
     /// Adds and returns the value of a key; `None` if it is not in memory or cannot be read.
@@ -111,7 +133,7 @@ impl Prefetched {
 
     /// Adds results that were loaded later. If `later` is from another generation, the earlier
     /// results are dropped.
-    pub(crate) fn extend(&mut self, later: Self) {
+    pub(crate) fn extend(&mut self, mut later: Self) {
         if later.generation != self.generation {
             *self = later;
             return;
@@ -119,6 +141,8 @@ impl Prefetched {
         self.keys.extend(later.keys);
         self.spans.extend(later.spans);
         self.pages.extend(later.pages);
+        self.segments.append(&mut later.segments);
+        self.page_count += later.page_count;
         self.digested = later.digested.or_else(|| self.digested.take());
     }
 
@@ -140,8 +164,22 @@ impl Prefetched {
 
     /// The number of loaded pages.
     #[must_use]
-    pub(crate) fn page_count(&self) -> usize {
-        self.pages.len() + usize::from(self.digested.is_some())
+    pub(crate) const fn page_count(&self) -> usize {
+        self.page_count
+    }
+
+    /// The last segment that begins at or before `position`.
+    pub(crate) fn segment(&self, position: &[u8]) -> Option<&BaseSegment> {
+        let mut before =
+            self.segments.range::<[u8], _>((Bound::Unbounded, Bound::Included(position)));
+        before.next_back().map(|(_, segment)| segment)
+    }
+
+    /// The start of the first segment after `position`.
+    pub(crate) fn segment_after(&self, position: &[u8]) -> Option<&Bytes> {
+        let mut after =
+            self.segments.range::<[u8], _>((Bound::Excluded(position), Bound::Unbounded));
+        after.next().map(|(start, _)| start)
     }
 
     /// The page of a range that was loaded for a listing's digest, if there is one.

@@ -3,7 +3,7 @@
 //!
 //! That cache has the ranges of deleted keys that listings can skip. A *survey* reads the new
 //! tombstones of one bucket. A *tick* is one call of the drive's maintenance timer, which fires
-//! five times a second.
+//! five times a second. Completed multipart uploads are surveyed like tombstones.
 
 use bytes::Bytes;
 
@@ -81,10 +81,14 @@ impl Survey {
     /// Starts a survey of one bucket's unread tombstones. It begins at the end of the bucket's
     /// previous cached range, so that the new ranges can adjoin that range.
     fn of_unread(layers: &mut Layers) -> Option<Self> {
-        let unread = layers.deleted.take_unread()?;
+        let tombstones = layers.deleted.take_unread();
+        let of_uploads = tombstones.is_none();
+        let ranges = if of_uploads { &mut layers.marked } else { &mut layers.deleted };
+        let unread = tombstones.or_else(|| ranges.take_unread())?;
         let scope = unread.first.get(..SCOPE_BYTES)?;
-        let before = layers.deleted.end_before(&unread.first).filter(|end| end.starts_with(scope));
+        let before = ranges.end_before(&unread.first).filter(|end| end.starts_with(scope));
         let walk = walk_from(before.map_or(&unread.first, |end| end.min(&unread.first)));
+        let walk = walk.skipping_markers(of_uploads);
         let records_left = RECORDS_PER_TOMBSTONE * unread.count;
         Some(Self { unread, walk, records_left, steps_left: 0 })
     }
@@ -103,7 +107,7 @@ impl Survey {
             return Ok(live == 0 && deleted > 0);
         }
         if live > 0 && position < self.unread.first {
-            self.walk = walk_from(&self.unread.first);
+            self.walk.seek(self.unread.first.clone());
         } else if live > 0 {
             self.records_left = self.records_left.saturating_sub(live + deleted);
         }
@@ -113,5 +117,6 @@ impl Survey {
 
 /// A walk from `start` to the end of its bucket.
 fn walk_from(start: &Bytes) -> LiveWalk {
-    LiveWalk::new(Depth::Fronts, start.clone(), prefix_end(&start[..SCOPE_BYTES]).map(Bytes::from))
+    let end = prefix_end(&start[..SCOPE_BYTES]).map(Bytes::from);
+    LiveWalk::new(Depth::Fronts, start.clone(), end)
 }

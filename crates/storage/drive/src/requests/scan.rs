@@ -23,11 +23,13 @@ use crate::{
     lsm::digested::{digest_plain, metadata_bytes},
     lsm::front::{key_of, name_of, version_of},
     lsm::layers::{
-        BaseError, Depth, Layers, PAGES_MAX,
+        BaseError, Depth, Layers, Missing, PAGE_RECORDS, PAGES_MAX,
         deleted::{LiveWalk, WalkItem},
         plain::{PlainPage, PlainValue},
         prefix_end,
     },
+    lsm::listing::{FIRST_READ_RECORDS, ListingLoad, READ_GROWTH},
+    lsm::rollup::{CommonPrefixes, RollupCursor},
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -71,8 +73,9 @@ struct FoundKeys {
     /// The number of keys or, in a scan of all versions, of versions. One key beyond the limit
     /// proves that more follow, and that the previous key is complete.
     count: usize,
-    /// Bytes of the versions in a scan of all versions.
-    version_bytes: usize,
+    /// Bytes of names and metadata in `keys`.
+    bytes: usize,
+    prefixes: Option<CommonPrefixes>,
     gaps: Vec<Gap>,
     skipped: Vec<Gap>,
     skipped_bytes: usize,
@@ -140,7 +143,8 @@ impl FoundKeys {
             keys: Vec::new(),
             versions: Vec::new(),
             count: 0,
-            version_bytes: 0,
+            bytes: 0,
+            prefixes: CommonPrefixes::of(scan),
             gaps: Vec::new(),
             skipped: Vec::new(),
             skipped_bytes: 0,
@@ -171,6 +175,7 @@ impl FoundKeys {
                 let before = self.keys.len();
                 self.keys.retain(|key| !is_hidden(&self.gaps, &key.register));
                 self.count -= before - self.keys.len();
+                self.bytes = self.sizes().sum();
             }
             for (register, value) in page.take_with_cuts() {
                 if !is_hidden(&self.gaps, &register) && !self.add(register, value)? {
@@ -193,28 +198,42 @@ impl FoundKeys {
         }
     }
 
-    /// Reads the keys that are not deleted. Stops early when it reaches a limit on deleted keys,
-    /// loaded pages or skipped ranges. It stops only at a position after the start, so that the
-    /// scan makes progress.
+    /// Reads the keys that are not deleted, and with a delimiter skips each common prefix after its
+    /// first witness. Stops early when it reaches a limit on deleted keys, loaded pages or skipped
+    /// ranges. It stops only at a position after the start, so that the scan makes progress.
     fn read_live(
         &mut self,
         layers: &mut Layers,
         mut walk: LiveWalk,
         basis: &mut BasisBatch,
     ) -> Result<(), Rejection> {
-        if let Some(page) = walk.peek_plain(layers, self.limit + 1, self.scan.digest)? {
+        let prefixes = self.prefixes.clone();
+        let digest = self.scan.digest;
+        let plain = walk.peek_plain(layers, self.limit + 1, digest, prefixes.as_ref());
+        if let Some(page) =
+            plain.map_err(|e| self.load_for(layers, e, digest, self.limit + 1, 0))?
+        {
             basis.add(page.basis);
-            if self.scan.digest {
+            if digest {
                 return self.digest_page(&page).map_err(unreadable);
             }
             self.add_page(page);
             return Ok(());
         }
+        let mut cursor = prefixes.map(RollupCursor::new);
         let mut is_skipping = false;
+        // With a delimiter, steps are short after each skip, because the next one is probably near.
+        let mut stride = FIRST_READ_RECORDS;
         let budget = DELETED_READ_MAX.saturating_sub(layers.deleted_cached());
         while let Some(position) = walk.position().filter(|_| !self.is_full()) {
-            let mut stop = self.stop_before(&position)?;
-            if let Some(stop) = stop.take_if(|_| walk.deleted_read() >= budget.max(1)) {
+            if let Some(end) = cursor.as_mut().and_then(|cursor| cursor.skip_from(&position)) {
+                walk.seek(end.clone());
+                stride = FIRST_READ_RECORDS;
+                continue;
+            }
+            if walk.deleted_read() >= budget.max(1)
+                && let Some(stop) = self.stop_before(&position)?
+            {
                 return self.stop_at(stop);
             }
             // Read more records where many keys are deleted, because a page of `limit` records has
@@ -222,38 +241,87 @@ impl FoundKeys {
             // device, because the walk starts again after every such wait.
             let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
             let wanted = (self.limit + 1 - self.count).max(grown);
-            let (step, batch) = match (walk.step(layers, wanted), stop) {
-                (Err(BaseError::Waits(_)), Some(stop))
-                    if layers.pages_prefetched() >= PAGES_MAX =>
-                {
-                    return self.stop_at(stop);
-                }
-                (step, _) => step?,
-            };
-            basis.add(batch);
-            self.keys.reserve(step.len());
-            self.versions.reserve(step.len());
-            for passed in step {
-                let (register, value) = match passed {
-                    WalkItem::Live(register, value) => (register, Some(value)),
-                    WalkItem::Cut(register) => (register, None),
-                    WalkItem::Deleted { start, end } => {
-                        let first = name_bound(&start)?;
-                        if self.skipped_bytes >= SKIPPED_BYTES_MAX && first > self.scan.start {
-                            return self.stop_at((first, VersionId::NULL));
-                        }
-                        self.skip(Gap { first, end: Some(name_bound(&end)?) }, is_skipping);
-                        is_skipping = true;
-                        continue;
+            let step_records = if cursor.is_some() { stride.min(wanted) } else { wanted };
+            let (step, batch) = match walk.step(layers, step_records) {
+                Ok(step) => step,
+                Err(error) => {
+                    let is_last = layers.pages_prefetched() >= PAGES_MAX
+                        && matches!(error, BaseError::Waits(_));
+                    if let Some(stop) = self.stop_before(&position)?.filter(|_| is_last) {
+                        return self.stop_at(stop);
                     }
-                };
-                is_skipping = false;
-                if !self.add(register, value)? {
-                    break;
+                    let unskipped = stride - FIRST_READ_RECORDS;
+                    return Err(self.load_for(layers, error, false, wanted, unskipped));
                 }
+            };
+            stride = (stride * READ_GROWTH).min(PAGE_RECORDS);
+            basis.add(batch);
+            self.add_step(step, cursor.as_mut(), &mut is_skipping)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the items of one step of a walk, except for those that `cursor` skips. `is_skipping`
+    /// says whether the previous item was a range of deleted keys.
+    fn add_step(
+        &mut self,
+        step: Vec<WalkItem>,
+        mut cursor: Option<&mut RollupCursor>,
+        is_skipping: &mut bool,
+    ) -> Result<(), Rejection> {
+        self.keys.reserve(step.len());
+        self.versions.reserve(step.len());
+        for passed in step {
+            let (register, value) = match passed {
+                WalkItem::Live(register, value) => (register, Some(value)),
+                WalkItem::Cut(register) => (register, None),
+                WalkItem::Deleted { start, end } => {
+                    let first = name_bound(&start)?;
+                    if self.skipped_bytes >= SKIPPED_BYTES_MAX && first > self.scan.start {
+                        return self.stop_at((first, VersionId::NULL));
+                    }
+                    self.skip(Gap { first, end: Some(name_bound(&end)?) }, *is_skipping);
+                    *is_skipping = true;
+                    continue;
+                }
+            };
+            *is_skipping = false;
+            if let Some(cursor) = &mut cursor {
+                if cursor.skip_from(&register).is_some() {
+                    continue;
+                }
+                match &value {
+                    Some(_) => cursor.add(&register, || value.clone()),
+                    None => cursor.end_key(),
+                }
+            }
+            if !self.add(register, value)? {
+                break;
             }
         }
         Ok(())
+    }
+
+    /// Turns the wait for a page of the base into a wait for what this scan can use: at most
+    /// `limit` records, the bytes that still fit, and nothing that is already loaded.
+    fn load_for(
+        &self,
+        layers: &Layers,
+        error: BaseError,
+        digest: bool,
+        limit: usize,
+        unskipped: usize,
+    ) -> Rejection {
+        let BaseError::Waits(Missing::Page { start, end, depth, .. }) = error else {
+            return error.into();
+        };
+        let end = layers.segment_after(&start).cloned().into_iter().chain(end).min();
+        let limit = limit.min(PAGE_RECORDS);
+        // Stored values are larger than what a page carries, so the last load has a margin.
+        let bytes_max = SCAN_BYTES_MAX.saturating_sub(self.bytes).max(SCAN_BYTES_MAX / 8);
+        let prefixes = self.prefixes.clone();
+        let load = ListingLoad { start, end, depth, limit, bytes_max, digest, prefixes, unskipped };
+        BaseError::Waits(Missing::Listing(Box::new(load))).into()
     }
 
     /// Digests a plain page. The digest covers the keys that [`Self::into_page`] would send.
@@ -292,8 +360,10 @@ impl FoundKeys {
         }
     }
 
+    /// Whether the page has ended, or has a key that does not fit and so proves that more follow.
     const fn is_full(&self) -> bool {
-        self.count > self.limit || self.next.is_some()
+        let is_too_large = self.bytes > SCAN_BYTES_MAX && self.keys.len() > 1;
+        self.count > self.limit || is_too_large || self.next.is_some()
     }
 
     /// Adds a register to its key. If `value` is `None`, this only notes that the key's front ends
@@ -304,12 +374,11 @@ impl FoundKeys {
         let version = version_of(&register);
         let state = value.as_deref().and_then(state_of);
         if self.scan.versions_from.is_some() {
-            if self.count >= self.limit || self.version_bytes > SCAN_BYTES_MAX {
+            if self.count >= self.limit || self.bytes > SCAN_BYTES_MAX {
                 self.next = Some((name_in(&register)?, version));
                 return Ok(false);
             }
             self.count += 1;
-            self.version_bytes += state.map_or(0, |state| carried(state, self.scan.metadata));
         } else if !is_known {
             if self.is_full() {
                 return Ok(false);
@@ -317,8 +386,10 @@ impl FoundKeys {
             self.count += 1;
         }
         let is_register = state.is_some();
+        let metadata_bytes = state.map_or(0, |state| carried(state, self.scan.metadata));
         let at = self.versions.len();
         if !is_known {
+            self.bytes += register.len();
             self.keys.push(FoundKey { register, versions: at..at, more: false });
         }
         if let Some(key) = self.keys.last_mut().filter(|key| !key.more) {
@@ -326,6 +397,7 @@ impl FoundKeys {
             self.versions.extend(value.filter(|_| is_register).map(|value| (version, value)));
             key.versions.end = self.versions.len();
             key.more = !is_register;
+            self.bytes += metadata_bytes;
         }
         Ok(true)
     }
@@ -376,7 +448,7 @@ impl FoundKeys {
             "a scan exceeds its limit by at most one key"
         );
         debug_assert!(self.keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
-        let fitting = self.fitting().min(self.limit);
+        let fitting = count_fitting(self.sizes()).min(self.limit);
         let mut is_cut = self.keys.len() > fitting;
         let shown = &self.keys[..fitting.min(self.keys.len())];
         let mut keys = Vec::new();
@@ -409,11 +481,12 @@ impl FoundKeys {
         versions.filter_map(|(version, value)| Some((*version, state_of(value)?)))
     }
 
-    fn fitting(&self) -> usize {
-        count_fitting(self.keys.iter().map(|key| {
+    /// The bytes that each key adds to the page.
+    fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.keys.iter().map(|key| {
             let each = self.registers(key).map(|(_, state)| carried(state, self.scan.metadata));
             key.register.len() + each.sum::<usize>()
-        }))
+        })
     }
 
     /// The metadata of all entries of `keys` in one buffer, if the scan asks for it. Copying is

@@ -50,6 +50,7 @@ impl Rig {
                 metadata: false,
                 skip_deleted: false,
                 skip_markers: false,
+                rollup: None,
                 versions_from: None,
                 digest: false,
             };

@@ -93,6 +93,7 @@ fn what_would_hold_a_caller_up_comes_back() {
         metadata: false,
         skip_deleted: false,
         skip_markers: false,
+        rollup: None,
         versions_from: None,
         digest: false,
     };

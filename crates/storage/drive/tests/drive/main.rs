@@ -10,6 +10,7 @@ mod handle;
 mod idle;
 mod index;
 mod level;
+mod listings;
 mod manifests;
 mod member;
 mod merges;
@@ -379,6 +380,7 @@ fn scans_and_pending_items_page_in_order() {
             metadata: false,
             skip_deleted: false,
             skip_markers: false,
+            rollup: None,
             versions_from: None,
             digest: false,
         };
@@ -423,6 +425,7 @@ fn pages_end_by_bytes_as_well() {
         metadata,
         skip_deleted: false,
         skip_markers: false,
+        rollup: None,
         versions_from: None,
         digest: false,
     };

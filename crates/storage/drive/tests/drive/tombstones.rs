@@ -24,26 +24,26 @@ use holdfast_types::{
 use crate::rig::*;
 
 /// A drive whose records are soon in sorted runs, and the last ballot used.
-struct Subject {
-    rig: Rig,
-    ballots: u64,
+pub struct Subject {
+    pub rig: Rig,
+    pub ballots: u64,
     /// Whether background jobs run.
-    is_tended: bool,
+    pub is_tended: bool,
 }
 
 /// The live names that a scan found, and what that cost.
 #[derive(Default)]
-struct Listed {
-    names: Vec<Bytes>,
-    requests: usize,
-    pages_read: usize,
+pub struct Listed {
+    pub names: Vec<Bytes>,
+    pub requests: usize,
+    pub pages_read: usize,
 }
 
 fn name(n: u64) -> String {
     format!("q/{n:07}")
 }
 
-fn live_scan(start: Bytes, limit: u32) -> Scan {
+pub fn live_scan(start: Bytes, limit: u32) -> Scan {
     Scan {
         scope: scope(),
         space: Keyspace::Object,
@@ -53,13 +53,14 @@ fn live_scan(start: Bytes, limit: u32) -> Scan {
         metadata: false,
         skip_deleted: true,
         skip_markers: false,
+        rollup: None,
         versions_from: None,
         digest: false,
     }
 }
 
 impl Subject {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let options = DriveOptions { memtable_bytes_max: 256 << 10, ..options() };
         Self {
             rig: Rig::with(std::sync::Arc::new(SimDisk::new(1 << 30)), options),
@@ -68,13 +69,13 @@ impl Subject {
         }
     }
 
-    fn send(&mut self, request: DriveRequest) {
+    pub fn send(&mut self, request: DriveRequest) {
         self.rig.drive.handle(request, Box::new(|result| assert!(result.is_ok(), "{result:?}")));
         self.rig.look_up();
     }
 
     /// Writes and settles an entry that two of the set's three drives hold.
-    fn write(&mut self, name: &str, kind: EntryKind) {
+    pub fn write(&mut self, name: &str, kind: EntryKind) {
         self.ballots += 1;
         let entry = Entry { kind, ..entry(self.ballots, Geometry::EMPTY) };
         self.send(DriveRequest::Accept(Box::new(accept(name, entry, ShardSource::NoData))));
@@ -102,7 +103,7 @@ impl Subject {
         self.scan(live_scan(start, limit), listed)
     }
 
-    fn scan(&mut self, scan: Scan, listed: &mut Listed) -> ScanPage {
+    pub fn scan(&mut self, scan: Scan, listed: &mut Listed) -> ScanPage {
         let (sender, receiver) = std::sync::mpsc::channel();
         let drive = &mut self.rig.drive;
         drive.handle(DriveRequest::Scan(scan), Box::new(move |reply| sender.send(reply).unwrap()));
@@ -157,7 +158,7 @@ impl Subject {
     }
 
     /// Writes the memtable to a run, and drops any merge that is due.
-    fn checkpoint_without_merging(&mut self) {
+    pub fn checkpoint_without_merging(&mut self) {
         self.rig.drive.begin_checkpoint();
         for _ in 0..4 {
             self.rig.drive.flush();

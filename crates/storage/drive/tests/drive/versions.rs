@@ -165,6 +165,7 @@ impl Subject {
                 metadata: true,
                 skip_deleted,
                 skip_markers: false,
+                rollup: None,
                 versions_from: all_versions.then_some(from),
                 digest: false,
             };
@@ -190,6 +191,7 @@ impl Subject {
                 metadata: false,
                 skip_deleted: true,
                 skip_markers: true,
+                rollup: None,
                 versions_from: None,
                 digest: false,
             };

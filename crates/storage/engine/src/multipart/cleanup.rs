@@ -17,9 +17,12 @@ use futures::stream::{self, StreamExt};
 use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
-use holdfast_register::upload::{
-    SweepCommand, SweepReply, UploadSweep, UploadTransition,
-    sweep::{SweepOutcome, is_everywhere},
+use holdfast_register::{
+    Candidate,
+    upload::{
+        SweepCommand, SweepReply, TransitionDecision, UploadSweep, UploadTransition,
+        sweep::{SweepOutcome, is_everywhere},
+    },
 };
 use holdfast_types::{
     BucketPhase, BucketStamp, Keyspace, NodeIndex, OperationId, RegisterKey, VersionId,
@@ -228,7 +231,7 @@ pub(crate) async fn uploads_with_parts(
     let end = prefix_end(&name(u128::MAX)).map(Bytes::from);
     let mut walk = UploadWalk::new(set, stamp, Keyspace::Part, name(0), end);
     let mut found = Vec::new();
-    while let Some(uploads) = walk.next_page().await? {
+    while let Some(uploads) = walk.next_page(|_| true).await? {
         // Keep the caller's stamp. The scan may have continued under a newer stamp, under which
         // this set may not own the key.
         found.extend(uploads.into_iter().map(|at| UploadLocator { stamp, ..at }));
@@ -257,7 +260,11 @@ impl<'a> UploadWalk<'a> {
         Self { set, stamp, space, start: Some(start), end, last: None }
     }
 
-    async fn next_page(&mut self) -> Result<Option<Vec<UploadLocator>>, StoreError> {
+    /// The uploads of the next page that have a register for which `is_wanted` holds.
+    async fn next_page(
+        &mut self,
+        is_wanted: impl Fn(&Candidate) -> bool,
+    ) -> Result<Option<Vec<UploadLocator>>, StoreError> {
         let Some(start) = self.start.clone() else { return Ok(None) };
         let page = loop {
             let names = (start.clone(), self.end.clone());
@@ -272,7 +279,7 @@ impl<'a> UploadWalk<'a> {
             }
         };
         let mut uploads = Vec::new();
-        for (register, _) in page.entries {
+        for (register, _) in page.entries.into_iter().filter(|(_, found)| is_wanted(found)) {
             let (key, upload, _) = register.upload_parts().map_err(|e| damaged(&register, &e))?;
             if self.last.replace(upload) != Some(upload) {
                 uploads.push(UploadLocator::in_set(self.set, self.stamp, &key, upload));
@@ -392,7 +399,10 @@ impl Uploads {
 
     async fn sweep_range(&self, name: &str, mut walk: UploadWalk<'_>) -> Result<bool, StoreError> {
         let mut outcome = Ok(true);
-        while let Some(uploads) = walk.next_page().await? {
+        let space = walk.space;
+        let now = self.sets.now_micros();
+        let is_due = move |found: &Candidate| space == Keyspace::Part || has_expired(found, now);
+        while let Some(uploads) = walk.next_page(is_due).await? {
             if !uploads.is_empty() {
                 // Refresh the cached bucket record. If an outdated record placed these keys in
                 // another set, they would be skipped without a request, so no drive would report
@@ -400,7 +410,7 @@ impl Uploads {
                 self.buckets.newest(name).await?;
             }
             for at in uploads {
-                let sweep = |live| self.sweep_upload(live, &at, walk.space);
+                let sweep = |live| self.sweep_upload(live, &at, space);
                 let sweeping = self.buckets.with_live(name, sweep);
                 outcome = both(outcome, isolate(&self.sets.seams.runner, WORKER, sweeping).await);
             }
@@ -430,6 +440,15 @@ impl Uploads {
         }
         Ok(is_clean)
     }
+}
+
+/// Whether an upload's register has an expired response. A malformed record counts too, so that the
+/// sweep reports it.
+fn has_expired(found: &Candidate, now_micros: u64) -> bool {
+    let Ok(state) = UploadState::of(Some(found)) else { return true };
+    let status = state.map(|state| state.status);
+    let decision = UploadTransition::Forget.decide(status.as_ref(), now_micros);
+    matches!(decision, TransitionDecision::Write(_))
 }
 
 /// Whether the bucket is still live, under a later stamp than `used`.

@@ -5,6 +5,9 @@
 //! extra sweeps after its start, and when the last offline drive returns. The parts that were kept
 //! for an offline drive can be freed then, but the node that completed their upload may no longer
 //! be running.
+//!
+//! Expired completion responses are swept only once a day, because that reads all responses, and
+//! each of them is kept for a day anyway.
 
 use std::time::Duration;
 
@@ -13,6 +16,9 @@ pub(super) const TICK: Duration = Duration::from_secs(10);
 
 /// Ticks in an hour.
 const HOUR: u64 = 360;
+
+/// Ticks in a day.
+const DAY: u64 = 24 * HOUR;
 
 /// A node that catches up doubles the pause after each sweep. It stops when a sweep leaves no
 /// parts, or when the pause exceeds this many ticks. The limit is needed because unfinished uploads
@@ -64,11 +70,13 @@ impl SweepSchedule {
         if let Some((_, pause)) = due {
             self.catch_up = (pause <= PAUSE_MAX).then_some((self.now + pause, 2 * pause));
         }
-        let is_own_hour = self.now / HOUR % self.nodes == self.turn % self.nodes;
-        if self.now.is_multiple_of(HOUR) && is_own_hour {
+        // The first hour of a day, so that responses also expire if nodes restart every day.
+        if self.now % DAY == HOUR && self.now / DAY % self.nodes == (self.turn - 1) % self.nodes {
             return Some(DueSweep::All);
         }
-        due.map(|_| DueSweep::Parts)
+        let is_own_hour = self.now / HOUR % self.nodes == self.turn % self.nodes;
+        let is_hourly = self.now.is_multiple_of(HOUR) && is_own_hour;
+        (is_hourly || due.is_some()).then_some(DueSweep::Parts)
     }
 
     /// Notes that a sweep left no parts behind.
@@ -91,8 +99,16 @@ mod tests {
         let ticks = |kind| -> Vec<u64> {
             sweeps.iter().filter(|(_, due)| *due == kind).map(|(at, _)| *at).collect()
         };
-        assert_eq!(ticks(DueSweep::Parts), [2, 3, 5, 9, 17, 33, 65, 129]);
-        assert_eq!(ticks(DueSweep::All), [2 * HOUR, 5 * HOUR]);
+        assert_eq!(ticks(DueSweep::Parts), [2, 3, 5, 9, 17, 33, 65, 129, 2 * HOUR, 5 * HOUR]);
+    }
+
+    #[test]
+    fn one_node_sweeps_the_responses_each_day() {
+        for index in 0..3 {
+            let mut sweeps = due(&mut SweepSchedule::new(index, 3), 6 * DAY, false);
+            sweeps.retain(|(_, due)| *due == DueSweep::All);
+            assert_eq!(sweeps, [index, index + 3].map(|day| (day * DAY + HOUR, DueSweep::All)));
+        }
     }
 
     #[test]
@@ -100,7 +116,10 @@ mod tests {
         let mut schedule = SweepSchedule::new(5, 6);
         schedule.found_clean();
         schedule.set_position(1, 2);
-        assert_eq!(due(&mut schedule, 4 * HOUR, false), [2, 4].map(|n| (n * HOUR, DueSweep::All)));
+        assert_eq!(
+            due(&mut schedule, 4 * HOUR, false),
+            [2, 4].map(|n| (n * HOUR, DueSweep::Parts))
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Lists objects, versions and uploads. Each set scans and resolves its own registers, and
 //! `list_merge` merges the scans into one page.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::{Either, ready};
@@ -26,7 +26,8 @@ use crate::{
     replica::register_of,
     set::{
         Set,
-        scan::OpenEntryPolicy,
+        scan::{OpenEntryPolicy, ScanRange},
+        unread::UnreadRange,
         version_scan::{ScannedVersion, rank_of},
     },
 };
@@ -47,6 +48,8 @@ pub(super) struct Lists {
 struct FetchedNames<T> {
     items: Vec<(Bytes, T)>,
     next: Option<Bytes>,
+    /// See [`Merger::feed`].
+    unread: Vec<Range<Bytes>>,
     /// How many keys were left out because their latest version is a delete marker. At least
     /// [`MARKERS_MAX`] if the drives themselves skipped many such keys.
     markers: usize,
@@ -70,7 +73,8 @@ impl Lists {
             let skip_markers = can_skip && live.settings.versioning() != Versioning::Unversioned;
             fetch_keys(set, live.stamp, (Keyspace::Object, skip_markers), fetch, &look)
         };
-        let page = self.merged(&list.bucket, query_of(list, NameMapping::Objects), fetch).await?;
+        let page =
+            self.merged(&list.bucket, self.query_of(list, NameMapping::Objects), fetch).await?;
         let next = page.last.filter(|_| page.truncated);
         let objects = page.items.into_iter().map(|(_, object)| object).collect();
         Ok(ObjectPage { objects, prefixes: page.prefixes, next, resume_at: page.resume_at })
@@ -79,7 +83,7 @@ impl Lists {
     /// S3: `ListObjectVersions`.
     pub(super) async fn versions(&self, asked: &ListVersions) -> Result<VersionPage, StoreError> {
         let list = &asked.list;
-        let mut query = query_of(list, NameMapping::Versions);
+        let mut query = self.query_of(list, NameMapping::Versions);
         if let Some(marker) = asked.after_version.filter(|_| !list.after.is_empty()) {
             let is_position = marker.order().is_some();
             let rank = if is_position { marker } else { self.rank_of_marker(list, marker).await? };
@@ -132,6 +136,7 @@ impl Lists {
             after: list.after_key.clone(),
             after_name: list.after_upload.filter(|_| !list.after_key.is_empty()).map(marker),
             limit: list.limit.min(limits::PAGE_KEYS_MAX),
+            drives_roll_up: self.can_drives_roll_up(),
             ..Query::default()
         };
         let look = |key: &RegisterKey, candidate: &Candidate| {
@@ -140,8 +145,10 @@ impl Lists {
             let visible = state.filter(UploadState::is_visible);
             Ok(visible.map(|state| state.info(name, upload)))
         };
+        // As with delete markers, each upload that only some drives skip would cost a read.
+        let skip_completed = self.buckets.sets.level() >= ClusterLevel::SCALE;
         let fetch = |set, live: &LiveBucket, fetch| {
-            fetch_keys(set, live.stamp, (Keyspace::Upload, false), fetch, &look)
+            fetch_keys(set, live.stamp, (Keyspace::Upload, skip_completed), fetch, &look)
         };
         let page = self.merged(&list.bucket, query, fetch).await?;
         let uploads = page.items.into_iter().map(|(_, upload)| upload).collect();
@@ -174,7 +181,8 @@ impl Lists {
                     if next.as_ref() == Some(&asked.start) {
                         return Either::Left(fetch(set.clone(), &live, asked.clone()));
                     }
-                    Either::Right(ready(Ok(FetchedNames { items: Vec::new(), next, markers: 0 })))
+                    let none = FetchedNames { items: Vec::new(), next, unread: vec![], markers: 0 };
+                    Either::Right(ready(Ok(none)))
                 };
                 let pages: Option<Vec<_>> =
                     live.is_placed_like(&listed).then(|| fetches.iter().map(one).collect());
@@ -207,7 +215,7 @@ impl Lists {
                     page.items.retain(|(name, _)| query.names.key(name).is_some_and(owns));
                 }
                 merger.count_markers(page.markers);
-                merger.feed(asked.source, page.items, page.next);
+                merger.feed(asked.source, page.items, page.next, page.unread);
             }
         }
         Ok(merger.into_page())
@@ -238,18 +246,25 @@ impl Lists {
             cursor = range.end?;
         }
     }
-}
 
-fn query_of(list: &ListObjects, names: NameMapping) -> Query {
-    Query {
-        names,
-        prefix: list.prefix.clone(),
-        delimiter: list.delimiter.clone(),
-        after: list.after.clone(),
-        after_name: None,
-        resume_at: list.resume_at.clone(),
-        may_end_early: list.may_end_early,
-        limit: list.limit.min(limits::PAGE_KEYS_MAX),
+    fn query_of(&self, list: &ListObjects, names: NameMapping) -> Query {
+        Query {
+            names,
+            prefix: list.prefix.clone(),
+            delimiter: list.delimiter.clone(),
+            after: list.after.clone(),
+            after_name: None,
+            resume_at: list.resume_at.clone(),
+            may_end_early: list.may_end_early,
+            limit: list.limit.min(limits::PAGE_KEYS_MAX),
+            drives_roll_up: self.can_drives_roll_up(),
+        }
+    }
+
+    /// Whether all drives can skip common prefixes. The page of a drive that cannot would end
+    /// within the first prefix, and so waste what the other drives have read.
+    fn can_drives_roll_up(&self) -> bool {
+        self.buckets.sets.level() >= ClusterLevel::SCALE
     }
 }
 
@@ -267,15 +282,18 @@ async fn fetch_keys<T>(
         _ if skip_markers => OpenEntryPolicy::ResolveSkippingMarkers,
         _ => OpenEntryPolicy::Resolve,
     };
-    let page = set.scan_with(stamp, space, (fetch.start, fetch.end), fetch.limit, open).await?;
+    let range = ScanRange::new(stamp, space, fetch.start, fetch.end, fetch.limit, open);
+    let page = set.scan_range(range.with_rollup(fetch.rollup)).await?;
     let mut items = Vec::with_capacity(page.entries.len());
-    let mut markers = if skip_markers && page.has_skipped_many { MARKERS_MAX } else { 0 };
+    let has_skipped_markers = skip_markers && space == Keyspace::Object && page.has_skipped_many;
+    let mut markers = if has_skipped_markers { MARKERS_MAX } else { 0 };
     for (key, candidate) in page.entries {
         markers += usize::from(candidate.entry.kind == EntryKind::DeleteMarker);
         let found = look(&key, &candidate)?;
         items.extend(found.map(|found| (key.name, found)));
     }
-    Ok(FetchedNames { items, next: page.next, markers })
+    let unread = page.unread.into_iter().map(|range| range.start.name..range.end).collect();
+    Ok(FetchedNames { items, next: page.next, unread, markers })
 }
 
 /// Scans the versions of one set.
@@ -287,12 +305,12 @@ async fn fetch_versions(
 ) -> Result<FetchedNames<MarkedVersion>, StoreError> {
     let position = |name: &Bytes| split_name(name).expect("all positions are names of versions");
     let end = fetch.end.as_ref().map(|end| position(end).name);
-    let page = set.scan_versions(stamp, position(&fetch.start), end, fetch.limit).await?;
+    let page =
+        set.scan_versions(stamp, position(&fetch.start), end, fetch.limit, fetch.rollup).await?;
     let mut items = Vec::with_capacity(page.versions.len());
-    for ScannedVersion { key, candidate, is_latest, is_alone } in page.versions {
+    for ScannedVersion { key, candidate, rank, is_latest, is_alone } in page.versions {
         let object = listed_object(&key, &candidate, with_attributes)?;
         let is_delete_marker = candidate.entry.kind == EntryKind::DeleteMarker;
-        let rank = rank_of(&candidate);
         // If the key has several versions, use the rank as the marker. Unlike the ID `null`, the
         // rank still gives a position among the other versions after this one is deleted.
         let marker = if is_alone { candidate.version } else { rank };
@@ -300,7 +318,11 @@ async fn fetch_versions(
         items.push((version_name(&key.name, rank), (version, marker)));
     }
     let next = page.next.map(|next| version_name(&next.name, next.version));
-    Ok(FetchedNames { items, next, markers: 0 })
+    let names = |UnreadRange { start, end }| {
+        version_name(&start.name, start.version)..version_name(&end, VersionId::NULL)
+    };
+    let unread = page.unread.into_iter().map(names).collect();
+    Ok(FetchedNames { items, next, unread, markers: 0 })
 }
 
 /// Checks that a page is in order and matches its request. [`Merger::feed`] would otherwise panic

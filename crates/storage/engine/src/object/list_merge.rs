@@ -6,6 +6,10 @@
 //! page. If its key has a delimiter after the query's prefix, it is *rolled up*: the common prefix
 //! is emitted instead, and all scans skip the other keys with that prefix.
 //!
+//! Drives skip a common prefix after one key that they hold as live, and the scan returns the rest
+//! of the prefix as *unread*. Usually that key is listed, and the unread range is skipped with its
+//! prefix. Otherwise the merger reaches the range, and fetches it key by key (INV-LIST-6).
+//!
 //! - INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
 //!   earliest page end is ever emitted.
 //! - INV-LIST-2: a page is truncated only when one more key or prefix was seen, or after
@@ -13,9 +17,10 @@
 //!   query with `may_end_early` can end before its page is full, and the page then has `resume_at`
 //!   instead of `truncated`.
 
-use std::{borrow::Cow, collections::VecDeque};
+use std::{borrow::Cow, collections::VecDeque, ops::Range};
 
 use bytes::Bytes;
+use holdfast_drive_api::Rollup;
 use holdfast_register::bucket::KeyRange;
 use holdfast_types::{BucketId, Keyspace, OperationId, RegisterKey, VersionId, limits};
 
@@ -27,8 +32,8 @@ const FETCH_NAMES_MIN: usize = 16;
 /// The most names to request from a set: a full page, and one to show that it is truncated.
 const FETCH_NAMES_MAX: usize = limits::PAGE_KEYS_MAX + 1;
 
-/// The most names to request in a listing with a delimiter, where many may be skipped. The limit is
-/// raised after a fetch that found no live name.
+/// The most names to request in a listing with a delimiter, if drives send every key of a common
+/// prefix. The limit is raised after a fetch that found no live name.
 const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
 /// After this many delete markers, a page ends once it is full, or at once with `may_end_early`. A
@@ -125,9 +130,20 @@ pub(super) struct Query {
     pub(super) may_end_early: bool,
     /// The most keys and common prefixes together.
     pub(super) limit: usize,
+    /// Whether drives are asked to skip common prefixes.
+    pub(super) drives_roll_up: bool,
 }
 
 impl Query {
+    /// The delimiter for drives, if they are asked to skip common prefixes.
+    fn rollup(&self) -> Option<Rollup> {
+        let prefix_bytes = match self.names {
+            NameMapping::Objects | NameMapping::Versions => self.prefix.len(),
+            NameMapping::Uploads => self.names.position(&self.prefix).len(),
+        };
+        Rollup::new(prefix_bytes as u32, self.delimiter.clone()).filter(|_| self.drives_roll_up)
+    }
+
     /// A range with all keys that a page may show.
     pub(super) fn keys(&self) -> KeyRange {
         let start = self.prefix.clone().max(self.after.clone()).max(self.resume_at.clone());
@@ -172,6 +188,8 @@ pub(super) struct ScanFetch {
     pub(super) end: Option<Bytes>,
     /// The number of names to fetch.
     pub(super) limit: usize,
+    /// If set, drives may skip common prefixes.
+    pub(super) rollup: Option<Rollup>,
 }
 
 /// What the merger needs next.
@@ -202,10 +220,29 @@ pub(super) struct MergedPage<T> {
 /// One set's scan.
 struct SetScan<T> {
     ready: VecDeque<(Bytes, T)>,
-    /// Where the scan continues; `None` when it is exhausted.
+    /// The ranges before `next` that the scan has left out, in ascending order.
+    unread: VecDeque<Range<Bytes>>,
+    /// Where the scan continues after `ready` and `unread`; `None` when it is exhausted.
     next: Option<Bytes>,
     /// Fetches in a row that found no live name.
     empty_fetches: u32,
+}
+
+impl<T> SetScan<T> {
+    const fn starting_at(next: Option<Bytes>) -> Self {
+        Self { ready: VecDeque::new(), unread: VecDeque::new(), next, empty_fetches: 0 }
+    }
+
+    /// The scan's next name, if it is known.
+    fn head(&self) -> Option<&Bytes> {
+        let (name, _) = self.ready.front()?;
+        self.unread.front().is_none_or(|range| *name < range.start).then_some(name)
+    }
+
+    /// Where the next fetch begins; `None` if none is left.
+    fn fetch_start(&self) -> Option<&Bytes> {
+        self.unread.front().map(|range| &range.start).or(self.next.as_ref())
+    }
 }
 
 /// Builds one page out of several scans.
@@ -225,9 +262,7 @@ impl<T> Merger<T> {
         let first = if query.limit == 0 { None } else { query.first_position() };
         let end = query.end_position();
         let first = first.filter(|first| end.as_ref().is_none_or(|end| first < end));
-        let sources = (0..sources)
-            .map(|_| SetScan { ready: VecDeque::new(), next: first.clone(), empty_fetches: 0 })
-            .collect();
+        let sources = (0..sources).map(|_| SetScan::starting_at(first.clone())).collect();
         let page = MergedPage {
             items: Vec::new(),
             prefixes: Vec::new(),
@@ -242,8 +277,8 @@ impl<T> Merger<T> {
     pub(super) fn step(&mut self) -> MergeStep {
         loop {
             let heads = self.sources.iter().zip(0..);
-            let smallest = heads.filter_map(|(scan, at)| Some((&scan.ready.front()?.0, at))).min();
-            if self.sources.iter().any(|scan| scan.ready.is_empty()) {
+            let smallest = heads.filter_map(|(scan, at)| Some((scan.head()?, at))).min();
+            if self.sources.iter().any(|scan| scan.head().is_none()) {
                 let fetches = self.fetches(smallest.map(|(name, _)| name));
                 if !fetches.is_empty() {
                     return self.fetch_or_end(fetches);
@@ -258,15 +293,21 @@ impl<T> Merger<T> {
         }
     }
 
-    /// Takes the result of a [`ScanFetch`]: live names in ascending order, and where the scan
-    /// continues.
+    /// Takes the result of a [`ScanFetch`]: live names in ascending order, where the scan
+    /// continues, and the ranges that it left out, which have none of those names.
     ///
     /// # Panics
     /// If the source needed no fetch, or the names are out of order.
-    pub(super) fn feed(&mut self, source: usize, names: Vec<(Bytes, T)>, next: Option<Bytes>) {
+    pub(super) fn feed(
+        &mut self,
+        source: usize,
+        names: Vec<(Bytes, T)>,
+        next: Option<Bytes>,
+        unread: Vec<Range<Bytes>>,
+    ) {
         let slot = &mut self.sources[source];
-        let asked = slot.next.take().expect("a page arrives only from a queried source");
-        assert!(slot.ready.is_empty() && names.first().is_none_or(|(name, _)| *name >= asked));
+        let asked = slot.fetch_start().cloned().expect("a page arrives only from a queried source");
+        assert!(slot.head().is_none() && names.first().is_none_or(|(name, _)| *name >= asked));
         assert!(
             names.windows(2).all(|pair| pair[0].0 < pair[1].0),
             "a scan returns names in order"
@@ -277,6 +318,18 @@ impl<T> Merger<T> {
             self.page.items.reserve(names.len().min(self.query.limit));
         }
         slot.empty_fetches = if names.is_empty() { slot.empty_fetches + 1 } else { 0 };
+        if let Some(Range { end, .. }) = slot.unread.pop_front() {
+            names.into_iter().rev().for_each(|name| slot.ready.push_front(name));
+            if let Some(next) = next.filter(|next| *next < end) {
+                slot.unread.push_front(next..end);
+            }
+            return;
+        }
+        let within_page = |Range { start, end }: Range<Bytes>| {
+            let end = next.clone().filter(|next| *next < end).unwrap_or(end);
+            Some(start.max(asked.clone())..end).filter(|range| !range.is_empty())
+        };
+        slot.unread = unread.into_iter().filter_map(within_page).collect();
         slot.ready = names.into();
         slot.next = next.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
@@ -289,12 +342,9 @@ impl<T> Merger<T> {
     /// Replaces the scans with `sources` new ones, which begin at the lowest position of the old
     /// scans.
     pub(super) fn rewind(&mut self, sources: usize) {
-        let position = |source: &SetScan<T>| {
-            source.ready.front().map(|(name, _)| name).or(source.next.as_ref()).cloned()
-        };
+        let position = |source: &SetScan<T>| source.head().or(source.fetch_start()).cloned();
         let next = self.sources.iter().filter_map(position).min();
-        let scan = |_| SetScan { ready: VecDeque::new(), next: next.clone(), empty_fetches: 0 };
-        self.sources = (0..sources).map(scan).collect();
+        self.sources = (0..sources).map(|_| SetScan::starting_at(next.clone())).collect();
     }
 
     /// The page, once [`Self::step`] has returned [`MergeStep::Done`].
@@ -334,17 +384,24 @@ impl<T> Merger<T> {
         // Each set has about `share` of the page's names, give or take the square root of `share`.
         // A margin of three square roots avoids nearly all second rounds. No set has to supply more
         // than `missing` names, so the estimate is capped at `missing` plus an eighth.
-        let share = missing.div_ceil(self.sources.len().max(1));
-        let most =
-            if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };
-        let limit =
-            (share + 3 * share.isqrt()).min(missing + missing / 8).clamp(FETCH_NAMES_MIN, most);
+        // A common prefix with many keys is in every set, so it is not shared.
+        let rollup = self.query.rollup();
+        let is_shared = rollup.is_none() || self.page.prefixes.len() <= self.page.items.len();
+        let share = if is_shared { missing.div_ceil(self.sources.len().max(1)) } else { missing };
+        let limit = (share + 3 * share.isqrt()).min(missing + missing / 8);
         let wanting = |(source, slot): (usize, &SetScan<T>)| {
-            let next = slot.next.as_ref().filter(|_| slot.ready.is_empty());
+            let next = slot.fetch_start().filter(|_| slot.head().is_none());
             let start = next.filter(|next| smallest.is_none_or(|name| *next <= name))?.clone();
+            let (end, rollup) = match slot.unread.front() {
+                Some(range) => (Some(range.end.clone()), None),
+                None => (self.end.clone(), rollup.clone()),
+            };
+            let are_all_used = self.query.delimiter.is_empty() || rollup.is_some();
+            let most = if are_all_used { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };
+            let limit = limit.clamp(FETCH_NAMES_MIN, most);
             // Not every drive skips deleted keys, so double the limit after each empty fetch.
             let limit = (limit << slot.empty_fetches.min(8)).min(FETCH_NAMES_MAX);
-            Some(ScanFetch { source, start, end: self.end.clone(), limit })
+            Some(ScanFetch { source, start, end, limit, rollup })
         };
         self.sources.iter().enumerate().filter_map(wanting).collect()
     }
@@ -370,12 +427,13 @@ impl<T> Merger<T> {
         let bound = prefix_end(prefix).map(|end| self.query.names.position(&end));
         for source in &mut self.sources {
             let Some(bound) = &bound else {
-                source.ready.clear();
-                source.next = None;
+                *source = SetScan::starting_at(None);
                 continue;
             };
             let skipped = source.ready.partition_point(|(name, _)| name < bound);
             source.ready.drain(..skipped);
+            // An unread range is within one common prefix.
+            source.unread.drain(..source.unread.partition_point(|range| range.start < *bound));
             let within = |next: &Bytes| self.end.as_ref().is_none_or(|end| next < end);
             source.next = source.next.take().map(|next| next.max(bound.clone())).filter(within);
         }
@@ -435,7 +493,12 @@ mod tests {
                 let passed = found.iter().take(cut).filter(|key| !keys.contains(**key));
                 merger.count_markers(passed.count() * markers);
                 let live = found.into_iter().take(cut).filter(|key| keys.contains(*key));
-                merger.feed(fetch.source, live.map(|key| (key.clone(), ())).collect(), next);
+                merger.feed(
+                    fetch.source,
+                    live.map(|key| (key.clone(), ())).collect(),
+                    next,
+                    Vec::new(),
+                );
             }
         }
         merger.into_page()
@@ -539,13 +602,13 @@ mod tests {
         let names = |names: &[&'static str]| names.iter().map(|n| (Bytes::from(*n), ())).collect();
         let query = Query { limit: 10, ..Query::default() };
         let mut merger = Merger::new(query, 2);
-        merger.feed(0, names(&["a"]), Some("b".into()));
-        merger.feed(1, names(&["d"]), None);
+        merger.feed(0, names(&["a"]), Some("b".into()), Vec::new());
+        merger.feed(1, names(&["d"]), None, Vec::new());
         assert!(matches!(merger.step(), MergeStep::Fetch(_)));
         merger.rewind(1);
         let MergeStep::Fetch(fetches) = merger.step() else { panic!("the scan begins again") };
         assert_eq!(fetches[0].start, "b");
-        merger.feed(0, names(&["c", "d"]), None);
+        merger.feed(0, names(&["c", "d"]), None, Vec::new());
         assert_eq!(merger.step(), MergeStep::Done);
         assert_eq!(merger.into_page().items, names(&["a", "c", "d"]));
     }
@@ -556,7 +619,7 @@ mod tests {
         let mut merger = Merger::new(query, 1);
         let MergeStep::Fetch(fetches) = merger.step() else { panic!("nothing was fetched yet") };
         let names = (0..fetches[0].limit).map(|n| (Bytes::from(format!("{n:05}")), ())).collect();
-        merger.feed(0, names, Some("z".into()));
+        merger.feed(0, names, Some("z".into()), Vec::new());
         assert_eq!(merger.step(), MergeStep::Done);
         assert!(merger.into_page().truncated);
     }
@@ -579,7 +642,7 @@ mod tests {
                         let rest = names[source].iter().filter(|name| **name >= start);
                         let found: Vec<_> = rest.take(limit).map(|it| (it.clone(), ())).collect();
                         let next = found.last().map(|(name, ())| successor(name));
-                        merger.feed(source, found, next);
+                        merger.feed(source, found, next, Vec::new());
                     }
                 }
             }
@@ -591,8 +654,8 @@ mod tests {
     fn deleted_keys_behind_the_page_are_not_scanned() {
         let query = Query { limit: 1, ..Query::default() };
         let mut merger = Merger::new(query, 2);
-        merger.feed(0, Vec::new(), Some("c".into()));
-        merger.feed(1, vec![("a".into(), ()), ("b".into(), ())], None);
+        merger.feed(0, Vec::new(), Some("c".into()), Vec::new());
+        merger.feed(1, vec![("a".into(), ()), ("b".into(), ())], None, Vec::new());
         assert_eq!(merger.step(), MergeStep::Done);
         let page = merger.into_page();
         assert_eq!((page.items, page.truncated), (vec![("a".into(), ())], true));
@@ -612,7 +675,7 @@ mod tests {
             let start = wanted[0].start.clone();
             let found: Vec<_> = keys.range(start..).take(20).map(|key| (key.clone(), ())).collect();
             let next = (found.len() == 20).then(|| successor(&found[19].0));
-            merger.feed(0, found, next);
+            merger.feed(0, found, next, Vec::new());
         }
         let page = merger.into_page();
         assert_eq!((page.items.len(), page.prefixes.len(), page.truncated), (1, 1, false));
@@ -637,7 +700,7 @@ mod tests {
             let mut merger = Merger::new(query(after_name), 1);
             while let MergeStep::Fetch(wanted) = merger.step() {
                 let found = all.iter().filter(|item| item.0 >= wanted[0].start).cloned().collect();
-                merger.feed(0, found, None);
+                merger.feed(0, found, None, Vec::new());
             }
             assert_eq!(merger.into_page().items.len(), expected);
         }

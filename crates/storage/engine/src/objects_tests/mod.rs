@@ -23,6 +23,7 @@ mod list;
 mod list_digests;
 mod list_markers;
 mod list_moved;
+mod list_rollup;
 mod lock;
 mod long_link;
 mod lost_sets;

@@ -173,6 +173,10 @@ async fn chained_pages_equal_a_naive_list() {
                 change(&engine, &mut naive, &random).await;
             }
             check(&engine, &naive, &random).await;
+            // Later rounds read a mix of memtables and sorted runs.
+            for node in cluster.nodes.iter().filter(|_| random.next_u64().is_multiple_of(2)) {
+                node.drives().into_iter().for_each(|id| node.with_drive(id, |it| it.checkpoint()));
+            }
         }
         let all = ListObjects { bucket: "b".to_owned(), limit: 1, ..ListObjects::default() };
         let expected = naive.rows(&all, true);

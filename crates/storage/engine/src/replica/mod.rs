@@ -279,7 +279,7 @@ async fn search(
     let mut start = Some(ScanPosition { name: key.name.clone(), version: VersionId::NULL });
     let mut limit = FIRST_PAGE_VERSIONS;
     while let Some(from) = start.filter(|position| position.name == key.name) {
-        let page = set.scan_versions(stamp, from, Some(end.clone()), limit).await?;
+        let page = set.scan_versions(stamp, from, Some(end.clone()), limit, None).await?;
         for Candidate { version, entry, .. } in page.versions.into_iter().map(|it| it.candidate) {
             let meta = ListedMeta::from_bytes(&entry.metadata).map_err(|e| damaged(key, &e))?;
             if meta.version_id(version) == id {

@@ -209,4 +209,6 @@ pub(crate) struct ScanResult {
     pub(crate) next: Option<Bytes>,
     /// Whether a drive ended its page early, because it had read past many deleted keys.
     pub(crate) has_skipped_many: bool,
+    /// The ranges that the page does not cover. Only a scan with a delimiter has any.
+    pub(crate) unread: Vec<super::unread::UnreadRange>,
 }

@@ -27,6 +27,7 @@
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
 //! | `task_documents` | the documents through which nodes share a move or a rebuild |
+//! | `unread` | the rest of each common prefix, which drives leave out of a page |
 //! | `transfer` | the scans and writes of a move between pools |
 //! | `copy_batch` | a mover's writes to many versions of a key under one promise |
 //! | `space` | the free space that background work may use |
@@ -63,6 +64,7 @@ pub(crate) mod task_documents;
 mod thin;
 pub(crate) mod transfer;
 mod turns;
+pub(crate) mod unread;
 mod update;
 pub(crate) mod version_scan;
 mod write;
@@ -453,8 +455,11 @@ impl Set {
         open: OpenEntryPolicy,
     ) -> Result<ScanResult, StoreError> {
         let (start, end) = names;
-        let range =
-            ScanRange { scope, space, start, versions_from: None, end, limit: limit.max(1), open };
+        self.scan_range(ScanRange::new(scope, space, start, end, limit, open)).await
+    }
+
+    /// As [`Self::scan_with`], with all options of a scan.
+    pub(crate) async fn scan_range(&self, range: ScanRange) -> Result<ScanResult, StoreError> {
         Scanning { set: self, range }.run().await
     }
 

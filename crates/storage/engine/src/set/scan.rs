@@ -13,7 +13,9 @@ use std::{collections::BTreeSet, mem, vec};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Read, Scan, ScanPage, ScannedKey};
+use holdfast_drive_api::{
+    DriveReply, DriveRequest, Gap, ListingKind, Read, Rollup, Scan, ScanPage, ScannedKey,
+};
 use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Answer, Basis, Candidate, Judgement, KeyExtent, KeyView, Verdict, judge_latest, judge_plain,
@@ -29,7 +31,12 @@ use crate::drives::{
     read_query::{ReadQuery, check_scope},
 };
 
-use super::{Set, digests::HeardPages, draft::ScanResult};
+use super::{
+    Set,
+    digests::HeardPages,
+    draft::ScanResult,
+    unread::{UnreadRange, take_unread},
+};
 
 /// The number of skipped names that are read concurrently. Their requests share messages.
 const READS_AT_ONCE: usize = 256;
@@ -44,7 +51,7 @@ pub(crate) enum OpenEntryPolicy {
     /// They are resolved.
     Resolve,
     /// As [`Self::Resolve`], and drives may leave out the keys whose latest version is a delete
-    /// marker (INV-LIST-5).
+    /// marker (INV-LIST-5), and completed uploads (INV-LIST-7).
     ResolveSkippingMarkers,
     /// They are resolved on behalf of the multipart completion that has stopped their upload from
     /// accepting parts. Only drives that know of that completion are queried.
@@ -65,14 +72,14 @@ pub(crate) struct ScanPosition {
 
 impl ScanPosition {
     /// Whether this position is past the start of the versions of `name`.
-    fn is_behind_start_of(&self, name: &Bytes) -> bool {
+    pub(super) fn is_behind_start_of(&self, name: &Bytes) -> bool {
         *name < self.name || (*name == self.name && !self.version.is_null())
     }
 }
 
 /// The range and options of a scan.
 #[derive(Clone, Debug)]
-pub(super) struct ScanRange {
+pub(crate) struct ScanRange {
     pub(super) scope: BucketStamp,
     pub(super) space: Keyspace,
     pub(super) start: Bytes,
@@ -81,6 +88,8 @@ pub(super) struct ScanRange {
     pub(super) end: Option<Bytes>,
     pub(super) limit: usize,
     pub(super) open: OpenEntryPolicy,
+    /// See [`Scan::rollup`].
+    pub(super) rollup: Option<Rollup>,
 }
 
 /// One page being scanned.
@@ -105,6 +114,8 @@ pub(super) struct PageMerge {
     first: Option<Bytes>,
     /// The first position that some page does not cover; `None` if the range is exhausted.
     pub(super) end: Option<ScanPosition>,
+    /// The ranges before `end` that some page may not cover. The merge returns no key of theirs.
+    pub(super) unread: Vec<UnreadRange>,
 }
 
 impl Scanning<'_> {
@@ -134,7 +145,8 @@ impl Scanning<'_> {
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
         debug_assert!(entries.is_sorted_by(|(one, _), (next, _)| one.name < next.name));
-        Ok(ScanResult { entries, next: pages.end.map(|end| end.name), has_skipped_many })
+        let next = pages.end.map(|end| end.name);
+        Ok(ScanResult { entries, next, has_skipped_many, unread: pages.unread })
     }
 
     /// As [`Self::run`], for the case that all pages show the same keys as the first.
@@ -144,6 +156,7 @@ impl Scanning<'_> {
     ) -> Result<ScanResult, StoreError> {
         let quorum = self.set.quorum();
         let ScanRange { space, scope, .. } = self.range;
+        let unread = self.range.take_unread(&mut pages[..1]);
         let end = common_end(&pages[..1]);
         let mut keys = mem::take(&mut pages[0].1.keys);
         let mut entries = Vec::with_capacity(keys.len());
@@ -167,7 +180,7 @@ impl Scanning<'_> {
             };
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
-        Ok(ScanResult { entries, next: end.map(|end| end.name), has_skipped_many: false })
+        Ok(ScanResult { entries, next: end.map(|end| end.name), has_skipped_many: false, unread })
     }
 
     /// Merges pages of at least R drives, after reading the skipped names that another page shows.
@@ -177,10 +190,11 @@ impl Scanning<'_> {
 
     async fn merge(&self, heard: HeardPages) -> Result<PageMerge, StoreError> {
         let mut pages = heard.into_full();
+        let unread = self.range.take_unread(&mut pages);
         if !self.read_skipped(&mut pages).await {
-            pages = self.pages(false, false).await?.into_full();
+            return self.pages_with_tombstones().await;
         }
-        Ok(PageMerge::of(pages))
+        Ok(PageMerge { unread, ..PageMerge::of(pages) })
     }
 
     /// Pages of at least R drives that leave no tombstone out.
@@ -396,6 +410,29 @@ fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
 }
 
 impl ScanRange {
+    /// A scan of the fronts of at most `limit` keys from `start` up to, not including, `end`.
+    pub(crate) fn new(
+        scope: BucketStamp,
+        space: Keyspace,
+        start: Bytes,
+        end: Option<Bytes>,
+        limit: usize,
+        open: OpenEntryPolicy,
+    ) -> Self {
+        let limit = limit.max(1);
+        Self { scope, space, start, versions_from: None, end, limit, open, rollup: None }
+    }
+
+    /// Lets drives skip common prefixes. The caller must handle the unread ranges of the result.
+    pub(crate) fn with_rollup(self, rollup: Option<Rollup>) -> Self {
+        Self { rollup, ..self }
+    }
+
+    fn take_unread(&self, pages: &mut [(usize, ScanPage)]) -> Vec<UnreadRange> {
+        let kind = ListingKind::of(self.space, self.versions_from);
+        self.rollup.as_ref().map_or_else(Vec::new, |rollup| take_unread(rollup, kind, pages))
+    }
+
     /// Whether this is a long page of a client's listing.
     const fn takes_digests(&self) -> bool {
         matches!(
@@ -417,6 +454,7 @@ impl ScanRange {
                 && matches!(self.open, OpenEntryPolicy::ResolveSkippingMarkers),
             versions_from: self.versions_from,
             digest,
+            rollup: self.rollup.clone().filter(|_| skip_deleted).map(Box::new),
         })
     }
 
@@ -469,7 +507,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The smallest name that sorts after `name`.
-fn name_after(name: &[u8]) -> Bytes {
+pub(super) fn name_after(name: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(name.len() + 1);
     next.extend_from_slice(name);
     next.push(0);
@@ -494,7 +532,7 @@ impl PageMerge {
             (CoveringDrive { slot, counts: page.counts, gaps: page.gaps }, page.keys.into_iter())
         };
         let (asked, rest) = pages.into_iter().map(split).unzip();
-        Self { asked, rest, first: None, end }
+        Self { asked, rest, first: None, end, unread: Vec::new() }
     }
 
     /// Makes the merge begin with `start`, the name at which the pages start, whether a page shows

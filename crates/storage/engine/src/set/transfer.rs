@@ -69,6 +69,7 @@ impl Set {
             end,
             limit: limits::PAGE_KEYS_MAX,
             open: OpenEntryPolicy::Leave,
+            rollup: None,
         };
         let scanning = Scanning { set: self, range };
         let mut pages = match drives {

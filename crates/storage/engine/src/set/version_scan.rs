@@ -3,6 +3,7 @@
 //! first, so the scan derives its rank from its entry's order.
 
 use bytes::Bytes;
+use holdfast_drive_api::{ListingKind, Rollup};
 use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Basis, Candidate, Judgement, KeyView, judge, judge::versions_held, judge_plain,
@@ -12,12 +13,16 @@ use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId};
 use super::{
     Set,
     scan::{OpenEntryPolicy, ScanPosition, ScanRange, Scanning},
+    unread::{UnreadRange, range_after},
 };
 
 /// A version or a delete marker.
 pub(crate) struct ScannedVersion {
     pub(crate) key: RegisterKey,
     pub(crate) candidate: Candidate,
+    /// Its position among the versions of its key. A version that only stands for its common
+    /// prefix has the first position that the page covers.
+    pub(crate) rank: VersionId,
     pub(crate) is_latest: bool,
     /// Whether the key is known to have no other version.
     pub(crate) is_alone: bool,
@@ -28,6 +33,8 @@ pub(crate) struct VersionScanResult {
     pub(crate) versions: Vec<ScannedVersion>,
     /// Where the next page starts; `None` when the range is exhausted.
     pub(crate) next: Option<ScanPosition>,
+    /// The ranges that the page does not cover. Only a scan with a delimiter has any.
+    pub(crate) unread: Vec<UnreadRange>,
 }
 
 /// The range of one key's ranks that a page covers.
@@ -49,7 +56,8 @@ pub(crate) const fn rank_of(candidate: &Candidate) -> VersionId {
 }
 
 impl Set {
-    /// One page of versions from `start` up to, not including, the key `end`.
+    /// One page of versions from `start` up to, not including, the key `end`. With `rollup`,
+    /// drives may skip common prefixes, and a key in one of them is returned with one version.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] if fewer than R counting drives reply.
@@ -65,6 +73,7 @@ impl Set {
         start: ScanPosition,
         end: Option<Bytes>,
         limit: usize,
+        rollup: Option<Rollup>,
     ) -> Result<VersionScanResult, StoreError> {
         let range = ScanRange {
             scope,
@@ -74,6 +83,7 @@ impl Set {
             end,
             limit: limit.max(1),
             open: OpenEntryPolicy::Resolve,
+            rollup,
         };
         let scanning = Scanning { set: self, range };
         let mut pages = scanning.merged_pages().await?;
@@ -84,12 +94,13 @@ impl Set {
         let mut versions = Vec::new();
         let mut said = Vec::new();
         while let Some(key) = pages.next_key(&scanning, &mut said)? {
-            let end = pages.end.as_ref().filter(|end| end.name == key.name);
+            let unread = range_after(&pages.unread, &key.name).map(|range| &range.start);
+            let end = pages.end.iter().chain(unread).filter(|end| end.name == key.name).min();
             let from = if key.name == start.name { start.version } else { VersionId::NULL };
             let ranks = Ranks { from, until: end.map(|end| end.version) };
             scanning.add_versions(key, ranks, &mut said, &mut versions).await?;
         }
-        Ok(VersionScanResult { versions, next: pages.end })
+        Ok(VersionScanResult { versions, next: pages.end, unread: pages.unread })
     }
 }
 
@@ -120,10 +131,18 @@ impl Scanning<'_> {
             latest = live.first().map(|first| first.version);
         }
         let is_alone = live.len() == 1 && ranks.from.is_null() && ranks.until.is_none();
-        live.retain(|candidate| ranks.contains(rank_of(candidate)));
+        let rollup = self.range.rollup.as_ref();
+        let prefix_end = rollup.and_then(|it| it.prefix_end(ListingKind::Versions, &key.name));
+        if prefix_end.is_some() {
+            // Any version proves the common prefix, also a `null` that ranks after the page's end.
+            live.truncate(1);
+        } else {
+            live.retain(|candidate| ranks.contains(rank_of(candidate)));
+        }
         versions.extend(live.into_iter().map(|candidate| {
             let is_latest = latest == Some(candidate.version);
-            ScannedVersion { key: key.clone(), candidate, is_latest, is_alone }
+            let rank = if prefix_end.is_some() { ranks.from } else { rank_of(&candidate) };
+            ScannedVersion { key: key.clone(), candidate, rank, is_latest, is_alone }
         }));
         Ok(())
     }

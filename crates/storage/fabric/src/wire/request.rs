@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_drive_api::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,
-    Scan, Settle, ShardRead, UploadTarget, Verify,
+    Rollup, Scan, Settle, ShardRead, UploadTarget, Verify,
 };
 use holdfast_proto::{WireError, v1, value};
 use holdfast_register::{HolderMask, KeyExtent, Recheck};
@@ -279,6 +279,8 @@ fn scanned(scan: &Scan) -> v1::Scan {
         skip_markers: scan.skip_markers,
         versions_from: scan.versions_from.map(value::version),
         digest: scan.digest,
+        delimiter: scan.rollup.as_deref().map(Rollup::delimiter).cloned().unwrap_or_default(),
+        prefix_bytes: scan.rollup.as_deref().map_or(0, Rollup::prefix_bytes),
     }
 }
 
@@ -468,6 +470,7 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         skip_markers: message.skip_markers,
         versions_from: message.versions_from.map(|from| value::read_version(&from)).transpose()?,
         digest: message.digest,
+        rollup: Rollup::new(message.prefix_bytes, message.delimiter).map(Box::new),
     })
 }
 

@@ -49,6 +49,7 @@ fn scan_request(yes: bool) -> DriveRequest {
         skip_markers: yes,
         versions_from: yes.then_some(VersionId::NULL),
         digest: yes,
+        rollup: Rollup::new(3, Bytes::from_static(b"/")).filter(|_| yes).map(Box::new),
     })
 }
 

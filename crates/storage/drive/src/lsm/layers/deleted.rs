@@ -19,18 +19,24 @@
 //! A *removed key* is one whose newest record in a memtable or a run has no value, for example
 //! after a purge. Until a merge drops that record, this module counts it as a tombstone. Walks that
 //! also skip the keys whose latest version is a delete marker have a cache of their own.
+//!
+//! Among multipart uploads, those walks skip the *finished* ones: completed, aborted or removed.
+//! Uploads are created all over a bucket and soon finish, so a new one splits its range instead of
+//! dropping it, and the two halves are joined again when it finishes.
 
 use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
+use holdfast_drive_api::rollup::is_completed_upload;
 use holdfast_register::Held;
-use holdfast_types::{EntryKind, RegisterKey, VersionId, codec::Reader};
+use holdfast_types::{EntryKind, Keyspace, RegisterKey, VersionId, codec::Reader};
 use itertools::Itertools;
 
 use crate::{
     lsm::{
         base::STRETCH_MIN,
         front::{SCOPE_BYTES, after_key, key_of, version_of},
+        rollup::CommonPrefixes,
     },
     value::Value,
 };
@@ -128,6 +134,18 @@ fn is_deleted(register: &[u8], value: &Value) -> bool {
         && register.ends_with(&VersionId::NULL.0.to_be_bytes())
 }
 
+/// Whether a register is that of a multipart upload.
+fn is_upload(register: &[u8]) -> bool {
+    register.first() == Some(&(Keyspace::Upload as u8))
+}
+
+/// Whether a register is an upload's, and is settled as deleted or completed (INV-LIST-7).
+fn is_finished_upload(register: &[u8], value: &Value) -> bool {
+    is_upload(register)
+        && (is_deleted(register, value)
+            || settled_head(value).is_some_and(|held| is_completed_upload(&held.entry)))
+}
+
 fn settled_head(value: &Value) -> Option<&Held> {
     let Value::Register(record) = value else { return None };
     record.state.head().filter(|held| held.settled)
@@ -136,7 +154,7 @@ fn settled_head(value: &Value) -> Option<&Held> {
 /// Whether a walk that skips delete markers may skip a key. `front` has the key's registers, and an
 /// element with the value `None` is a cut. The front must be one of these:
 ///
-/// - A single tombstone for which [`is_deleted`] holds.
+/// - A single register for which [`is_deleted`] or [`is_finished_upload`] holds.
 /// - A settled delete marker, alone or with an older, settled `null` version.
 ///
 /// A marker is not skipped if a newer version of its key is a tombstone. That tombstone may be the
@@ -144,7 +162,7 @@ fn settled_head(value: &Value) -> Option<&Held> {
 /// `null` is not skipped either, because walks would also skip the tombstone that deletes it.
 fn is_deleted_key(front: &[(Bytes, Option<Arc<Value>>)]) -> bool {
     if let [(register, Some(value))] = front {
-        return is_deleted(register, value);
+        return is_deleted(register, value) || is_finished_upload(register, value);
     }
     let [before @ .., (register, Some(marker)), (cut, None)] = front else { return false };
     let version = version_of(register);
@@ -168,15 +186,55 @@ impl DeletedRanges {
         }
     }
 
+    /// Notes that a register was written or removed, in the cache for skipping delete markers.
+    #[inline]
+    pub(super) fn note_change(&mut self, register: &Bytes, value: Option<&Value>, basis: u64) {
+        if is_upload(register) {
+            self.note_upload(register, value, basis);
+        } else {
+            self.invalidate(register, value, basis);
+        }
+    }
+
+    /// Cuts an unfinished upload out of its range, or adds a finished one to the ranges beside it.
+    fn note_upload(&mut self, register: &Bytes, value: Option<&Value>, basis: u64) {
+        let key = Bytes::copy_from_slice(key_of(register));
+        let behind = Bytes::from(after_key(register));
+        let before = self.last_from(register).filter(|(_, range)| range.end >= key);
+        let before = before.map(|(start, range)| (start.clone(), range.end.clone()));
+        let around = before.clone().filter(|(_, end)| register < end);
+        let is_finished = value.is_none_or(|value| is_finished_upload(register, value));
+        // A count of 0 lets `add` join these ranges whatever their length.
+        let until = |end| DeletedRange { end, tombstones: 0 };
+        match around {
+            Some(_) if is_finished => self.basis = self.basis.max(basis),
+            Some((start, end)) => {
+                self.remove(&start);
+                for (start, end) in [(start, key), (behind, end)] {
+                    if start < end {
+                        self.insert(start, until(end));
+                    }
+                }
+                self.limit_memory();
+            }
+            None if is_finished => {
+                // A range that a walk has added may begin or end within this key.
+                let is_free = before.is_none_or(|(_, end)| end == key)
+                    && self.starting_at(&key).next().is_none_or(|(start, _)| *start >= behind);
+                if is_free && self.add(key, until(behind)) {
+                    self.basis = self.basis.max(basis);
+                } else if value.is_some() {
+                    self.note_unread(register);
+                }
+            }
+            None => {}
+        }
+    }
+
     /// Drops the range that contains a changed register, unless the register has become a tombstone
     /// for which [`is_deleted`] holds. Returns whether the register was in a range.
     #[inline]
-    pub(super) fn invalidate(
-        &mut self,
-        register: &Bytes,
-        value: Option<&Value>,
-        basis: u64,
-    ) -> bool {
+    fn invalidate(&mut self, register: &Bytes, value: Option<&Value>, basis: u64) -> bool {
         !self.ranges.is_empty() && self.invalidate_range(register, value, basis)
     }
 
@@ -285,10 +343,14 @@ impl DeletedRanges {
         // Copy the keys, because they would otherwise keep whole blocks of runs in memory.
         range.end = Bytes::copy_from_slice(&range.end);
         self.insert(Bytes::copy_from_slice(&start), range);
+        self.limit_memory();
+        true
+    }
+
+    fn limit_memory(&mut self) {
         if self.bytes > RANGES_BYTES_MAX {
             self.shrink();
         }
-        true
     }
 
     fn insert(&mut self, start: Bytes, range: DeletedRange) {
@@ -341,6 +403,11 @@ impl LiveWalk {
         self.position.clone()
     }
 
+    /// Continues at `position`, which begins with an encoded key and is not behind the walk.
+    pub(crate) fn seek(&mut self, position: Bytes) {
+        self.position = Some(position).filter(|at| self.end.as_ref().is_none_or(|end| at < end));
+    }
+
     /// The number of deleted and removed keys that the walk has read instead of jumping over them.
     pub(crate) const fn deleted_read(&self) -> usize {
         self.deleted_read
@@ -356,15 +423,18 @@ impl LiveWalk {
         layers: &'a Layers,
         wanted: usize,
         digest: bool,
+        prefixes: Option<&'a CommonPrefixes>,
     ) -> Result<Option<PlainPage<'a>>, BaseError> {
         let Some(start) = self.position() else { return Ok(None) };
         let is_skipped = self.ranges(layers).end_before(&start).is_some_and(|end| start < *end);
-        if is_skipped || self.depth != Depth::Fronts {
+        // A completed upload is a plain register, but this walk skips it.
+        let skips_plain = self.skips_markers && is_upload(&start);
+        if is_skipped || skips_plain || self.depth != Depth::Fronts {
             return Ok(None);
         }
         let known = self.next_range(layers, &start);
         let end = known.clone().or_else(|| self.end.clone());
-        let page = PlainScan { layers, start, end, wanted, digest }.read()?;
+        let page = PlainScan { layers, start, end, wanted, digest, prefixes }.read()?;
         Ok(page.filter(|page| known.is_none() || page.registers.len() == wanted))
     }
 

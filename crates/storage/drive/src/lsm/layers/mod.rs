@@ -54,7 +54,7 @@ use crate::{
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
 
 /// The most records in one page from the base. A page of a listing may need several of these.
-const PAGE_RECORDS: usize = 1024;
+pub(crate) const PAGE_RECORDS: usize = 1024;
 
 /// A scan that may return a partial result ends after I/O threads have read this many pages for it.
 /// That is well below the number of times that a request may wait for those threads.
@@ -177,8 +177,8 @@ pub(crate) struct Layers {
     /// Ranges that contain only settled tombstones.
     pub deleted: DeletedRanges,
     /// Ranges that contain only settled tombstones and keys whose latest version is a settled
-    /// delete marker.
-    marked: DeletedRanges,
+    /// delete marker. Among uploads, the completed ones take the place of those keys.
+    pub marked: DeletedRanges,
 }
 
 impl Layers {
@@ -252,8 +252,13 @@ impl Layers {
     }
 
     /// The number of pages that I/O threads have read for the current request.
-    pub(crate) fn pages_prefetched(&self) -> usize {
+    pub(crate) const fn pages_prefetched(&self) -> usize {
         self.prefetched.page_count()
+    }
+
+    /// The start of the first segment after `position` that was loaded for the current request.
+    pub(crate) fn segment_after(&self, position: &[u8]) -> Option<&Bytes> {
+        self.prefetched.segment_after(position)
     }
 
     /// The number of deleted keys that the current request has read and cached, in all its
@@ -279,9 +284,9 @@ impl Layers {
         match &value {
             Some(value @ Value::Register(_)) => {
                 self.deleted.note_write(&key, value, basis);
-                self.marked.invalidate(&key, Some(value), basis);
+                self.marked.note_change(&key, Some(value), basis);
             }
-            None => _ = self.marked.invalidate(&key, None, basis),
+            None => self.marked.note_change(&key, None, basis),
             Some(_) => {}
         }
         let value = value.map(|value| match value {
@@ -328,7 +333,7 @@ impl Layers {
             }
         })?;
         self.deleted.note_write(register, entry.value.as_deref()?, entry.basis);
-        self.marked.invalidate(register, entry.value.as_deref(), entry.basis);
+        self.marked.note_change(register, entry.value.as_deref(), entry.basis);
         outcome
     }
 
@@ -423,6 +428,10 @@ impl Layers {
     ) -> Result<Arc<DecodedPage>, BaseError> {
         if self.replaying {
             return Ok(Arc::new(self.base.scan(start, end, limit)?.try_into()?));
+        }
+        if let Some(page) = self.prefetched.segment(start).and_then(|it| it.page(start, end, limit))
+        {
+            return Ok(Arc::new(page));
         }
         if let Some(page) = self.prefetched.page(start, end, depth) {
             return Ok(page.clone());

@@ -14,6 +14,7 @@ use itertools::{EitherOrBoth, Itertools};
 
 use crate::{
     lsm::digested::{DigestedKey, is_plain},
+    lsm::rollup::CommonPrefixes,
     value::Value,
 };
 
@@ -28,6 +29,8 @@ pub(crate) struct PlainScan<'a> {
     pub wanted: usize,
     /// Whether values may be [`PlainValue::Digested`].
     pub digest: bool,
+    /// A page with a key that has one of these common prefixes needs the general path.
+    pub prefixes: Option<&'a CommonPrefixes>,
 }
 
 /// The requested number of registers, or fewer if the range ends first.
@@ -72,7 +75,9 @@ impl<'a> PlainScan<'a> {
         // such a page, and would have to read the base again.
         if self.digest && layers.pages_prefetched() == 0 && in_memtables().is_some() {
             let start = self.start.clone();
-            return Err(BaseError::Waits(Missing::Digest { start, end: self.end.clone(), limit }));
+            let end = self.end.clone();
+            let depth = Depth::Fronts;
+            return Err(BaseError::Waits(Missing::Page { start, end, limit, depth, budgets: 1 }));
         }
         Ok(None)
     }
@@ -106,6 +111,10 @@ impl<'a> PlainScan<'a> {
             }
             PlainValue::Digested(_) => true,
         });
-        (is_complete && all_plain).then_some(PlainPage { registers, basis })
+        let is_rolled_up = |prefixes: &CommonPrefixes| {
+            registers.iter().any(|(key, _)| prefixes.end_of(key).is_some())
+        };
+        let is_usable = is_complete && all_plain && !self.prefixes.is_some_and(is_rolled_up);
+        is_usable.then_some(PlainPage { registers, basis })
     }
 }
