@@ -116,7 +116,7 @@ async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, C
 }
 
 async fn show_user(client: &Client, name: &str, json: bool) -> Result<String, ClientError> {
-    let users: Vec<UserView> = list(client, "users").await?;
+    let users: Vec<UserView> = list_named(client, "users", name).await?;
     let user = find(users, |user| user.user == name, "user", name)?;
     let keys = client.get(&call("accesskeys"), &[("user", name)]).await?;
     let keys: Vec<AccessKeyView> = serde_json::from_slice(&keys)?;
@@ -136,7 +136,7 @@ pub(crate) async fn group(
             return print(json, &groups, || tables::groups(&groups));
         }
         GroupCommand::Show { name } => {
-            let groups: Vec<GroupView> = list(client, "groups").await?;
+            let groups: Vec<GroupView> = list_named(client, "groups", &name).await?;
             let group = find(groups, |group| group.group == name, "group", &name)?;
             return print(json, &group, || tables::groups(std::slice::from_ref(&group)));
         }
@@ -174,7 +174,7 @@ pub(crate) async fn policy(
             return print(json, &policies, || tables::policies(&policies));
         }
         PolicyCommand::Show { name } => {
-            let policies: Vec<PolicyView> = list(client, "policies").await?;
+            let policies: Vec<PolicyView> = list_named(client, "policies", &name).await?;
             let policy = find(policies, |policy| policy.policy == name, "policy", &name)?;
             if policy.is_minio && !policy.is_built_in && !json {
                 eprintln!("this policy follows MinIO's rules; `policy set --minio` keeps them");
@@ -264,6 +264,15 @@ async fn list<T: DeserializeOwned>(client: &Client, name: &str) -> Result<Vec<T>
     client.view(&call(name)).await
 }
 
+/// As [`list`], for the item with this name. Nodes of release 0.4 return all items.
+async fn list_named<T: DeserializeOwned>(
+    client: &Client,
+    kind: &str,
+    name: &str,
+) -> Result<Vec<T>, ClientError> {
+    Ok(serde_json::from_slice(&client.get(&call(kind), &[("name", name)]).await?)?)
+}
+
 fn find<T>(
     all: Vec<T>,
     is_wanted: impl Fn(&T) -> bool,
@@ -296,7 +305,7 @@ async fn set_policy(
 ) -> Result<String, ClientError> {
     // A caller may be allowed to set policies and not to list them.
     let follows_minio = || async {
-        let policies: Vec<PolicyView> = list(client, "policies").await.ok()?;
+        let policies: Vec<PolicyView> = list_named(client, "policies", name).await.ok()?;
         Some(policies.iter().any(|known| known.policy == name && known.is_minio))
     };
     let before = follows_minio().await;

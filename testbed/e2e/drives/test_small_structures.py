@@ -217,3 +217,29 @@ def test_user_reset_keeps_names_and_permissions_after_a_lost_cluster_secret(star
         with pytest.raises(ClientError, match=code):
             store.client(credentials).put_object(Bucket="data", Key="key", Body=b"changed")
     store.ask("user", "add", "later")
+
+
+def test_a_lost_page_of_the_users_log_gives_back_no_access(start, folder):
+    """INV-USERS-2. The page has a user's removal."""
+    store = Store(start, folder, drives=2)
+    daemon = store.serve()
+    removed = store.client(store.ask("user", "add", "removed", "--policy", "readwrite"))
+    store.adminctl("user", "remove", "removed")
+    daemon.stop()
+    for path in folder.glob("drive*/log/*.seg"):
+        for found in re.finditer(b"HFUSLOG", path.read_bytes()):
+            flip(path, found.start())
+
+    store.serve()
+    store.adminctl("scrub", "start")
+    until("the page should be quarantined", lambda: store.ask("quarantine", "list"))
+    assert "lost: the cluster record directory/log-00" in store.adminctl("drive", "accept", "--dry-run").stdout
+    store.adminctl("drive", "accept", "--yes")
+    assert "adminctl user reset" in store.adminctl("user", "list", check=False).stderr
+    with pytest.raises(ClientError):
+        removed.list_buckets()
+    assert [key["user"] for key in store.ask("user", "reset", "--yes")] == ["removed"]
+    with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
+        removed.list_buckets()
+    for name in ("ann", "bob"):
+        store.client(store.ask("user", "add", name, "--policy", "readwrite")).list_buckets()

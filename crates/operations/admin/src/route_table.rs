@@ -324,11 +324,11 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     // Users.
     GET "users", Action("admin:ListUsers"), Repeatable =>
-        json(&views::users(&*admin.users.directory().await?));
+        json(&views::users(&*admin.users.directory().await?, request.parameter("name")));
     GET "groups", Action("admin:ListGroups"), Repeatable =>
-        json(&views::groups(&*admin.users.directory().await?));
+        json(&views::groups(&*admin.users.directory().await?, request.parameter("name")));
     GET "policies", Action("admin:ListUserPolicies"), Repeatable =>
-        json(&views::policies(&*admin.users.directory().await?));
+        json(&views::policies(&*admin.users.directory().await?, request.parameter("name")));
     GET "accesskeys", Signed, Repeatable =>
         routes::users::access_keys(&admin.users, request).await?;
     GET "own-buckets", Signed, Repeatable =>

@@ -50,7 +50,8 @@ export async function namesOf(list, property) {
  * @returns {Promise<Record<string, unknown> | undefined>}
  */
 export async function lookUp(kind, name) {
-  const items = await getJson(IAM + (kind === "policy" ? "policies" : `${kind}s`));
+  const path = IAM + (kind === "policy" ? "policies" : `${kind}s`);
+  const items = await getJson(path, { query: { name } });
   return items.find((/** @type {any} */ item) => item[kind] === name);
 }
 

@@ -3,16 +3,19 @@
 //! `HOLDFAST_FUZZ_ROUNDS=1000000` for a long run, and `HOLDFAST_FUZZ_ONLY=token` to limit that to
 //! one parser.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_iam::directory::{
-    Change, Directory, NewKey, Parent, SealingKeys, Secret, UserOrGroup,
+    Change, Directory, NewKey, Parent, SealingKeys, Secret, UserOrGroup, change_log,
     export_import::{Import, export},
     sessions::{SessionRequest, issue, open},
 };
-use holdfast_types::mutant::{CountingAllocator, fuzz_parser, peak_allocated_bytes};
+use holdfast_types::{
+    codec::{Reader, Writer},
+    mutant::{CountingAllocator, fuzz_parser, peak_allocated_bytes},
+};
 use serde_json::{Value, json};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 const NOW: u64 = 1_700_000_000_000_000;
 const ROUNDS: usize = 5_000;
@@ -57,7 +60,9 @@ fn cluster() -> Directory {
 
 #[test]
 fn stored_directories() {
-    let directories = [Directory::new(&["admin"]), cluster()];
+    let mut logged = cluster();
+    change_log::restart(&mut logged, 1);
+    let directories = [Directory::new(&["admin"]), cluster(), logged];
     let stored = directories.map(|directory| {
         let mut bytes = directory.to_bytes(&keys(), &mut |nonce| nonce.fill(7));
         bytes.truncate(bytes.len() - 16);
@@ -73,6 +78,36 @@ fn stored_directories() {
             assert!(Directory::read(&again, &keys(), &["admin"]).is_ok());
         })
         .is_ok()
+    });
+}
+
+/// Mutates whole pages, and entries that then get a valid checksum.
+#[test]
+fn log_pages() {
+    const HEADER_BYTES: usize = 33;
+    let mut before = cluster();
+    change_log::restart(&mut before, 1);
+    let stored = before.to_bytes(&keys(), &mut |nonce| nonce.fill(7));
+    let before = Arc::new(Directory::read(&stored, &keys(), &["admin"]).expect("read"));
+    let mut removed = Directory::clone(&before);
+    removed.change(Change::RemoveUser { user: "alice".into() }, NOW).expect("removed");
+    let pages = [cluster(), removed].map(|after| {
+        change_log::append(&before, &after, &[], &keys(), &mut |it| it.fill(7)).expect("logged")
+    });
+    let read = |page: &[u8]| {
+        let mut read = before.clone();
+        let is_read = change_log::apply(&mut read, Some(page), Some(&keys())).is_ok();
+        read.caller("alice-key", NOW).map(|caller| caller.policies.iter().count());
+        drop(export(&read));
+        is_read
+    };
+    fuzz_parser("log page", ROUNDS, &pages, read);
+    let entry = |page: &Vec<u8>| Reader::new(&page[HEADER_BYTES..]).blob().expect("one").to_vec();
+    fuzz_parser("log entry", ROUNDS, &pages.each_ref().map(entry), |entry| {
+        let mut page = Writer::from(pages[0][..HEADER_BYTES].to_vec());
+        page.blob(entry);
+        page.raw(&xxh3_64_with_seed(entry, 1).to_be_bytes());
+        read(&page.into_bytes())
     });
 }
 

@@ -4,13 +4,9 @@
 
 use std::sync::Arc;
 
-use holdfast_engine_api::{StoreError, cached_document::ATTEMPTS_MAX};
-use holdfast_iam::directory::{
-    Directory, DistinguishedName, ExternalUser, LdapUser,
-    sign_in_log::{self, LoggedSignIn},
-};
+use holdfast_engine_api::StoreError;
+use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
 use holdfast_macros::dyn_async;
-use holdfast_types::ClusterLevel;
 
 use crate::{
     token_order::TokenRank,
@@ -132,19 +128,12 @@ impl Users {
         }
         let turn = self.sign_in_lock.lock().await;
         if !is_recorded(&*self.directory().await?) {
-            let sign_in = LoggedSignIn {
-                name: name.to_owned(),
-                user: user.clone(),
-                sessions_end_micros: keep_micros + RECORD_RESERVE_MICROS,
-                now_micros: self.clock.wall_micros(),
-            };
-            // Check again after appending, because the entry in the sign-in log is lost if the
-            // directory was replaced by one with another log.
-            let is_logged = Box::pin(self.append_to_log(&sign_in)).await?
-                && is_recorded(&self.document.read(self).await?.content);
-            if !is_logged {
-                Box::pin(self.rewrite_with(sign_in)).await?;
-            }
+            let users = [(name.to_owned(), user.clone())];
+            let put = self.change_at_any_site(|directory, now| {
+                directory.put_external(&users, keep_micros + RECORD_RESERVE_MICROS, now)?;
+                Ok(((), false))
+            });
+            Box::pin(put).await.map_err(store_error)?;
         }
         drop(turn);
         if directory.external().user(name).is_some_and(|known| known.is_namesake_of(&user)) {
@@ -153,41 +142,6 @@ impl Users {
             tokio::time::sleep(REVOCATION_DELAY).await;
         }
         self.directory().await
-    }
-
-    /// Appends to the sign-in log, which saves rewriting the directory. Returns whether the log
-    /// took the sign-in.
-    async fn append_to_log(&self, sign_in: &LoggedSignIn) -> Result<bool, StoreError> {
-        let mut directory = self.directory().await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let Some(number) = sign_in_log::slot(&directory) else { break };
-            // The log's document is read first, so that a write based on an outdated directory
-            // cannot replace a page of the log that a newer directory needs.
-            let slot = self.log.read(number).await?;
-            directory = self.document.read(self).await?.content;
-            if sign_in_log::slot(&directory) == Some(number) {
-                let Some(page) = sign_in_log::extend(&directory, &slot.content, sign_in) else {
-                    break;
-                };
-                if self.log.replace(&slot, page).await? {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
-    }
-
-    /// Stores a sign-in by rewriting the directory, which also makes room in the log.
-    async fn rewrite_with(&self, sign_in: LoggedSignIn) -> Result<(), StoreError> {
-        let users = [(sign_in.name, sign_in.user)];
-        let put = self.change_at_any_site(|directory, now| {
-            directory.put_external(&users, sign_in.sessions_end_micros, now)?;
-            if self.store.level() >= ClusterLevel::GROWTH {
-                sign_in_log::start(directory, self.random.next_u128());
-            }
-            Ok(((), false))
-        });
-        put.await.map_err(store_error)
     }
 
     /// If `user` was moved or renamed at the LDAP server, gives the new DN whatever the directory

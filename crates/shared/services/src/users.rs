@@ -21,8 +21,8 @@ use holdfast_engine_api::{
 };
 use holdfast_iam::directory::{
     ChangeError, ConfiguredProviders, Directory, DirectoryError, SealingKey, SealingKeys,
+    change_log,
     sessions::{self, Session, SessionError},
-    sign_in_log,
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -34,7 +34,7 @@ use tokio::sync::{Mutex, OnceCell};
 use crate::{
     caller::Caller,
     credentials::{ClusterSecrets, CredentialSource, RootCredentials},
-    log_slots::SignInLog,
+    log_slots::LogSlots,
     site::{RevocationAction, SiteDocument, SiteRevocation, SiteState, parse_link_key},
     token_order::TokenOrder,
 };
@@ -85,10 +85,13 @@ pub struct Users {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     providers: OnceLock<Arc<dyn ConfiguredProviders>>,
-    pub(crate) log: SignInLog,
+    pub(crate) log: LogSlots,
     pub(crate) token_order: TokenOrder,
     pub(crate) document: CachedDocument<Arc<Directory>>,
-    /// Sign-ins write one at a time, so that a burst does not use up their retries on conflicts.
+    /// When a change next drops expired records, in boot time. It is locked during a change, so
+    /// that this node's changes do not use up their retries on conflicts with each other.
+    pub(crate) prune_at: Mutex<u64>,
+    /// Sign-ins wait here, so that another change waits for at most one of a burst.
     pub(crate) sign_in_lock: Mutex<()>,
 }
 
@@ -110,7 +113,7 @@ impl Users {
             site,
             token_order: TokenOrder::new(&store, clock.clone()),
             providers: OnceLock::new(),
-            log: SignInLog::new(DOCUMENT, store.clone()),
+            log: LogSlots::new(DOCUMENT, store.clone()),
             root,
             secrets,
             keys,
@@ -118,6 +121,7 @@ impl Users {
             clock,
             random,
             document,
+            prune_at: Mutex::new(0),
             sign_in_lock: Mutex::new(()),
         })
     }
@@ -132,15 +136,14 @@ impl Users {
         self.confirmed_since(self.clock.boottime_micros()).await
     }
 
-    /// The newest directory, and a revision that changes with the document and with its sign-in
-    /// log.
+    /// The newest directory, and a revision that changes with the document and with its log.
     ///
     /// # Errors
     /// When the store does not respond, or the directory cannot be read.
     #[dyn_async]
     pub async fn with_revision(&self) -> Result<(OperationId, Arc<Directory>), StoreError> {
         let copy = self.document.read(self).await?;
-        Ok((OperationId(copy.version.0 ^ sign_in_log::progress(&copy.content)), copy.content))
+        Ok((OperationId(copy.version.0 ^ change_log::progress(&copy.content)), copy.content))
     }
 
     /// The directory, confirmed within the last three seconds.
@@ -177,7 +180,7 @@ impl Users {
     ///
     /// # Errors
     /// When the change is refused, the site is read-only, or the store fails.
-    pub async fn change<T>(
+    pub async fn change<T: Send>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
@@ -192,7 +195,7 @@ impl Users {
     ///
     /// # Errors
     /// As [`Self::change`].
-    pub async fn change_and_confirm<T>(
+    pub async fn change_and_confirm<T: Send>(
         &self,
         mut revocation: SiteRevocation,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
@@ -264,7 +267,7 @@ impl Users {
     ///
     /// # Errors
     /// When the change is refused, or the store fails.
-    pub async fn change_at_any_site<T>(
+    pub async fn change_at_any_site<T: Send>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
@@ -276,19 +279,18 @@ impl Users {
         Ok(outcome)
     }
 
-    async fn store_change<T>(
+    async fn store_change<T: Send>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<(T, bool), UsersError> {
-        let edit = move |directory: &mut Arc<Directory>| {
-            let directory = Arc::make_mut(directory);
-            if self.has_extended_records() {
-                directory.extend_external();
-                sign_in_log::prune(directory, self.clock.wall_micros());
-            }
-            change(directory, self.clock.wall_micros()).map_err(UsersError::from)
+        let mut outcome = None;
+        let last = &mut outcome;
+        let mut edit = move |directory: &mut Directory, now: u64| -> Result<(), ChangeError> {
+            *last = Some(change(directory, now)?);
+            Ok(())
         };
-        self.document.change(self, edit).await
+        Box::pin(self.store_edit(&mut edit)).await?;
+        Ok(outcome.expect("a stored change has run"))
     }
 
     /// Returns the caller that an access key identifies, with its secret key, or `None` if the key
@@ -376,6 +378,27 @@ impl Users {
         Ok(keys.seal_value(context, plain, &mut |buffer| fill(&*self.random, buffer)))
     }
 
+    /// Applies the directory's log. If a page does not fit, starts again from the stored document,
+    /// which may have been rewritten meanwhile.
+    async fn apply_log(&self, mut directory: Arc<Directory>) -> Result<Arc<Directory>, StoreError> {
+        let keys = self.keys().await?;
+        let mut version = OperationId::NIL;
+        while let Some((name, error)) = self.log.apply(&mut directory, Some(keys)).await? {
+            (version, directory) = match self.store.document(DOCUMENT, version).await? {
+                Document::Changed(version, bytes) => (version, self.decode(Some(bytes)).await?),
+                Document::Absent => (OperationId::NIL, self.decode(None).await?),
+                Document::Unchanged => {
+                    let message = format!(
+                        "{name}: {error}; restore a backup, or run `adminctl user reset` to keep \
+                         the users from before that page, with new secret keys"
+                    );
+                    return Err(StoreError::Internal { message });
+                }
+            };
+        }
+        Ok(directory)
+    }
+
     /// Derives the keys from the current cluster secret, the stored key and the old cluster secret.
     /// The first one that exists encrypts. The others still decrypt, which is needed after a single
     /// node has become a cluster, and after a rotation.
@@ -431,8 +454,8 @@ impl DocumentOwner<Arc<Directory>> for Users {
     }
 
     async fn complete(&self, directory: Arc<Directory>) -> Result<Arc<Directory>, StoreError> {
-        match sign_in_log::slot(&directory) {
-            Some(_) => Box::pin(self.log.apply(directory)).await,
+        match change_log::slot(&directory) {
+            Some(_) => Box::pin(self.apply_log(directory)).await,
             None => Ok(directory),
         }
     }

@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, api::Document};
-use holdfast_iam::directory::{Directory, SealingKeys, sign_in_log};
+use holdfast_iam::directory::{Directory, SealingKeys, change_log};
 use holdfast_services::{
     events::targets,
     users::{self, fill},
 };
-use holdfast_types::{ClusterLevel, OperationId};
+use holdfast_types::OperationId;
 
 use super::{local::LocalSite, refused};
 
@@ -21,7 +21,7 @@ pub(super) const fn shared(site: &LocalSite) -> [&'static str; 3] {
     [users::DOCUMENT, targets::DOCUMENT, site.config.provisioning.name]
 }
 
-/// Whether [`read_whole`] would return another revision than `sent`.
+/// Whether [`read_for_link`] would return another revision than `sent`.
 pub(super) async fn has_changed(
     site: &LocalSite,
     name: &str,
@@ -34,21 +34,22 @@ pub(super) async fn has_changed(
     Ok(matches!(site.store.document(name, sent).await?, Document::Changed(..)))
 }
 
-/// As [`read`], for sending. The entries of the sign-in log are merged into the users' document,
-/// because each site has its own log.
-pub(super) async fn read_whole(
+/// As [`read`], for sending: the content is encrypted with the `link` keys. The entries of the
+/// users' log are merged into their document, because each site has its own log.
+pub(super) async fn read_for_link(
     site: &LocalSite,
     name: &str,
-) -> Result<(OperationId, Option<Bytes>), StoreError> {
+    link: &SealingKeys,
+) -> Result<(OperationId, Vec<u8>), StoreError> {
     if name != users::DOCUMENT {
-        return read(site, name).await;
+        let (revision, stored) = read(site, name).await?;
+        let own_keys = site.services.users.keys().await?;
+        return Ok((revision, reencrypt(site, name, stored.as_deref(), own_keys, link)?));
     }
     let (revision, directory) = site.services.users.with_revision().await?;
     let mut directory = Directory::clone(&directory);
-    sign_in_log::detach(&mut directory);
-    let keys = site.services.users.keys().await?;
-    let bytes = directory.to_bytes(keys, &mut |buffer| fill(&*site.random, buffer));
-    Ok((revision, Some(bytes.into())))
+    change_log::detach(&mut directory);
+    Ok((revision, directory.to_bytes(link, &mut |buffer| fill(&*site.random, buffer))))
 }
 
 /// A document's revision and content; nil and `None` if it was never written.
@@ -62,30 +63,17 @@ pub(super) async fn read(
     })
 }
 
-/// Encrypts a document again under other keys. A document that was never written becomes an empty
-/// one. `edit_users` is applied to the users' document first, so that a standby can keep some of
-/// its own entries.
+/// Encrypts a document other than the users again under other keys. A document that was never
+/// written becomes an empty one.
 pub(super) fn reencrypt(
     site: &LocalSite,
     name: &str,
     stored: Option<&[u8]>,
     from: &SealingKeys,
     to: &SealingKeys,
-    edit_users: &mut (dyn FnMut(&mut Directory) + Send),
 ) -> Result<Vec<u8>, StoreError> {
     let random = &mut |buffer: &mut [u8]| fill(&*site.random, buffer);
     match name {
-        users::DOCUMENT => {
-            let directory = stored.map(|bytes| Directory::read(bytes, from, &[])).transpose();
-            let directory = directory.map_err(|error| refused(error.to_string()))?;
-            let mut directory = directory.unwrap_or_else(|| Directory::new(&[]));
-            edit_users(&mut directory);
-            if directory.external().is_extended() && site.store.level() < ClusterLevel::INTEGRITY {
-                let why = "the LDAP and OpenID users need cluster level 5; raise this site's level";
-                return Err(refused(why));
-            }
-            Ok(directory.to_bytes(to, random))
-        }
         targets::DOCUMENT => {
             Ok(targets::encrypt_all(&targets::decrypt_all(stored, from)?, to, &*site.random))
         }

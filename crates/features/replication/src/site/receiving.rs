@@ -17,7 +17,7 @@ use holdfast_services::{
     site::{SiteRevocation, SiteState},
     users,
 };
-use holdfast_types::{ClusterLevel, limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
+use holdfast_types::{ClusterLevel, OperationId, limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
 use serde_json::Value;
 
 use super::{
@@ -190,39 +190,54 @@ async fn put_document(
     DocumentUpdate { name, expected, revision, content_hex }: DocumentUpdate,
 ) -> Result<(), StoreError> {
     let sent = hex::decode(content_hex).map_err(|error| refused(error.to_string()))?;
-    let own_keys = site.services.users.keys().await?;
-    // An error is ignored here, because users that cannot be decrypted any more must be replaced
-    // too.
-    let local = match name == users::DOCUMENT && !state.awaits_users {
-        true => site.services.users.newest().await.ok(),
-        false => None,
+    let is_stored = if name == users::DOCUMENT {
+        Box::pin(put_users(site, state, keys, expected, &sent)).await?
+    } else {
+        let own_keys = site.services.users.keys().await?;
+        let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys)?;
+        site.store.replace_document(&name, expected, content.into()).await?
     };
-    // A revocation that is logged after this read also changes the users' document. The replacement
-    // below then either fails, or is stored before that change.
-    let kept = match name == users::DOCUMENT {
-        true => revocations::sort_out(site, state).await?,
-        false => Vec::new(),
-    };
-    let mut outcomes = Vec::new();
-    let mut keep = |directory: &mut Directory| {
-        let primary = directory.clone();
-        if let Some(local) = &local {
-            directory.keep_local_sign_ins(local);
-        }
-        outcomes = SiteRevocation::apply_all(&kept, &primary, directory, site.clock.wall_micros());
-    };
-    let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys, &mut keep)?;
-    if !site.store.replace_document(&name, expected, content.into()).await? {
+    if !is_stored {
         return Err(refused(format!("the document {name} changed concurrently")));
-    }
-    revocations::settle(site, state, kept, outcomes).await?;
-    if name == users::DOCUMENT && state.awaits_users {
-        // No node may still use the previous users when clients are admitted again.
-        tokio::time::sleep(users::REVOCATION_DELAY).await;
-        note_users_arrived(site, state).await?;
     }
     let record = |progress: &mut SiteProgress| {
         progress.documents.insert(name.clone(), revision);
     };
     site.progress.update(state.term, &record).await
+}
+
+/// Replaces the users by those in `sent`, but keeps this site's revocations and sign-ins. Returns
+/// `false` if the users' document no longer has the revision `expected`.
+async fn put_users(
+    site: &LocalSite,
+    state: &SiteState,
+    keys: &SealingKeys,
+    expected: OperationId,
+    sent: &[u8],
+) -> Result<bool, StoreError> {
+    let primary = Directory::read(sent, keys, &[]).map_err(|error| refused(error.to_string()))?;
+    if primary.external().is_extended() && site.store.level() < ClusterLevel::INTEGRITY {
+        let why = "the LDAP and OpenID users need cluster level 5; raise this site's level";
+        return Err(refused(why));
+    }
+    let local = site.services.users.begin_replacement().await?;
+    // A revocation that is logged after this read also changes the users' document. The replacement
+    // below then either fails, or is stored before that change.
+    let kept = revocations::sort_out(site, state).await?;
+    let mut directory = primary.clone();
+    if let Some(local) = local.as_ref().filter(|_| !state.awaits_users) {
+        directory.keep_local_sign_ins(local);
+    }
+    let now = site.clock.wall_micros();
+    let outcomes = SiteRevocation::apply_all(&kept, &primary, &mut directory, now);
+    if !site.services.users.finish_replacement(expected, local, directory).await? {
+        return Ok(false);
+    }
+    revocations::settle(site, state, kept, outcomes).await?;
+    if state.awaits_users {
+        // No node may still use the previous users when clients are admitted again.
+        tokio::time::sleep(users::REVOCATION_DELAY).await;
+        note_users_arrived(site, state).await?;
+    }
+    Ok(true)
 }

@@ -92,10 +92,7 @@ async fn send_document(
     }
     let request = StandbyRequest::DocumentRevision(name.to_owned());
     let expected = peer.call(site, Standby(request)).await?;
-    let (revision, stored) = documents::read_whole(site, name).await?;
-    let own_keys = site.services.users.keys().await?;
-    let content =
-        documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys, &mut |_| {})?;
+    let (revision, content) = documents::read_for_link(site, name, &peer.keys).await?;
     let content_hex = hex::encode(content);
     let update = DocumentUpdate { name: name.to_owned(), expected, revision, content_hex };
     peer.call(site, Standby(StandbyRequest::PutDocument(update))).await

@@ -3,65 +3,73 @@
 use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
-    AccessKey, Directory, LdapPolicies, Parent, SortedNames,
+    AccessKey, Directory, LdapPolicies, Parent, RecordMap, SortedNames, UserOrGroup,
     export_import::{EntryOutcome, ImportedEntry, ImportedKind},
 };
 use holdfast_types::view::{AccessKeyView, GroupView, ImportedView, PolicyView, UserView};
 
-pub(crate) fn users(directory: &Directory) -> Vec<UserView> {
-    let mut keys = BTreeMap::<&Parent, usize>::new();
-    for (_, key) in directory.keys() {
-        *keys.entry(&key.parent).or_default() += 1;
-    }
-    let users = directory.users().into_iter().map(|(name, user)| UserView {
+/// All users, or only the one with the name `only`.
+pub(crate) fn users(directory: &Directory, only: Option<&str>) -> Vec<UserView> {
+    let users = select(only, |name| directory.user(name), || directory.users());
+    let users = users.into_iter().map(|(name, user)| UserView {
         user: name.to_owned(),
         is_enabled: user.is_enabled,
         policies: texts(&user.policies),
         groups: texts(&user.groups),
-        access_keys: keys.get(&Parent::user(name)).copied().unwrap_or_default(),
+        access_keys: directory.keys_of(&Parent::user(name)).len(),
         created_at: seconds(user.created_micros),
         updated_at: seconds(user.updated_micros),
     });
     users.collect()
 }
 
-pub(crate) fn groups(directory: &Directory) -> Vec<GroupView> {
-    let members = directory.members();
-    let groups = directory.groups().map(|(name, group)| GroupView {
+pub(crate) fn groups(directory: &Directory, only: Option<&str>) -> Vec<GroupView> {
+    let groups = select(only, |name| directory.group(name), || directory.groups().collect());
+    let groups = groups.into_iter().map(|(name, group)| GroupView {
         group: name.to_owned(),
         is_enabled: group.is_enabled,
         policies: texts(&group.policies),
-        members: members.get(name).into_iter().flatten().map(|&user| user.to_owned()).collect(),
+        members: directory.members_of(name).into_iter().map(str::to_owned).collect(),
         updated_at: seconds(group.updated_micros),
     });
     groups.collect()
 }
 
-pub(crate) fn policies(directory: &Directory) -> Vec<PolicyView> {
-    let users = directory.users();
-    let users = users.iter().map(|(name, user)| (*name, &user.policies));
-    let users = by_policy(users.chain(by_dn(&directory.external().user_policies)));
-    let groups = directory.groups().map(|(name, group)| (name, &group.policies));
-    let groups = by_policy(groups.chain(by_dn(&directory.external().group_policies)));
-    let of = |holders: &BTreeMap<&str, Vec<String>>, policy| {
-        holders.get(policy).cloned().unwrap_or_default()
-    };
-    let policies = directory.policies().map(|(name, known)| PolicyView {
-        policy: name.to_owned(),
-        is_built_in: known.is_built_in,
-        users: of(&users, name),
-        groups: of(&groups, name),
-        document: known.policy.text().to_owned(),
-        is_minio: known.policy.dialect() == holdfast_iam::Dialect::Minio,
-        updated_at: seconds(known.updated_micros),
+pub(crate) fn policies(directory: &Directory, only: Option<&str>) -> Vec<PolicyView> {
+    let policies = select(only, |name| directory.policy(name), || directory.policies().collect());
+    let policies = policies.into_iter().map(|(name, known)| {
+        let mut users = Vec::new();
+        let mut groups = Vec::new();
+        for holder in directory.holders(name) {
+            match holder {
+                UserOrGroup::User(user) => users.push(user),
+                UserOrGroup::Group(group) => groups.push(group),
+            }
+        }
+        PolicyView {
+            policy: name.to_owned(),
+            is_built_in: known.is_built_in,
+            users,
+            groups,
+            document: known.policy.text().to_owned(),
+            is_minio: known.policy.dialect() == holdfast_iam::Dialect::Minio,
+            updated_at: seconds(known.updated_micros),
+        }
     });
     policies.collect()
 }
 
+/// The record with the name `only` if it exists, or all records if there is no name.
+fn select<'a, T>(
+    only: Option<&'a str>,
+    find: impl FnOnce(&str) -> Option<T>,
+    all: impl FnOnce() -> Vec<(&'a str, T)>,
+) -> Vec<(&'a str, T)> {
+    only.map_or_else(all, |name| find(name).map(|record| (name, record)).into_iter().collect())
+}
+
 /// The DNs of LDAP users or groups, with their policies.
-pub(crate) fn by_dn(
-    all: &BTreeMap<String, LdapPolicies>,
-) -> impl Iterator<Item = (&str, &SortedNames)> {
+pub(crate) fn by_dn(all: &RecordMap<LdapPolicies>) -> impl Iterator<Item = (&str, &SortedNames)> {
     all.values().map(|attached| (attached.dn.as_str(), &attached.policies))
 }
 

@@ -1,14 +1,15 @@
 //! Applies changes to the user directory. Each function validates before it writes, so a change
 //! that fails has modified nothing.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     Account, Directory, ExternalUsers, LdapPolicies,
     change::{Change, ChangeError, Changed, KeyUpdate, NewKey},
     external_changes, limits,
     records::{
-        AccessKey, Group, NamedPolicy, Parent, SortedNames, StoredSecret, User, UserOrGroup,
+        AccessKey, Group, NamedPolicy, Parent, SessionsSince, SortedNames, StoredSecret, User,
+        UserOrGroup,
     },
     sealing::Secret,
 };
@@ -106,7 +107,7 @@ impl DirectoryEdit<'_> {
             updated_micros: self.now,
             secret: StoredSecret::new(secret),
         };
-        self.accounts().insert(name.into(), Account::User(Arc::new(user)));
+        self.directory.accounts.insert(name.into(), Account::User(user));
         Ok(change_result(false))
     }
 
@@ -117,10 +118,8 @@ impl DirectoryEdit<'_> {
         }
         self.directory.user(&user).ok_or_else(|| no_user(&user))?;
         let parent = Parent::user(&user);
-        self.accounts().retain(|name, account| match account {
-            Account::User(_) => **name != *user,
-            Account::Key(key) => key.parent != parent,
-        });
+        self.directory.accounts.remove(&*user);
+        self.directory.remove_keys_of(&parent);
         self.directory.sessions_since.remove(&parent);
         Ok(change_result(true))
     }
@@ -132,8 +131,8 @@ impl DirectoryEdit<'_> {
         if let Parent::Federated(name) = &parent {
             external_changes::end_sessions(self.directory, name, self.now);
         }
-        let since = self.directory.sessions_since.entry(parent).or_default();
-        *since = before_micros.max(*since);
+        let since = before_micros.max(self.directory.sessions_since(&parent));
+        self.directory.sessions_since.insert(parent, SessionsSince(since));
         Ok(change_result(true))
     }
 
@@ -143,7 +142,7 @@ impl DirectoryEdit<'_> {
             check_name(&name)?;
             let group =
                 Group { is_enabled: true, policies: SortedNames::new(), updated_micros: self.now };
-            self.directory.groups.insert(name.as_str().into(), Arc::new(group));
+            self.directory.groups.insert(name.as_str().into(), group);
         }
         self.edit_group(&name, |_| ())?;
         let (group, _) =
@@ -166,8 +165,7 @@ impl DirectoryEdit<'_> {
 
     fn remove_group(&mut self, group: String) -> Result {
         self.directory.group(&group).ok_or_else(|| no_group(&group))?;
-        let users = self.directory.users();
-        let members = users.iter().filter(|(_, user)| user.groups.contains(&*group)).count();
+        let members = self.directory.members_of(&group).len();
         if members > 0 {
             return Err(ChangeError::GroupNotEmpty { group, members });
         }
@@ -283,7 +281,7 @@ impl DirectoryEdit<'_> {
             updated_micros: self.now,
             secret: StoredSecret::new(secret),
         };
-        self.accounts().insert(access_key.into(), Account::Key(Arc::new(made)));
+        self.directory.accounts.insert(access_key.into(), Account::Key(made));
         Ok(change_result(false))
     }
 
@@ -306,25 +304,19 @@ impl DirectoryEdit<'_> {
         key.is_enabled = update.is_enabled.unwrap_or(key.is_enabled);
         key.secret = update.secret.map_or(key.secret, StoredSecret::new);
         key.updated_micros = self.now;
-        if let Some(account) = self.accounts().get_mut(access_key) {
-            *account = Account::Key(Arc::new(key));
-        }
+        self.directory.accounts.insert(access_key.into(), Account::Key(key));
         Ok(change_result(true))
     }
 
     fn remove_key(&mut self, access_key: String) -> Result {
         self.directory.key(&access_key).ok_or_else(|| no_key(&access_key))?;
-        self.accounts().remove(&*access_key);
+        self.directory.accounts.remove(&*access_key);
         Ok(change_result(true))
     }
 }
 
 /// Helpers for lookups, validation and single edits.
 impl DirectoryEdit<'_> {
-    fn accounts(&mut self) -> &mut HashMap<Arc<str>, Account> {
-        Arc::make_mut(&mut self.directory.accounts)
-    }
-
     pub(super) fn external(&mut self) -> &mut ExternalUsers {
         Arc::make_mut(&mut self.directory.external)
     }
@@ -334,22 +326,19 @@ impl DirectoryEdit<'_> {
     }
 
     fn edit_user(&mut self, name: &str, edit: impl FnOnce(&mut User)) -> Result<()> {
-        let now = self.now;
-        let Some(Account::User(user)) = self.accounts().get_mut(name) else {
-            return Err(no_user(name));
-        };
-        let user = Arc::make_mut(user);
-        edit(user);
-        user.updated_micros = now;
+        let mut user = self.directory.user(name).ok_or_else(|| no_user(name))?.clone();
+        edit(&mut user);
+        user.updated_micros = self.now;
+        self.directory.accounts.insert(name.into(), Account::User(user));
         Ok(())
     }
 
     fn edit_group(&mut self, name: &str, edit: impl FnOnce(&mut Group)) -> Result<()> {
-        let group = self.directory.groups.get_mut(name).ok_or_else(|| no_group(name))?;
-        let group = Arc::make_mut(group);
-        edit(group);
-        group.updated_micros = self.now;
-        Ok(())
+        let found = self.directory.groups.update(name, |group| {
+            edit(group);
+            group.updated_micros = self.now;
+        });
+        found.ok_or_else(|| no_group(name))
     }
 
     fn parse(&self, text: &str) -> Result<Arc<Policy>> {

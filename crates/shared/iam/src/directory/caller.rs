@@ -335,6 +335,6 @@ impl Directory {
 
     /// The time before which the sessions of `parent` are revoked.
     pub(super) fn sessions_since(&self, parent: &Parent) -> u64 {
-        self.sessions_since.get(parent).copied().unwrap_or_default()
+        self.sessions_since.get(parent).map_or(0, |since| since.0)
     }
 }

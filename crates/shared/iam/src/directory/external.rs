@@ -7,14 +7,13 @@
 //! A *namesake* is an LDAP entry that has the DN of a known user but a different ID, for example
 //! because the entry was deleted and created again.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     dn::{DistinguishedName, fold_case},
+    record_map::{RecordMap, RecordReference},
     records::{SortedNames, UserOrGroup},
+    shared_map::SharedMap,
 };
 
 const USER: &str = "ldap:user";
@@ -232,15 +231,17 @@ impl ExternalRecord {
 #[derive(Clone, Default)]
 pub struct ExternalUsers {
     /// By the name in [`super::Parent::Federated`].
-    pub(super) records: BTreeMap<Arc<str>, ExternalRecord>,
+    pub(super) records: RecordMap<ExternalRecord>,
     /// The groups of all records, by name. Groups that no record refers to any more are left out
     /// when the directory is written.
-    pub(super) groups: HashMap<String, Arc<ExternalGroup>>,
+    pub(super) groups: SharedMap<String, Arc<ExternalGroup>>,
+    /// The stored size of the names in `groups`.
+    pub(super) group_bytes: usize,
     pub(super) is_extended: bool,
     /// The policies of LDAP users, by [`DistinguishedName::key`].
-    pub user_policies: BTreeMap<String, LdapPolicies>,
+    pub user_policies: RecordMap<LdapPolicies>,
     /// The policies of LDAP groups, by [`DistinguishedName::key`].
-    pub group_policies: BTreeMap<String, LdapPolicies>,
+    pub group_policies: RecordMap<LdapPolicies>,
 }
 
 impl ExternalUsers {
@@ -248,7 +249,7 @@ impl ExternalUsers {
     /// stored in the format that nodes below cluster level 4 read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.user_policies.is_empty() && self.group_policies.is_empty()
+        self.records.len() + self.user_policies.len() + self.group_policies.len() == 0
     }
 
     /// Whether the records have the format of cluster level 5, with IDs, token times and flags.
@@ -273,8 +274,8 @@ impl ExternalUsers {
     #[must_use]
     pub fn former_names(&self, user: &LdapUser) -> Vec<String> {
         let name = user.dn.key();
-        let same = self.users().filter(|(_, it)| !user.id.is_empty() && it.id == user.id);
-        same.filter(|(other, _)| *other != name).map(|(other, _)| other.to_owned()).collect()
+        let same = self.records.referrers(&RecordReference::LdapEntry(user.id.as_str().into()));
+        same.into_iter().map(|(other, _)| other.to_string()).filter(|it| *it != name).collect()
     }
 
     /// What the newest token of an OpenID client said about a user. LDAP users have no client.
@@ -349,7 +350,7 @@ impl ExternalUsers {
     /// Sets the information that the user's access keys follow, and keeps the rest of the record.
     pub(super) fn put(&mut self, name: &str, user: ExternalUser, sessions_end_micros: u64) {
         let user = self.share_groups(user);
-        let record = self.records.entry(name.into()).or_insert_with(|| ExternalRecord {
+        let mut record = self.records.remove(name).unwrap_or_else(|| ExternalRecord {
             user: user.clone(),
             other_clients: Vec::new(),
             sessions_end_micros,
@@ -360,6 +361,7 @@ impl ExternalUsers {
         record.other_clients.retain(|other| other.client() != user.client());
         record.user = user;
         record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
+        self.records.insert(name.into(), record);
     }
 
     pub(super) fn share_groups(&mut self, mut user: ExternalUser) -> Arc<ExternalUser> {
@@ -370,9 +372,13 @@ impl ExternalUsers {
     }
 
     pub(super) fn shared_group(&mut self, name: &str) -> Arc<ExternalGroup> {
-        let index = self.groups.len();
-        let group = self.groups.entry(name.to_owned());
-        group.or_insert_with(|| ExternalGroup::new(name, index)).clone()
+        if let Some((_, group)) = self.groups.get(name) {
+            return group.clone();
+        }
+        let group = ExternalGroup::new(name, self.groups.len());
+        self.groups.insert(name.to_owned(), group.clone());
+        self.group_bytes += name.len() + 4;
+        group
     }
 
     pub(super) fn set_policies(&mut self, holder: &UserOrGroup, attached: LdapPolicies) {
@@ -381,12 +387,10 @@ impl ExternalUsers {
             UserOrGroup::Group(_) => &mut self.group_policies,
         };
         let key = attached.dn.key();
-        if attached.policies.is_empty() {
-            all.remove(&key);
-        } else if let Some(known) = all.get_mut(&key) {
-            known.policies = attached.policies;
-        } else {
-            all.insert(key, attached);
+        let known = all.remove(&key);
+        if !attached.policies.is_empty() {
+            let policies = attached.policies.clone();
+            all.insert(key, LdapPolicies { policies, ..known.unwrap_or(attached) });
         }
     }
 }

@@ -1,10 +1,10 @@
 //! How sign-ins, refreshes and administrators change the records of LDAP and OpenID users.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     Account, ChangeError, Directory, DistinguishedName, ExternalUser, LdapUser, Parent,
-    limits::CLOCK_SKEW_MICROS,
+    limits::CLOCK_SKEW_MICROS, records::SessionsSince,
 };
 
 /// As [`update`], and keeps the record at least until `sessions_end_micros`.
@@ -16,9 +16,9 @@ pub(super) fn record(
     now: u64,
 ) {
     update(directory, name, user, now);
-    if let Some(record) = Arc::make_mut(&mut directory.external).records.get_mut(name) {
+    Arc::make_mut(&mut directory.external).records.update(name, |record| {
         record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
-    }
+    });
 }
 
 /// Stores a provider's information about a user, unless the record is newer. A *namesake* is a
@@ -44,17 +44,18 @@ fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) 
     let external = Arc::make_mut(&mut directory.external);
     let id = if user.id.is_empty() { &known.id } else { &user.id };
     let user = external.share_groups(ExternalUser { id: id.clone(), ..user.clone() });
-    let Some(record) = external.records.get_mut(name) else { return };
-    if needs_decision {
-        record.namesake_id.clone_from(&user.id);
-        Arc::make_mut(&mut record.user).is_active = false;
-    } else if user.client() == known.client() {
-        record.namesake_id.clear();
-        record.user = user;
-    } else {
-        record.other_clients.retain(|other| other.client() != user.client());
-        record.other_clients.push(user);
-    }
+    external.records.update(name, |record| {
+        if needs_decision {
+            record.namesake_id.clone_from(&user.id);
+            Arc::make_mut(&mut record.user).is_active = false;
+        } else if user.client() == known.client() {
+            record.namesake_id.clear();
+            record.user = user;
+        } else {
+            record.other_clients.retain(|other| other.client() != user.client());
+            record.other_clients.push(user);
+        }
+    });
 }
 
 /// See [`Directory::follow_move`]. Keys and policies that already exist under the new name are
@@ -70,12 +71,12 @@ pub(super) fn follow_move(directory: &mut Directory, former: &str, user: &LdapUs
     end_sessions(directory, former, now);
     let external = Arc::make_mut(&mut directory.external);
     let is_disabled = external.is_disabled(former);
-    match external.records.get_mut(name.as_str()).filter(|record| is_entry(&record.user)) {
-        Some(record) => record.is_disabled |= is_disabled,
-        // The record under the new DN belongs to another entry. The move is repeated once an
-        // administrator has decided what happens to that record.
-        None => return,
+    // If the record under the new DN belongs to another entry, the move is repeated once an
+    // administrator has decided what happens to that record.
+    if !external.user(&name).is_some_and(is_entry) {
+        return;
     }
+    external.records.update(name.as_str(), |record| record.is_disabled |= is_disabled);
     external.records.remove(former);
     if let Some(mut attached) = external.user_policies.remove(former) {
         let present = external.user_policies.remove(&name);
@@ -83,21 +84,13 @@ pub(super) fn follow_move(directory: &mut Directory, former: &str, user: &LdapUs
         attached.dn = user.dn.clone();
         external.user_policies.insert(name.clone(), attached);
     }
-    let former = Parent::Federated(former.into());
-    for account in Arc::make_mut(&mut directory.accounts).values_mut() {
-        if let Account::Key(key) = account
-            && key.parent == former
-        {
-            Arc::make_mut(key).parent = Parent::Federated(name.as_str().into());
-        }
+    for access_key in directory.key_names_of(&Parent::Federated(former.into())) {
+        directory.accounts.update(&access_key, |account| {
+            if let Account::Key(key) = account {
+                key.parent = Parent::Federated(name.as_str().into());
+            }
+        });
     }
-}
-
-/// Drops the records that nothing needs any more.
-pub(super) fn prune(directory: &mut Directory, now: u64) {
-    let in_use = directory.external_in_use(now).into_iter();
-    let in_use: HashSet<String> = in_use.map(|(name, _)| name.to_owned()).collect();
-    Arc::make_mut(&mut directory.external).records.retain(|name, _| in_use.contains(&**name));
 }
 
 /// Enables or disables an external user. An LDAP user can be disabled before their first sign-in.
@@ -112,12 +105,13 @@ pub(super) fn enable(
         let user = LdapUser { dn, username: String::new(), groups: Vec::new(), id: String::new() };
         external.put(name, ExternalUser { is_active: false, ..ExternalUser::of_ldap(&user) }, 0);
     }
-    let record = external.records.get_mut(name);
-    let record = record.ok_or_else(|| ChangeError::NoSuchUser { user: name.to_owned() })?;
-    record.is_disabled = !is_enabled;
-    if is_enabled && !record.namesake_id.is_empty() {
-        Arc::make_mut(&mut record.user).id = std::mem::take(&mut record.namesake_id);
-    }
+    let found = external.records.update(name, |record| {
+        record.is_disabled = !is_enabled;
+        if is_enabled && !record.namesake_id.is_empty() {
+            Arc::make_mut(&mut record.user).id = std::mem::take(&mut record.namesake_id);
+        }
+    });
+    found.ok_or_else(|| ChangeError::NoSuchUser { user: name.to_owned() })?;
     external.is_extended |= !is_enabled;
     Ok(())
 }
@@ -130,9 +124,7 @@ pub(super) fn remove(directory: &mut Directory, name: &str, now: u64) -> Result<
         return Err(ChangeError::NoSuchUser { user: name.to_owned() });
     }
     end_sessions(directory, name, now);
-    let parent = Parent::Federated(name.into());
-    Arc::make_mut(&mut directory.accounts)
-        .retain(|_, account| !matches!(account, Account::Key(key) if key.parent == parent));
+    directory.remove_keys_of(&Parent::Federated(name.into()));
     let external = Arc::make_mut(&mut directory.external);
     external.user_policies.remove(name);
     if !external.is_disabled(name) || external.has_namesake(name) {
@@ -148,8 +140,9 @@ pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
         directory.external.records.get(name).map_or(now, |record| {
             record.clients().map(|user| user.token_micros).fold(now, u64::max)
         });
-    let since = directory.sessions_since.entry(Parent::Federated(name.into())).or_default();
-    *since = (latest + CLOCK_SKEW_MICROS).max(*since + 1);
+    let parent = Parent::Federated(name.into());
+    let since = (latest + CLOCK_SKEW_MICROS).max(directory.sessions_since(&parent) + 1);
+    directory.sessions_since.insert(parent, SessionsSince(since));
 }
 
 /// See [`Directory::keep_local_sign_ins`]. The records from the standby's sign-ins are kept,

@@ -1,6 +1,6 @@
 //! The records of LDAP and OpenID users in format 3, which stores each group's name once.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use holdfast_types::codec::{CodecError, Reader, Writer};
 
@@ -9,19 +9,19 @@ use super::{
     fields::{read_all, read_claims, read_flag, read_text, write_all, write_claims, write_text},
 };
 
-pub(super) fn write(out: &mut Writer, external: &ExternalUsers) {
+pub(super) fn write(out: &mut Writer, records: &[(&Arc<str>, &ExternalRecord)]) {
     let mut names = Vec::new();
-    let mut positions = vec![u64::MAX; external.groups.len()];
-    for user in external.records.values().flat_map(ExternalRecord::clients) {
+    let mut positions = HashMap::new();
+    for user in records.iter().flat_map(|(_, record)| record.clients()) {
         for group in &user.groups {
-            if positions[group.index] == u64::MAX {
-                positions[group.index] = names.len() as u64;
+            positions.entry(group.index).or_insert_with(|| {
                 names.push(group.name.as_str());
-            }
+                names.len() as u64 - 1
+            });
         }
     }
     write_all(out, names.into_iter(), write_text);
-    write_all(out, external.records.iter(), |out, (name, record)| {
+    write_all(out, records.iter(), |out, (name, record)| {
         write_text(out, name);
         write_user(out, &record.user, &positions);
         write_all(out, record.other_clients.iter(), |out, user| write_user(out, user, &positions));
@@ -31,21 +31,22 @@ pub(super) fn write(out: &mut Writer, external: &ExternalUsers) {
     });
 }
 
-fn write_user(out: &mut Writer, user: &ExternalUser, positions: &[u64]) {
+fn write_user(out: &mut Writer, user: &ExternalUser, positions: &HashMap<usize, u64>) {
     out.u8(user.is_active.into());
     write_all(out, user.policies.iter(), |out, policy| write_text(out, policy));
     write_claims(out, &user.claims);
     write_all(out, user.groups.iter(), |out, group| {
-        out.varint(positions[group.index]);
+        out.varint(positions[&group.index]);
     });
     write_text(out, &user.id);
     out.varint(user.token_micros);
 }
 
-pub(super) fn read(from: &mut Reader<'_>) -> Result<ExternalUsers, CodecError> {
-    let mut external = ExternalUsers { is_extended: true, ..ExternalUsers::default() };
+/// Adds the records to `external`.
+pub(super) fn read(from: &mut Reader<'_>, external: &mut ExternalUsers) -> Result<(), CodecError> {
+    external.is_extended = true;
     let groups: Vec<_> = read_all(from, |from| Ok(external.shared_group(read_text(from)?)))?;
-    external.records = read_all(from, |from| {
+    read_all(from, |from| {
         let name = Arc::<str>::from(read_text(from)?);
         let record = ExternalRecord {
             user: read_user(from, &groups)?,
@@ -54,9 +55,9 @@ pub(super) fn read(from: &mut Reader<'_>) -> Result<ExternalUsers, CodecError> {
             is_disabled: read_flag(from)?,
             namesake_id: read_text(from)?.to_owned(),
         };
-        Ok((name, record))
-    })?;
-    Ok(external)
+        external.records.insert(name, record);
+        Ok(())
+    })
 }
 
 fn read_user(

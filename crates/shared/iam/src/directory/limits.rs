@@ -1,7 +1,7 @@
 //! The size limits of the user directory, and the rules for names.
 
-/// The size limit of the stored directory. Every change rewrites all of it, and every gateway then
-/// rereads it. 200,000 users and keys fit, and are read in less than a second.
+/// The size limit of the stored directory. Every node reads all of it at its start and after a
+/// rewrite. 200,000 users and keys fit, and are read in less than a second.
 pub const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
 /// The size limit for all access keys of one user. Users create their own keys, and must not be

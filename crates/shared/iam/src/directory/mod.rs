@@ -1,9 +1,10 @@
 //! The user directory: a cluster's users, groups, named policies, access keys and session
 //! revocations.
 //!
-//! The directory is one cluster document, which is read whole, changed by [`Directory::change`],
-//! and written whole. Times and random bytes are passed in, and the module does no I/O. It does not
-//! authorize requests. It only identifies the [`DirectoryCaller`] and the caller's policies.
+//! The directory is one cluster document and a log of later changes. Copies of a [`Directory`] share
+//! their records, so [`Directory::change`] costs only what it changes. Times and random bytes are
+//! passed in, and the module does no I/O. It does not authorize requests. It only identifies the
+//! [`DirectoryCaller`] and the caller's policies.
 //!
 //! - A user's name is also the access key with which the user signs.
 //! - An [`AccessKey`] is a service account: an additional key that belongs to a user or to root.
@@ -26,14 +27,16 @@
 //! | [`records`] | The records of users, groups, policies and keys |
 //! | `external`, `dn` | External users, and the names of LDAP entries |
 //! | `external_changes`, `external_stored` | Changing and storing the records of external users |
-//! | [`sign_in_log`] | Storing a sign-in without rewriting the directory |
+//! | `record_map`, `record_kinds`, `shared_map` | The maps of records, with sizes and indexes |
+//! | [`change_log`], `log_position` | Storing a change without rewriting the directory |
+//! | `sign_in_log` | Reading the log of cluster level 6 |
 //! | `configured` | The identity providers in the node's settings |
 //! | [`caller`] | The signer of a request, and their policies |
 //! | [`change`] | The possible changes and their errors |
 //! | `apply`, `size_checks` | Applying changes, and checking the size limits |
 //! | `views` | Lists and lookups for administrators |
 //! | [`sealing`] | Secrets, and the keys that encrypt them |
-//! | `stored`, `fields` | The stored form: docs/internals/format/directory.md |
+//! | `stored`, `fields`, `read_error` | The stored form: docs/internals/format/directory.md |
 //! | [`sessions`] | Temporary credentials, which are not stored |
 //! | [`export_import`] | Export and import in MinIO's format |
 //! | [`limits`] | Size limits, and the rules for names |
@@ -41,6 +44,7 @@
 mod apply;
 pub mod caller;
 pub mod change;
+pub mod change_log;
 mod configured;
 mod dn;
 pub mod export_import;
@@ -49,19 +53,20 @@ mod external_changes;
 mod external_stored;
 mod fields;
 pub mod limits;
+mod log_position;
+mod read_error;
+mod record_kinds;
+mod record_map;
 pub mod records;
 pub mod sealing;
 pub mod sessions;
-pub mod sign_in_log;
+mod shared_map;
+mod sign_in_log;
 mod size_checks;
 mod stored;
 mod views;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    fmt,
-    sync::Arc,
-};
+use std::{fmt, sync::Arc};
 
 pub use caller::{CallerKind, DirectoryCaller, IdentityPolicies, ProviderClaims};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
@@ -69,9 +74,10 @@ pub use configured::{ConfiguredProviders, SubjectPolicies, policies_of_subject};
 pub use dn::DistinguishedName;
 pub use export_import::{Import, ImportedEntry};
 pub use external::{ExternalUser, ExternalUsers, LdapPolicies, LdapUser};
+pub use read_error::DirectoryError;
+pub use record_map::RecordMap;
 pub use records::{AccessKey, Group, NamedPolicy, Parent, SortedNames, User, UserOrGroup};
 pub use sealing::{SealingKey, SealingKeys, Secret};
-pub use stored::DirectoryError;
 
 use crate::Dialect;
 
@@ -80,15 +86,15 @@ use crate::Dialect;
 pub struct Directory {
     /// Root's access keys: the current one, then any that are still accepted during a rename.
     roots: Vec<String>,
-    /// Users and service accounts share one map, so that access keys are unique. Copied on write.
-    accounts: Arc<HashMap<Arc<str>, Account>>,
-    groups: BTreeMap<Arc<str>, Arc<Group>>,
+    /// Users and service accounts share one map, so that access keys are unique.
+    accounts: RecordMap<Account>,
+    groups: RecordMap<Group>,
     /// Includes the built-in policies. Every request looks up all policies of its user here.
-    policies: HashMap<Arc<str>, NamedPolicy>,
+    policies: RecordMap<NamedPolicy>,
     /// For each parent, the time before which its sessions are revoked.
-    sessions_since: BTreeMap<Parent, u64>,
+    sessions_since: RecordMap<records::SessionsSince>,
     external: Arc<ExternalUsers>,
-    log: Option<sign_in_log::SignInLogPosition>,
+    log: Option<log_position::DirectoryLog>,
     /// Not stored. With `None`, every provider counts as configured.
     providers: Option<Arc<dyn ConfiguredProviders>>,
 }
@@ -96,26 +102,37 @@ pub struct Directory {
 /// What an access key belongs to.
 #[derive(Clone)]
 enum Account {
-    User(Arc<User>),
-    Key(Arc<AccessKey>),
+    User(User),
+    Key(AccessKey),
+}
+
+impl Account {
+    const fn as_user(&self) -> Option<&User> {
+        if let Self::User(user) = self { Some(user) } else { None }
+    }
+
+    const fn as_key(&self) -> Option<&AccessKey> {
+        if let Self::Key(key) = self { Some(key) } else { None }
+    }
 }
 
 impl Directory {
     /// Creates a directory without users. `roots` are root's access keys, the current one first.
     #[must_use]
     pub fn new(roots: &[&str]) -> Self {
-        let built_in = crate::canned().iter().map(|(name, policy)| {
+        let mut policies = RecordMap::default();
+        for (name, policy) in crate::canned() {
             let policy = Arc::new(policy.clone());
             let named =
                 NamedPolicy { policy, is_built_in: true, created_micros: 0, updated_micros: 0 };
-            (Arc::from(*name), named)
-        });
+            policies.insert(Arc::from(*name), named);
+        }
         Self {
             roots: roots.iter().map(|&name| name.to_owned()).collect(),
-            accounts: Arc::default(),
-            groups: BTreeMap::new(),
-            policies: built_in.collect(),
-            sessions_since: BTreeMap::new(),
+            accounts: RecordMap::default(),
+            groups: RecordMap::default(),
+            policies,
+            sessions_since: RecordMap::default(),
             external: Arc::default(),
             log: None,
             providers: None,
@@ -134,20 +151,30 @@ impl Directory {
     /// [`DirectoryError`] if the bytes are corrupt, were written by a newer release, or were
     /// encrypted with another cluster secret.
     pub fn read(bytes: &[u8], keys: &SealingKeys, roots: &[&str]) -> Result<Self, DirectoryError> {
-        stored::read(bytes, stored::SecretOrigin::Stored(keys), roots)
+        stored::read(bytes, Some(keys), roots)
     }
 
-    /// Reads a directory whose cluster secret is lost. `create` returns the new secret key of each
-    /// user and access key, and everything else is kept.
+    /// Reads a directory whose cluster secret may be lost. All secret keys are empty until
+    /// [`Self::replace_secrets`] is called.
     ///
     /// # Errors
     /// [`DirectoryError`] if the bytes are damaged or of a newer release.
-    pub fn read_with_new_secrets(
-        bytes: &[u8],
-        roots: &[&str],
-        create: &mut dyn FnMut(&str) -> Secret,
-    ) -> Result<Self, DirectoryError> {
-        stored::read(bytes, stored::SecretOrigin::New(create), roots)
+    pub fn read_without_secrets(bytes: &[u8], roots: &[&str]) -> Result<Self, DirectoryError> {
+        stored::read(bytes, None, roots)
+    }
+
+    /// Gives each user, and then each access key, the secret key that `create` returns for it.
+    pub fn replace_secrets(&mut self, create: &mut dyn FnMut(&str) -> Secret) {
+        let before = self.accounts.clone();
+        let mut accounts: Vec<_> = before.iter().collect();
+        accounts.sort_by_key(|(_, account)| account.as_key().is_some());
+        for (name, _) in accounts {
+            let new = records::StoredSecret::new(create(name));
+            self.accounts.update(name, |account| match account {
+                Account::User(user) => user.secret = new,
+                Account::Key(key) => key.secret = new,
+            });
+        }
     }
 
     /// Returns the stored form. `random` must fill its buffer with unpredictable bytes.
@@ -192,11 +219,6 @@ impl Directory {
             dialect,
         };
         let changed = edit.apply(change)?;
-        if changed.removes_permissions {
-            // Drop the revocations that are older than the longest possible session.
-            let oldest = now_micros.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
-            next.sessions_since.retain(|_, since| *since >= oldest);
-        }
         size_checks::check_change(self, &next, changed.removes_permissions && !edits_key)?;
         *self = next;
         Ok(changed)
@@ -230,7 +252,6 @@ impl Directory {
     }
 
     /// Stores the records of external users, and keeps them at least until `sessions_end_micros`.
-    /// Drops the other records, unless [`Self::external_in_use`] lists them.
     ///
     /// # Errors
     /// [`ChangeError::Full`] if the directory would be too large and one of `users` is new.
@@ -242,7 +263,6 @@ impl Directory {
     ) -> Result<(), ChangeError> {
         let are_known = users.iter().all(|(name, _)| self.external.user(name).is_some());
         let mut next = self.clone();
-        external_changes::prune(&mut next, now_micros);
         for (name, user) in users {
             external_changes::record(&mut next, name, user, sessions_end_micros, now_micros);
         }
@@ -257,12 +277,17 @@ impl Directory {
         external_changes::follow_move(self, former, user, now_micros);
     }
 
-    /// Whether an external user has access keys or attached policies, or is disabled.
-    #[must_use]
-    pub fn has_keys_or_settings(&self, name: &str) -> bool {
-        self.external.is_disabled(name)
-            || self.external.user_policies.contains_key(name)
-            || !self.keys_of(&Parent::Federated(name.into())).is_empty()
+    /// Drops the records of external users that [`Self::external_in_use`] does not list, and the
+    /// revocations that are older than the longest possible session. It looks at all of both.
+    pub fn prune(&mut self, now_micros: u64) {
+        let is_unused = |name: &Arc<str>, record: &_| !self.is_in_use(name, record, now_micros);
+        for name in self.external.records.keys_where(is_unused) {
+            Arc::make_mut(&mut self.external).records.remove(&name);
+        }
+        let oldest = now_micros.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
+        for parent in self.sessions_since.keys_where(|_, since| since.0 < oldest) {
+            self.sessions_since.remove(&parent);
+        }
     }
 
     /// Makes an OpenID user's access keys take their permissions from the OpenID client of
@@ -276,10 +301,9 @@ impl Directory {
     /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user may
     /// have signed in at the standby with a newer token than the primary has recorded. If the two
     /// tokens differ in their policies or claims, the user has no policies until their next
-    /// sign-in. The standby keeps its sign-in log, which may get entries meanwhile.
+    /// sign-in.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
-        self.log = local.log;
     }
 
     /// Stores external users in the format of cluster level 5 from now on.
@@ -317,9 +341,8 @@ impl Directory {
         Ok(changed)
     }
 
-    /// As [`Self::change_as`], for one of many changes to a copy. It skips the size check, which
-    /// would measure the whole directory for each change. The caller runs [`Self::check_size`] once
-    /// at the end.
+    /// As [`Self::change_as`], for one of many changes to a copy. It skips the size check, and the
+    /// caller runs [`Self::check_size`] once at the end.
     ///
     /// # Errors
     /// Why the change was refused.
@@ -360,6 +383,12 @@ impl Directory {
         match parent {
             Parent::Root => self.roots.first().map_or("root", String::as_str),
             Parent::User(name) | Parent::Federated(name) => name,
+        }
+    }
+
+    fn remove_keys_of(&mut self, parent: &Parent) {
+        for access_key in self.key_names_of(parent) {
+            self.accounts.remove(&access_key);
         }
     }
 

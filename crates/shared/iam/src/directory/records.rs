@@ -76,7 +76,7 @@ pub struct AccessKey {
 }
 
 /// The owner of an access key or a session.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Parent {
     /// The root user, under whichever name it currently has.
     Root,
@@ -105,6 +105,10 @@ impl Parent {
         matches!(self, Self::Federated(_)) && !self.is_ldap()
     }
 }
+
+/// The time before which the sessions of a parent are revoked.
+#[derive(Clone, Copy)]
+pub(super) struct SessionsSince(pub(super) u64);
 
 /// A user or group that policies are attached to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,21 +6,25 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, LdapPolicies, UserOrGroup,
+    Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, LdapPolicies,
     external_stored,
     fields::{
         read_all, read_claims, read_flag, read_parent, read_text, write_all, write_claims,
         write_parent, write_text,
     },
-    records::{AccessKey, Group, NamedPolicy, Parent, SortedNames, StoredSecret, User},
-    sealing::{FillRandom, SealingKeys, Secret},
-    sign_in_log::SignInLogPosition,
+    log_position::{DirectoryLog, DirectoryLogKind},
+    read_error::{DirectoryError, VERSION},
+    record_map::{DirectoryRecord, RecordMap},
+    records::{
+        AccessKey, Group, NamedPolicy, Parent, SessionsSince, SortedNames, StoredSecret, User,
+    },
+    sealing::{FillRandom, SealingKey, SealingKeys, Secret},
 };
 use crate::Policy;
 
 const MAGIC: &[u8; 7] = b"HFUSERS";
-/// The version with the position in a sign-in log.
-const VERSION: u8 = 4;
+/// The version that cluster level 6 allows, with the position in a sign-in log.
+const FOURTH_VERSION: u8 = 4;
 /// The version that cluster level 5 allows, with extended records of external users.
 const THIRD_VERSION: u8 = 3;
 /// The version that cluster level 4 allows, which is the first with external users.
@@ -29,87 +33,91 @@ const SECOND_VERSION: u8 = 2;
 const FIRST_VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 16;
 
-/// Why a stored directory could not be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DirectoryError {
-    /// The bytes are not a user directory.
-    #[error("read users: the stored document is not a user directory")]
-    Foreign,
-    /// The checksum does not match, so the bytes are corrupt or truncated.
-    #[error("read users: the checksum does not match; the stored user directory is corrupt")]
-    Damaged,
-    /// A newer release wrote it. If only the known parts were read, the next change would lose the
-    /// rest.
-    #[error(
-        "read users: a newer release stored them in format {version}, but this release reads \
-         format {VERSION}; upgrade this node"
-    )]
-    Newer {
-        /// The format version.
-        version: u8,
-    },
-    /// It was encrypted with a key that this node does not have.
-    #[error(
-        "read users: they were encrypted with a different cluster secret; set \
-         HOLDFAST_CLUSTER_SECRET_OLD to the previous secret, or run `adminctl user reset` if it \
-         is lost"
-    )]
-    OtherSecret,
-    /// The directory was rewritten while its sign-in log was read.
-    #[error("read users: they changed during the read; retry")]
-    Overtaken,
-    /// The checksum matches, but the content violates the format.
-    #[error("read users: {0}")]
-    Malformed(String),
-}
-
-impl From<CodecError> for DirectoryError {
-    fn from(error: CodecError) -> Self {
-        Self::Malformed(error.to_string())
-    }
-}
-
 type Result<T> = std::result::Result<T, DirectoryError>;
 
 /// Writes `directory` with the current key.
 pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRandom<'_>) -> Vec<u8> {
-    let key = &keys.current;
     // Most users and keys need less than 192 bytes each.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
+    let version = match directory.log.map(|log| log.kind) {
+        Some(DirectoryLogKind::Changes(_)) => VERSION,
+        Some(DirectoryLogKind::SignIns { .. }) => FOURTH_VERSION,
+        None if directory.external.is_empty() => FIRST_VERSION,
+        None if directory.external.is_extended => THIRD_VERSION,
+        None => SECOND_VERSION,
+    };
     out.raw(MAGIC);
-    let has_external = !directory.external.is_empty() || directory.log.is_some();
-    out.u8(match (has_external, directory.external.is_extended) {
-        _ if directory.log.is_some() => VERSION,
-        (false, _) => FIRST_VERSION,
-        (true, false) => SECOND_VERSION,
-        (true, true) => THIRD_VERSION,
-    });
-    out.raw(&key.number.to_be_bytes());
-
-    let own: Vec<_> = directory.policies().filter(|(_, named)| !named.is_built_in).collect();
-    write_all(&mut out, own.into_iter(), write_policy);
-    write_all(&mut out, directory.groups.iter(), write_group);
-    write_all(&mut out, directory.users().into_iter(), |out, (name, user)| {
-        write_user(out, name, user, &user.secret.sealed(name, key, &mut *random));
-    });
-    if has_external {
-        write_external(&mut out, &directory.external, directory.log.is_some());
-    }
-    write_all(&mut out, directory.keys().into_iter(), |out, (name, access_key)| {
-        write_key(out, name, access_key, &access_key.secret.sealed(name, key, &mut *random));
-    });
-    write_all(&mut out, directory.sessions_since.iter(), |out, (parent, since)| {
-        write_parent(out, parent);
-        out.varint(*since);
-    });
-    if let Some(position) = directory.log {
-        position.write(&mut out);
+    out.u8(version);
+    out.raw(&keys.current.number.to_be_bytes());
+    write_records(&mut out, version, &Directory::new(&[]), directory, &keys.current, random);
+    if let Some(log) = directory.log {
+        log.write(&mut out);
     }
 
     let mut bytes = out.into_bytes();
     let checksum = xxh3_128(&bytes);
     bytes.extend_from_slice(&checksum.to_be_bytes());
     bytes
+}
+
+/// Writes an entry of the change log, which turns `before` into `after`.
+pub(super) fn write_changes(
+    before: &Directory,
+    after: &Directory,
+    keys: &SealingKeys,
+    random: FillRandom<'_>,
+) -> Vec<u8> {
+    let mut out = Writer::new();
+    write_records(&mut out, VERSION, before, after, &keys.current, random);
+    write_removed(&mut out, &before.policies, &after.policies);
+    write_removed(&mut out, &before.groups, &after.groups);
+    write_removed(&mut out, &before.accounts, &after.accounts);
+    write_removed(&mut out, &before.external.records, &after.external.records);
+    write_removed(&mut out, &before.external.user_policies, &after.external.user_policies);
+    write_removed(&mut out, &before.external.group_policies, &after.external.group_policies);
+    let parents = after.sessions_since.removed_since(&before.sessions_since);
+    write_all(&mut out, parents.into_iter(), write_parent);
+    out.into_bytes()
+}
+
+/// Writes the records of `after` that `before` does not share.
+fn write_records(
+    out: &mut Writer,
+    version: u8,
+    before: &Directory,
+    after: &Directory,
+    key: &SealingKey,
+    random: FillRandom<'_>,
+) {
+    let mut policies = after.policies.changed_since(&before.policies);
+    policies.retain(|(_, named)| !named.is_built_in);
+    write_all(out, policies.into_iter(), |out, (name, named)| write_policy(out, (name, named)));
+    write_all(out, after.groups.changed_since(&before.groups).into_iter(), write_group);
+    let accounts = after.accounts.changed_since(&before.accounts);
+    let users = accounts.iter().filter_map(|&(name, it)| Some((name, it.as_user()?)));
+    write_all(out, users.collect::<Vec<_>>().into_iter(), |out, (name, user)| {
+        write_user(out, name, user, &user.secret.sealed(name, key, &mut *random));
+    });
+    if version != FIRST_VERSION {
+        write_external(out, version, &before.external, &after.external);
+    }
+    let keys = accounts.iter().filter_map(|&(name, it)| Some((name, it.as_key()?)));
+    write_all(out, keys.collect::<Vec<_>>().into_iter(), |out, (name, access_key)| {
+        write_key(out, name, access_key, &access_key.secret.sealed(name, key, &mut *random));
+    });
+    let revocations = after.sessions_since.changed_since(&before.sessions_since);
+    write_all(out, revocations.into_iter(), |out, (parent, since)| {
+        write_parent(out, parent);
+        out.varint(since.0);
+    });
+}
+
+fn write_removed<V>(out: &mut Writer, before: &RecordMap<V>, after: &RecordMap<V>)
+where
+    V: DirectoryRecord<Key: AsRef<str>>,
+{
+    let names = after.removed_since(before);
+    write_all(out, names.into_iter(), |out, name| write_text(out, name.as_ref()));
 }
 
 /// See [`Directory::records`].
@@ -123,7 +131,7 @@ pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
     for policy in directory.policies().filter(|(_, named)| !named.is_built_in) {
         add("policy", policy.0, &|out| write_policy(out, policy));
     }
-    for group in &directory.groups {
+    for group in directory.groups.iter() {
         add("group", group.0, &|out| write_group(out, group));
     }
     for (name, user) in directory.users() {
@@ -151,7 +159,7 @@ fn write_policy(out: &mut Writer, (name, named): (&str, &NamedPolicy)) {
     out.varint(named.updated_micros);
 }
 
-fn write_group(out: &mut Writer, (name, group): (&Arc<str>, &Arc<Group>)) {
+fn write_group(out: &mut Writer, (name, group): (&Arc<str>, &Group)) {
     write_text(out, name);
     out.u8(group.is_enabled.into());
     write_names(out, &group.policies);
@@ -168,11 +176,12 @@ fn write_user(out: &mut Writer, name: &str, user: &User, secret: &[u8]) {
     out.varint(user.updated_micros);
 }
 
-fn write_external(out: &mut Writer, external: &ExternalUsers, has_log: bool) {
-    if external.is_extended || has_log {
-        external_stored::write(out, external);
+fn write_external(out: &mut Writer, version: u8, before: &ExternalUsers, after: &ExternalUsers) {
+    let records = after.records.changed_since(&before.records);
+    if version != SECOND_VERSION {
+        external_stored::write(out, &records);
     } else {
-        write_all(out, external.records.iter(), |out, (name, record)| {
+        write_all(out, records.into_iter(), |out, (name, record)| {
             write_text(out, name);
             out.u8(record.user.is_active.into());
             write_all(out, record.user.policies.iter(), |out, policy| write_text(out, policy));
@@ -180,8 +189,9 @@ fn write_external(out: &mut Writer, external: &ExternalUsers, has_log: bool) {
             out.varint(record.sessions_end_micros);
         });
     }
-    for all in [&external.user_policies, &external.group_policies] {
-        write_all(out, all.values(), |out, attached| {
+    let of_users = after.user_policies.changed_since(&before.user_policies);
+    for changed in [of_users, after.group_policies.changed_since(&before.group_policies)] {
+        write_all(out, changed.into_iter(), |out, (_, attached)| {
             write_text(out, attached.dn.as_str());
             write_names(out, &attached.policies);
             out.varint(attached.created_micros);
@@ -206,16 +216,8 @@ fn write_names(out: &mut Writer, names: &SortedNames) {
     write_all(out, names.iter(), |out, name| write_text(out, name));
 }
 
-/// Where the secret keys of a directory come from when it is read.
-pub(super) enum SecretOrigin<'a> {
-    /// The stored ones are decrypted.
-    Stored(&'a SealingKeys),
-    /// The function returns a new one for each access key.
-    New(&'a mut dyn FnMut(&str) -> Secret),
-}
-
-/// Reads what [`write`] wrote.
-pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> Result<Directory> {
+/// Reads what [`write`] wrote. Without `keys`, all secret keys are empty.
+pub(super) fn read(bytes: &[u8], keys: Option<&SealingKeys>, roots: &[&str]) -> Result<Directory> {
     let end = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or(DirectoryError::Foreign)?;
     let (content, checksum) = bytes.split_at(end);
     let content_behind = content.strip_prefix(MAGIC).ok_or(DirectoryError::Foreign)?;
@@ -228,51 +230,104 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
     if !matches!(version, FIRST_VERSION..=VERSION) {
         return Err(DirectoryError::Newer { version });
     }
-    let number = u64::from_be_bytes(from.array()?);
-    let open_secret: OpenSecret<'_> = match secrets {
-        SecretOrigin::Stored(keys) => {
-            let key = keys.find(number).ok_or(DirectoryError::OtherSecret)?;
-            Box::new(move |name, sealed| StoredSecret::open(name, key, sealed))
-        }
-        SecretOrigin::New(create) => Box::new(move |name, _| Some(StoredSecret::new(create(name)))),
+    let key_id = u64::from_be_bytes(from.array()?);
+    let mut reading = Reading::new(Directory::new(roots), from, keys, key_id)?;
+    reading.records(version)?;
+    let Reading { mut from, mut directory, replaced, .. } = reading;
+    if let Some(name) = replaced {
+        return Err(malformed(format!("`{name}` is stored twice")));
+    }
+    directory.log = match version {
+        VERSION => Some(DirectoryLog::read_of_changes(&mut from, key_id)?),
+        FOURTH_VERSION => Some(DirectoryLog::read_of_sign_ins(&mut from)?),
+        _ => None,
     };
-
-    let mut reading =
-        Reading { from, open_secret, directory: Directory::new(roots), parsed: HashMap::new() };
-    reading.each(Reading::policy)?;
-    reading.each(Reading::group)?;
-    reading.each(Reading::user)?;
-    if version != FIRST_VERSION {
-        if version == SECOND_VERSION {
-            reading.each(Reading::external_user)?;
-        } else {
-            reading.directory.external = Arc::new(external_stored::read(&mut reading.from)?);
-        }
-        reading.each(|reading| reading.ldap_policies(UserOrGroup::User))?;
-        reading.each(|reading| reading.ldap_policies(UserOrGroup::Group))?;
-    }
-    reading.each(Reading::key)?;
-    reading.each(Reading::sessions_since)?;
-    if version == VERSION {
-        reading.directory.log = Some(SignInLogPosition::read(&mut reading.from)?);
-    }
-    reading.from.finish()?;
-    Ok(reading.directory)
+    from.finish()?;
+    Ok(directory)
 }
 
-/// Returns the secret key for an access key and its stored bytes.
-type OpenSecret<'a> = Box<dyn FnMut(&str, &[u8]) -> Option<StoredSecret> + 'a>;
+/// Applies what [`write_changes`] wrote with the key `key_id`; `keys` as in [`read`].
+pub(super) fn read_changes(
+    directory: Directory,
+    entry: &[u8],
+    keys: Option<&SealingKeys>,
+    key_id: u64,
+) -> Result<Directory> {
+    let mut reading = Reading::new(directory, Reader::new(entry), keys, key_id)?;
+    reading.records(VERSION)?;
+    let Reading { mut from, mut directory, .. } = reading;
+    for name in read_removed(&mut from, &mut directory.policies)? {
+        // The stored policy may have hidden a built-in one.
+        if let Some((name, named)) = Directory::new(&[]).policies.get_key_value(name) {
+            directory.policies.insert(name.clone(), named.clone());
+        }
+    }
+    read_removed(&mut from, &mut directory.groups)?;
+    read_removed(&mut from, &mut directory.accounts)?;
+    let external = Arc::make_mut(&mut directory.external);
+    read_removed(&mut from, &mut external.records)?;
+    read_removed(&mut from, &mut external.user_policies)?;
+    read_removed(&mut from, &mut external.group_policies)?;
+    let parents: Vec<_> = read_all(&mut from, read_parent)?;
+    for parent in parents {
+        directory.sessions_since.remove(&parent);
+    }
+    from.finish()?;
+    Ok(directory)
+}
+
+/// Reads a list of names, removes their records, and returns the names.
+fn read_removed<'a, V>(from: &mut Reader<'a>, records: &mut RecordMap<V>) -> Result<Vec<&'a str>>
+where
+    V: DirectoryRecord<Key: std::borrow::Borrow<str>>,
+{
+    let names: Vec<&str> = read_all(from, read_text)?;
+    for name in &names {
+        records.remove::<str>(name);
+    }
+    Ok(names)
+}
 
 /// A directory that is being read.
 struct Reading<'a> {
     from: Reader<'a>,
-    open_secret: OpenSecret<'a>,
+    key: Option<&'a SealingKey>,
     directory: Directory,
     /// The parsed policies of access keys, by their text, because many keys have the same policy.
     parsed: HashMap<&'a str, Arc<Policy>>,
+    /// A user or access key that the directory had already.
+    replaced: Option<&'a str>,
 }
 
 impl<'a> Reading<'a> {
+    fn new(
+        directory: Directory,
+        from: Reader<'a>,
+        keys: Option<&'a SealingKeys>,
+        key_id: u64,
+    ) -> Result<Self> {
+        let key = keys.map(|keys| keys.find(key_id).ok_or(DirectoryError::OtherSecret));
+        Ok(Self { from, key: key.transpose()?, directory, parsed: HashMap::new(), replaced: None })
+    }
+
+    /// Reads what [`write_records`] wrote.
+    fn records(&mut self, version: u8) -> Result<()> {
+        self.each(Self::policy)?;
+        self.each(Self::group)?;
+        self.each(Self::user)?;
+        if version != FIRST_VERSION {
+            if version == SECOND_VERSION {
+                self.each(Self::external_user)?;
+            } else {
+                external_stored::read(&mut self.from, Arc::make_mut(&mut self.directory.external))?;
+            }
+            self.each(|reading| reading.ldap_policies(|all| &mut all.user_policies))?;
+            self.each(|reading| reading.ldap_policies(|all| &mut all.group_policies))?;
+        }
+        self.each(Self::key)?;
+        self.each(Self::sessions_since)
+    }
+
     /// Reads a count and that many records. It does not preallocate, because the count may be
     /// wrong.
     fn each(&mut self, read: impl Fn(&mut Self) -> Result<()>) -> Result<()> {
@@ -301,7 +356,7 @@ impl<'a> Reading<'a> {
                 .names(|directory, name| directory.policies.get_key_value(name).map(known))?,
             updated_micros: self.from.varint()?,
         };
-        self.directory.groups.insert(name.into(), Arc::new(group));
+        self.directory.groups.insert(name.into(), group);
         Ok(())
     }
 
@@ -317,7 +372,8 @@ impl<'a> Reading<'a> {
             created_micros: self.from.varint()?,
             updated_micros: self.from.varint()?,
         };
-        self.account(name, Account::User(Arc::new(user)))
+        self.account(name, Account::User(user));
+        Ok(())
     }
 
     fn external_user(&mut self) -> Result<()> {
@@ -329,7 +385,10 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    fn ldap_policies(&mut self, kind: fn(String) -> UserOrGroup) -> Result<()> {
+    fn ldap_policies(
+        &mut self,
+        kind: fn(&mut ExternalUsers) -> &mut RecordMap<LdapPolicies>,
+    ) -> Result<()> {
         let name = self.text()?;
         let attached = LdapPolicies {
             dn: DistinguishedName::parse(name).ok_or(CodecError::Unknown("DN"))?,
@@ -337,7 +396,7 @@ impl<'a> Reading<'a> {
                 .names(|directory, name| directory.policies.get_key_value(name).map(known))?,
             created_micros: self.from.varint()?,
         };
-        Arc::make_mut(&mut self.directory.external).set_policies(&kind(name.to_owned()), attached);
+        kind(Arc::make_mut(&mut self.directory.external)).insert(attached.dn.key(), attached);
         Ok(())
     }
 
@@ -354,7 +413,8 @@ impl<'a> Reading<'a> {
             created_micros: self.from.varint()?,
             updated_micros: self.from.varint()?,
         };
-        self.account(name, Account::Key(Arc::new(key)))
+        self.account(name, Account::Key(key));
+        Ok(())
     }
 }
 
@@ -383,7 +443,9 @@ impl<'a> Reading<'a> {
     }
 
     fn secret(&mut self, access_key: &str) -> Result<StoredSecret> {
-        let secret = (self.open_secret)(access_key, self.from.blob()?);
+        let sealed = self.from.blob()?;
+        let Some(key) = self.key else { return Ok(StoredSecret::new(Secret::default())) };
+        let secret = StoredSecret::open(access_key, key, sealed);
         secret.ok_or_else(|| malformed(format!("cannot decrypt the secret key of `{access_key}`")))
     }
 
@@ -410,15 +472,15 @@ impl<'a> Reading<'a> {
         Ok(Some(policy))
     }
 
-    fn account(&mut self, name: &str, account: Account) -> Result<()> {
-        let accounts = Arc::make_mut(&mut self.directory.accounts);
-        let before = accounts.insert(name.into(), account);
-        before.map_or(Ok(()), |_| Err(malformed(format!("`{name}` is stored twice"))))
+    fn account(&mut self, name: &'a str, account: Account) {
+        if self.directory.accounts.insert(name.into(), account) {
+            self.replaced = Some(name);
+        }
     }
 
     fn sessions_since(&mut self) -> Result<()> {
         let parent = read_parent(&mut self.from)?;
-        self.directory.sessions_since.insert(parent, self.from.varint()?);
+        self.directory.sessions_since.insert(parent, SessionsSince(self.from.varint()?));
         Ok(())
     }
 }

@@ -1,9 +1,11 @@
 //! Lists and lookups for administrators. Within each kind of record, lists are sorted by name.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Account, Directory, ExternalUser, ExternalUsers,
+    Directory, ExternalUser, ExternalUsers,
+    external::ExternalRecord,
+    record_map::RecordReference,
     records::{AccessKey, Group, NamedPolicy, Parent, User, UserOrGroup},
 };
 
@@ -11,19 +13,13 @@ impl Directory {
     /// The user with this name.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
-        match self.accounts.get(name)? {
-            Account::User(user) => Some(user),
-            Account::Key(_) => None,
-        }
+        self.accounts.get(name)?.as_user()
     }
 
     /// The service account with this access key.
     #[must_use]
     pub fn key(&self, access_key: &str) -> Option<&AccessKey> {
-        match self.accounts.get(access_key)? {
-            Account::User(_) => None,
-            Account::Key(key) => Some(key),
-        }
+        self.accounts.get(access_key)?.as_key()
     }
 
     /// Whether a user or an access key has this secret key. Do not use this for authentication,
@@ -44,7 +40,7 @@ impl Directory {
     /// The group with this name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Group> {
-        self.groups.get(name).map(|group| &**group)
+        self.groups.get(name)
     }
 
     /// The policy with this name.
@@ -56,30 +52,33 @@ impl Directory {
     /// All users.
     #[must_use]
     pub fn users(&self) -> Vec<(&str, &User)> {
-        let users = self.accounts.iter().filter_map(|(name, account)| match account {
-            Account::User(user) => Some((&**name, &**user)),
-            Account::Key(_) => None,
-        });
-        sorted(users)
+        self.accounts.iter().filter_map(|(name, it)| Some((&**name, it.as_user()?))).collect()
     }
 
     /// All service accounts.
     #[must_use]
     pub fn keys(&self) -> Vec<(&str, &AccessKey)> {
-        sorted(self.unsorted_keys())
+        self.accounts.iter().filter_map(|(name, it)| Some((&**name, it.as_key()?))).collect()
     }
 
     /// The service accounts of `parent`.
     #[must_use]
     pub fn keys_of(&self, parent: &Parent) -> Vec<(&str, &AccessKey)> {
-        sorted(self.unsorted_keys().filter(|(_, key)| key.parent == *parent))
+        let keys = self.accounts.referrers(&RecordReference::Owner(parent.clone())).into_iter();
+        keys.filter_map(|(name, it)| Some((&**name, it.as_key()?))).collect()
     }
 
-    fn unsorted_keys(&self) -> impl Iterator<Item = (&str, &AccessKey)> {
-        self.accounts.iter().filter_map(|(name, account)| match account {
-            Account::User(_) => None,
-            Account::Key(key) => Some((&**name, &**key)),
-        })
+    pub(super) fn key_names_of(&self, parent: &Parent) -> Vec<Arc<str>> {
+        let keys = self.accounts.referrers(&RecordReference::Owner(parent.clone())).into_iter();
+        keys.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether an external user has access keys or attached policies, or is disabled.
+    #[must_use]
+    pub fn has_keys_or_settings(&self, name: &str) -> bool {
+        self.external.is_disabled(name)
+            || self.external.user_policies.contains_key(name)
+            || self.accounts.has_referrers(&RecordReference::Owner(Parent::Federated(name.into())))
     }
 
     /// The users of LDAP and OpenID Connect.
@@ -91,21 +90,19 @@ impl Directory {
     /// The external users who are disabled, have access keys or policies, or may have sessions.
     #[must_use]
     pub fn external_in_use(&self, now_micros: u64) -> Vec<(&str, &ExternalUser)> {
-        let owners: HashSet<_> =
-            self.unsorted_keys().map(|(_, key)| self.name_of(&key.parent)).collect();
-        let in_use = self.external.users().filter(|(name, _)| {
-            owners.contains(name)
-                || self.external.is_disabled(name)
-                || self.external.user_policies.contains_key(*name)
-                || self.external.sessions_end_micros(name) > now_micros
-        });
-        in_use.collect()
+        let records = self.external.records.iter();
+        let in_use = records.filter(|(name, record)| self.is_in_use(name, record, now_micros));
+        in_use.map(|(name, record)| (&**name, &*record.user)).collect()
+    }
+
+    pub(super) fn is_in_use(&self, name: &str, record: &ExternalRecord, now_micros: u64) -> bool {
+        record.sessions_end_micros > now_micros || self.has_keys_or_settings(name)
     }
 
     /// Each owner with revoked sessions, and a time. The owner's sessions that were issued before
     /// that time are revoked.
     pub fn session_revocations(&self) -> impl Iterator<Item = (&Parent, u64)> {
-        self.sessions_since.iter().map(|(parent, micros)| (parent, *micros))
+        self.sessions_since.iter().map(|(parent, since)| (parent, since.0))
     }
 
     /// Whether all sessions of `parent` that were issued before this time are revoked.
@@ -116,41 +113,40 @@ impl Directory {
 
     /// All groups.
     pub fn groups(&self) -> impl Iterator<Item = (&str, &Group)> {
-        self.groups.iter().map(|(name, group)| (&**name, &**group))
+        self.groups.iter().map(|(name, group)| (&**name, group))
     }
 
     /// All policies, including the built-in ones.
     pub fn policies(&self) -> impl Iterator<Item = (&str, &NamedPolicy)> {
-        sorted(self.policies.iter().map(|(name, policy)| (&**name, policy))).into_iter()
+        self.policies.iter().map(|(name, policy)| (&**name, policy))
     }
 
     /// The members of every group.
     #[must_use]
     pub fn members(&self) -> BTreeMap<&str, Vec<&str>> {
-        let mut members: BTreeMap<_, _> =
-            self.groups.keys().map(|name| (&**name, Vec::new())).collect();
-        for (name, user) in self.users() {
-            for group in &user.groups {
-                members.entry(&**group).or_default().push(name);
-            }
-        }
-        members
+        self.groups().map(|(name, _)| (name, self.members_of(name))).collect()
+    }
+
+    /// The members of one group.
+    #[must_use]
+    pub fn members_of(&self, group: &str) -> Vec<&str> {
+        let members = self.accounts.referrers(&RecordReference::Group(group.into()));
+        members.into_iter().map(|(name, _)| &**name).collect()
     }
 
     /// Users and groups that a policy is attached to.
     #[must_use]
     pub fn holders(&self, policy: &str) -> Vec<UserOrGroup> {
-        let users = self.users().into_iter().filter(|(_, user)| user.policies.contains(policy));
-        let groups = self.groups().filter(|(_, group)| group.policies.contains(policy));
-        let users = users.map(|(name, _)| UserOrGroup::User(name.to_owned()));
-        let groups = groups.map(|(name, _)| UserOrGroup::Group(name.to_owned()));
-        let of_ldap = self.external.holders().filter(|(_, it)| it.policies.contains(policy));
-        users.chain(groups).chain(of_ldap.map(|(holder, _)| holder)).collect()
+        let policy = &RecordReference::Policy(policy.into());
+        let users = self.accounts.referrers(policy).into_iter();
+        let groups = self.groups.referrers(policy).into_iter();
+        let ldap_users = self.external.user_policies.referrers(policy).into_iter();
+        let ldap_groups = self.external.group_policies.referrers(policy).into_iter();
+        users
+            .map(|(name, _)| UserOrGroup::User(name.to_string()))
+            .chain(groups.map(|(name, _)| UserOrGroup::Group(name.to_string())))
+            .chain(ldap_users.map(|(_, it)| UserOrGroup::User(it.dn.to_string())))
+            .chain(ldap_groups.map(|(_, it)| UserOrGroup::Group(it.dn.to_string())))
+            .collect()
     }
-}
-
-fn sorted<'a, T>(all: impl Iterator<Item = (&'a str, T)>) -> Vec<(&'a str, T)> {
-    let mut all: Vec<_> = all.collect();
-    all.sort_unstable_by_key(|(name, _)| *name);
-    all
 }

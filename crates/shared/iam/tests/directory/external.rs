@@ -114,7 +114,7 @@ fn a_record_is_dropped_after_its_last_key_policy_and_session() {
     let detach = Change::Detach { holder: user(ZOE), policies: strings(&["spare"]) };
     directory.change(detach, NOW).expect("detached");
     for (now, count) in [(NOW, 2), (NOW + SECOND, 1)] {
-        directory.put_external(&[], 0, now).expect("stored");
+        directory.prune(now);
         assert_eq!(directory.external().users().count(), count);
     }
 }

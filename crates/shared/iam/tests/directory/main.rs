@@ -2,12 +2,12 @@
 //! cover each change and error, random changes against a model, and the round trips and corruption
 //! of stored bytes, tokens and archives.
 
+mod change_log;
 mod changes;
 mod exchange;
 mod external;
 mod model;
 mod screening;
 mod sessions;
-mod sign_in_log;
 mod stored;
 mod support;

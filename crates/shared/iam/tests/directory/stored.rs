@@ -67,9 +67,9 @@ fn damaged_bytes() {
 #[test]
 fn newer_forms() {
     let mut bytes = to_bytes(&cluster());
-    bytes[7] = 5;
+    bytes[7] = 6;
     let error = read(&summed(bytes), &keys()).expect_err("it is newer");
-    assert_eq!(error, DirectoryError::Newer { version: 5 });
+    assert_eq!(error, DirectoryError::Newer { version: 6 });
     assert!(error.to_string().contains("upgrade this node"), "{error}");
 }
 

@@ -61,7 +61,7 @@ pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     Ok(ResponseForm::Plain(json!({
         "name": name,
         "status": status(group.is_enabled),
-        "members": directory.members().remove(name).unwrap_or_default(),
+        "members": directory.members_of(name),
         "policy": joined(&group.policies),
         "updatedAt": time(group.updated_micros),
     })))

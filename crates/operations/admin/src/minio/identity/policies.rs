@@ -157,9 +157,11 @@ pub(crate) async fn entities(
 /// The policies of the named users and of their groups. Without names, lists every user who has a
 /// policy.
 fn of_users(directory: &Directory, named: &BTreeSet<&str>) -> Value {
-    let users = directory.users().into_iter();
-    let users = users.filter(|(name, _)| named.is_empty() || named.contains(*name));
-    let mappings = users.filter_map(|(name, user)| {
+    let users = match named.is_empty() {
+        true => directory.users(),
+        false => named.iter().filter_map(|name| Some((*name, directory.user(name)?))).collect(),
+    };
+    let mappings = users.into_iter().filter_map(|(name, user)| {
         let groups = user.groups.iter().filter_map(|name| {
             let group = directory.group(name).filter(|group| !group.policies.is_empty())?;
             Some(json!({ "group": **name, "policies": names(&group.policies) }))
@@ -175,12 +177,13 @@ fn of_users(directory: &Directory, named: &BTreeSet<&str>) -> Value {
 
 /// The users and groups that have the named policies. Without names, lists every attached policy.
 fn of_policies(directory: &Directory, named: &BTreeSet<&str>) -> Value {
-    let policies = views::policies(directory).into_iter();
-    let policies = policies.filter(|one| match named.is_empty() {
-        true => !(one.users.is_empty() && one.groups.is_empty()),
-        false => named.contains(one.policy.as_str()),
-    });
+    let policies = if named.is_empty() {
+        let all = views::policies(directory, None).into_iter();
+        all.filter(|one| !(one.users.is_empty() && one.groups.is_empty())).collect::<Vec<_>>()
+    } else {
+        named.iter().flat_map(|name| views::policies(directory, Some(name))).collect()
+    };
     let shown =
         |one: PolicyView| json!({ "policy": one.policy, "users": one.users, "groups": one.groups });
-    policies.map(shown).collect()
+    policies.into_iter().map(shown).collect()
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     Policy,
-    directory::{AccessKey, Directory, LdapPolicies, Secret, SortedNames},
+    directory::{AccessKey, Directory, LdapPolicies, RecordMap, Secret, SortedNames},
 };
 
 /// The format version of groups and policy mappings.
@@ -96,9 +96,7 @@ fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String
     (access_key.to_owned(), exported)
 }
 
-fn of_ldap(
-    all: &BTreeMap<String, LdapPolicies>,
-) -> impl Iterator<Item = (&str, &SortedNames, u64)> {
+fn of_ldap(all: &RecordMap<LdapPolicies>) -> impl Iterator<Item = (&str, &SortedNames, u64)> {
     all.values().map(|it| (it.dn.as_str(), &it.policies, it.created_micros))
 }
 

@@ -35,9 +35,7 @@ impl<'a> Importing<'a, '_> {
     }
 
     fn members_of(&self, group: &str) -> BTreeSet<String> {
-        let users = self.edit.directory.users().into_iter();
-        let members = users.filter(|(_, user)| user.groups.contains(group));
-        members.map(|(name, _)| name.to_owned()).collect()
+        self.edit.directory.members_of(group).into_iter().map(str::to_owned).collect()
     }
 
     /// Applies changes until one fails.
