@@ -1,4 +1,4 @@
-//! `adminctl cache`: warms the disk caches of gateways, and shows what they have.
+//! `adminctl cache`: warms the disks of caches and gateways, and shows what they have.
 
 use std::{
     collections::BTreeSet,
@@ -28,13 +28,14 @@ const FAILING_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
 pub(crate) enum CacheCommand {
-    /// Fill the disk cache of every gateway, and wait until each has everything.
+    /// Fill the disk of every gateway, and of every cache with a key, and wait until each has
+    /// everything.
     ///
-    /// Exits with code 1 if there is no gateway, or one has no disk cache or lacks space. Gateways
+    /// Exits with code 1 if there is no such machine, or one lacks a disk cache or space. Machines
     /// that start or become reachable in the next 24 hours are filled too. Warming continues after
     /// Ctrl-C.
     Warm(WarmArgs),
-    /// Show each gateway's cache, and its progress with each request.
+    /// Show each machine's cache, and its progress with each request.
     Status,
     /// Withdraw a request and its pin. Its data stays cached until it is evicted or expires.
     #[command(visible_alias = "unpin")]
@@ -43,9 +44,9 @@ pub(crate) enum CacheCommand {
         /// machines, or else every request for that target.
         #[arg(required_unless_present = "gateway")]
         target: Option<String>,
-        /// Instead, remove a gateway that is gone from the list. That happens by itself after five
+        /// Instead, remove a machine that is gone from the list. That happens by itself after five
         /// minutes.
-        #[arg(long, value_name = "NAME", conflicts_with = "target")]
+        #[arg(long, visible_alias = "machine", value_name = "NAME", conflicts_with = "target")]
         gateway: Option<String>,
     },
 }
@@ -66,7 +67,7 @@ pub(crate) struct WarmArgs {
     /// Only store the request.
     #[arg(long)]
     no_wait: bool,
-    /// Wait only for the gateways that have a disk cache.
+    /// Wait only for the machines that have a disk cache.
     #[arg(long, conflicts_with = "no_wait")]
     only_with_cache: bool,
 }
@@ -132,13 +133,15 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     notes.extend(
         unreachable
             .iter()
-            .map(|name| format!("gateway {name} is unreachable, and is filled if it returns")),
+            .map(|name| format!("machine {name} is unreachable, and is filled if it returns")),
     );
     let failed = gateways.iter().filter(|(_, it)| it.state != WarmState::Ready);
-    problems.extend(failed.map(|(name, it)| format!("gateway {name}: {}", it.error)));
+    problems.extend(failed.map(|(name, it)| format!("machine {name}: {}", it.error)));
     if gateways.is_empty() {
         let which = if args.only_with_cache { " with a disk cache" } else { "" };
-        problems.push(format!("there is no gateway{which}; see docs/serving-models.md"));
+        problems.push(format!(
+            "there is no machine{which}; a cache needs HOLDFAST_CACHE_ACCESS_KEY to be listed"
+        ));
     }
     let rows = gateways.iter().map(|(name, it)| json!({ "name": name, "progress": it }));
     let rows: Vec<_> = rows.collect();
@@ -147,9 +150,9 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
         "target": target, "ready": is_ready, "gateways": rows, "problems": problems, "notes": notes
     });
     let text = match gateways.first().filter(|_| is_ready) {
-        Some((_, it)) => format!("{target} is on every gateway ({}): {}", gateways.len(), size(it)),
+        Some((_, it)) => format!("{target} is on every machine ({}): {}", gateways.len(), size(it)),
         None => format!(
-            "{target} is not on every gateway:\n  {}\nthe request stays until it is withdrawn with \
+            "{target} is not on every machine:\n  {}\nthe request stays until it is withdrawn with \
              `adminctl cache forget`, or for 24 hours if it has no pin",
             problems.join("\n  ")
         ),
@@ -207,12 +210,13 @@ fn is_denied(error: &ClientError) -> bool {
 fn progress_line(gateways: &[(String, WarmProgress)]) -> (u64, String) {
     let all = || gateways.iter().map(|(_, progress)| progress);
     // A gateway that has not begun does not know the size yet.
-    let total = all().map(|it| it.total_bytes).max().unwrap_or(0) * gateways.len() as u64;
-    let cached = all().map(|it| it.cached_bytes).sum::<u64>().min(total);
-    let percent = (cached * 100).checked_div(total).unwrap_or(0);
+    let largest = all().map(|it| it.total_bytes).max().unwrap_or(0);
+    let total = largest.saturating_mul(gateways.len() as u64);
+    let cached = all().map(|it| it.cached_bytes).fold(0, u64::saturating_add).min(total);
+    let percent = cached.saturating_mul(100).checked_div(total).unwrap_or(0);
     let ready = all().filter(|it| it.state == WarmState::Ready).count();
     let amounts = format!("{} of {}", bytes(cached), bytes(total));
-    (percent, format!("{percent} %, {amounts}, {ready} of {} gateways ready", gateways.len()))
+    (percent, format!("{percent} %, {amounts}, {ready} of {} machines ready", gateways.len()))
 }
 
 fn size(progress: &WarmProgress) -> String {
@@ -226,7 +230,7 @@ fn size(progress: &WarmProgress) -> String {
 }
 
 fn status(view: &CacheView) -> String {
-    let mut gateways = table(&["GATEWAY", "SIZE", "USED", "PINNED", "HIT RATE", "STATE"]);
+    let mut gateways = table(&["MACHINE", "SIZE", "USED", "PINNED", "HIT RATE", "STATE"]);
     for it in &view.gateways {
         let state = match it.silent_seconds {
             Some(seconds) => format!("unreachable for {seconds} s"),
@@ -234,13 +238,14 @@ fn status(view: &CacheView) -> String {
             None if it.fault.is_empty() => "ok".to_owned(),
             None => it.fault.clone(),
         };
-        let rate = (it.hit_bytes * 100).checked_div(it.hit_bytes + it.miss_bytes);
+        let read_bytes = it.hit_bytes.saturating_add(it.miss_bytes);
+        let rate = it.hit_bytes.saturating_mul(100).checked_div(read_bytes);
         let rate = number(rate.map_or_else(String::new, |percent| format!("{percent} %")));
         let [size, used, pinned] =
             [it.capacity_bytes, it.used_bytes, it.pinned_bytes].map(|it| number(bytes(it)));
         gateways.add_row([Cell::new(&it.name), size, used, pinned, rate, Cell::new(state)]);
     }
-    let mut requests = table(&["REQUEST", "PINNED", "GATEWAY", "STATE", "CACHED", "DETAIL"]);
+    let mut requests = table(&["REQUEST", "PINNED", "MACHINE", "STATE", "CACHED", "DETAIL"]);
     for request in &view.requests {
         let pinned = if request.pinned { "yes" } else { "no" };
         if !view.gateways.iter().any(|it| it.requests.contains_key(&request.target)) {
@@ -260,7 +265,7 @@ fn status(view: &CacheView) -> String {
         }
     }
     let gateways =
-        if view.gateways.is_empty() { "no gateways".into() } else { gateways.to_string() };
+        if view.gateways.is_empty() { "no machines".into() } else { gateways.to_string() };
     let requests =
         if view.requests.is_empty() { "no requests".into() } else { requests.to_string() };
     format!("{gateways}\n{requests}")

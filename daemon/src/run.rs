@@ -132,6 +132,7 @@ struct Process {
     workers: Arc<WorkerRunner>,
     /// A gateway's part in `adminctl cache`.
     cache_agent: OnceLock<Arc<CacheAgent>>,
+    disk_cache: OnceLock<Arc<holdfast_disk_cache::DiskCache>>,
     /// The cluster level that this node records on its drives. Peers that do not support this level
     /// are refused.
     level_mark: SharedLevel,
@@ -262,6 +263,7 @@ impl Process {
             console: ConsoleListener::default(),
             workers: platform.worker_runner(),
             cache_agent: OnceLock::new(),
+            disk_cache: OnceLock::new(),
             level_mark: SharedLevel::default(),
             other_runtimes,
             clock,
@@ -497,7 +499,7 @@ impl Process {
         let listener = self.platform.bind(self.config.listen).await?;
         let router = RequestRouter::new(None);
         let (listener, stop_listener) = self.listen(listener, &router);
-        let disk_cache = disk_cache::start(self)?;
+        disk_cache::start(self)?;
         let peers = self.peers(&name, here.subscribe(), None);
         let nodes: Vec<_> = urls.iter().map(|url| peers.reach(url)).collect();
         let document = fetch_layout(&nodes, self.clock.as_ref()).await?;
@@ -507,7 +509,6 @@ impl Process {
         members.follow(&document.layout, &[]);
         let sizes = node_sizes(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
-        disk_cache::attach(self, &engine, disk_cache);
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);

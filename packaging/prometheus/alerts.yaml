@@ -319,6 +319,40 @@ groups:
           description: >-
             Clients still get the stored commit. `adminctl hub status` shows the tag and the cause.
 
+      # A cache that is not scraped raises no alert, because GPU nodes come and go.
+      - alert: HoldfastCacheCannotReachStore
+        expr: max by (job, instance) (holdfast_cache_upstream_up) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The cache {{ $labels.instance }} reaches no node of its store'
+          description: No model loads on its machine. The cache's log has the cause.
+
+      - alert: HoldfastCacheDiskUnhealthy
+        expr: holdfast_disk_cache_healthy == 0 and on (job, instance) holdfast_cache_build_info
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of the cache {{ $labels.instance }} is failing, full or slow'
+          description: Models load over the network meanwhile. The cache's log has the cause.
+
+      - alert: HoldfastCacheReportFailing
+        expr: holdfast_cache_report_failed == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The cache {{ $labels.instance }} cannot report to its store'
+          description: >-
+            `adminctl cache warm` does not reach it. Check its key; the cache's log has the cause.
+
+      - alert: HoldfastCachePinFailed
+        expr: holdfast_disk_cache_failed_pins > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A pinned model is incomplete on {{ $labels.instance }}'
+          description: Its log and `adminctl cache status` have the cause.
+
       - alert: HoldfastDescriptorsShort
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.9
         for: 10m

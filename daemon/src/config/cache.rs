@@ -10,6 +10,9 @@ use holdfast_disk_cache::DiskCacheConfig;
 use holdfast_node::failure::FatalError;
 use holdfast_placement::notation;
 use holdfast_remote::{Connector, ProxySettings, TrustedCas};
+use holdfast_s3_gateway::is_bucket_name;
+use holdfast_services::NodeSecret;
+use holdfast_sigv4::sign::Credentials;
 use holdfast_tls::Certs;
 use http::Uri;
 
@@ -22,6 +25,9 @@ use super::{
 
 /// A cache serves only its own machine unless the operator gives it another address.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9000";
+
+const ACCESS_KEY: &str = "HOLDFAST_CACHE_ACCESS_KEY";
+const SECRET_KEY: &str = "HOLDFAST_CACHE_SECRET_KEY";
 
 /// All settings of a cache.
 #[derive(Debug)]
@@ -38,9 +44,32 @@ pub struct CacheSettings {
     pub(crate) read_cache_bytes: Option<u64>,
     pub(crate) disk_cache: Option<DiskCacheConfig>,
     pub(crate) cache_free_percent: Option<u8>,
+    pub(crate) name: Option<String>,
+    pub(crate) key: Option<CacheKey>,
+    /// The bucket and the prefix of each local pin.
+    pub(crate) pins: Vec<(String, String)>,
     certs_dir: Option<PathBuf>,
     allows_plain_http: bool,
     cas: TrustedCas,
+}
+
+/// The cache's own key, with which it warms its disk.
+#[derive(Debug)]
+pub(crate) struct CacheKey {
+    access_key: String,
+    secret_key: NodeSecret,
+}
+
+impl CacheKey {
+    /// The region is corrected by the first response of a store that expects another one.
+    pub(crate) fn credentials(&self) -> Credentials {
+        let access_key = self.access_key.clone();
+        Credentials {
+            access_key,
+            secret_key: self.secret_key.0.clone(),
+            region: "us-east-1".into(),
+        }
+    }
 }
 
 impl CacheSettings {
@@ -57,16 +86,32 @@ impl CacheSettings {
         let address = args.address.as_deref().or(env("HOLDFAST_ADDRESS"));
         let certs_dir = args.certs_dir.clone().or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from));
         let certs_dir = certs_dir.map(|dir| Path::new(base).join(dir));
-        let secrets = holdfast_settings::secrets().filter(|secret| env(secret.name).is_some());
-        let warn = |name| format!("{name} is set, but a cache needs no secret; remove it here");
+        let secrets = holdfast_settings::secrets().map(|secret| secret.name);
+        let secrets =
+            secrets.filter(|it| env(it).is_some() && ![ACCESS_KEY, SECRET_KEY].contains(it));
+        let warn = |name| format!("{name} is set, but a cache does not need it; remove it here");
+        let key = read_key(env)?;
+        let disk_cache = disk_cache::read(env, base)?;
+        let pins = parse_pins(env("HOLDFAST_CACHE_PINS").unwrap_or_default())?;
+        if !pins.is_empty() && (key.is_none() || disk_cache.is_none()) {
+            return Err(FatalError::new(
+                "invalid settings: HOLDFAST_CACHE_PINS needs a key and a disk",
+                format!(
+                    "set {ACCESS_KEY}, {SECRET_KEY}, HOLDFAST_CACHE_DIR and HOLDFAST_CACHE_SIZE"
+                ),
+            ));
+        }
         Ok(Self {
             upstreams: upstreams(args, env("HOLDFAST_UPSTREAM"))?,
             listen: address::parse(address.unwrap_or(DEFAULT_ADDRESS))?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
             runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
-            warnings: secrets.map(|secret| warn(secret.name)).collect(),
+            warnings: secrets.map(warn).collect(),
             read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
-            disk_cache: disk_cache::read(env, base)?,
+            disk_cache,
+            name: env("HOLDFAST_CACHE_NAME").map(str::to_owned),
+            key,
+            pins,
             cache_free_percent: disk_cache::read_free_percent(env)?,
             allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
                 .map_or(Ok(false), parse_plain_http)?,
@@ -107,6 +152,34 @@ impl CacheSettings {
         }
         Ok(None)
     }
+}
+
+fn read_key<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Result<Option<CacheKey>, FatalError> {
+    match (env(ACCESS_KEY), env(SECRET_KEY)) {
+        (None, None) => Ok(None),
+        (Some(access_key), Some(secret_key)) => Ok(Some(CacheKey {
+            access_key: access_key.to_owned(),
+            secret_key: NodeSecret(secret_key.to_owned()),
+        })),
+        _ => Err(FatalError::new(
+            format!("invalid settings: only one of {ACCESS_KEY} and {SECRET_KEY} is set"),
+            "set both, or neither",
+        )),
+    }
+}
+
+fn parse_pins(text: &str) -> Result<Vec<(String, String)>, FatalError> {
+    let parse = |url: &str| {
+        let path = url.strip_prefix("s3://").map(|path| path.split_once('/').unwrap_or((path, "")));
+        let path = path.filter(|(bucket, _)| is_bucket_name(bucket) && !url.contains(",s3://"));
+        path.map(|(bucket, prefix)| (bucket.to_owned(), prefix.to_owned())).ok_or_else(|| {
+            FatalError::new(
+                format!("invalid settings: HOLDFAST_CACHE_PINS has {url}"),
+                "use URLs such as s3://models/my-model/v1/, with spaces between them",
+            )
+        })
+    };
+    text.split_whitespace().map(parse).collect()
 }
 
 fn upstreams(args: &CacheArgs, variable: Option<&str>) -> Result<Vec<Uri>, FatalError> {
@@ -187,6 +260,29 @@ mod tests {
         ] {
             let failure = of(text).expect_err(text);
             assert!(failure.cause.contains(why), "{text}: {failure}");
+        }
+    }
+
+    #[test]
+    fn pins_need_a_whole_key_and_a_disk() {
+        let env = [
+            ("HOLDFAST_UPSTREAM", "http://n1"),
+            ("HOLDFAST_CACHE_PINS", "s3://models/a/ s3://other"),
+            ("HOLDFAST_CACHE_DIR", "/cache"),
+            ("HOLDFAST_CACHE_SIZE", "1GiB"),
+            (ACCESS_KEY, "cache"),
+            (SECRET_KEY, "sesame"),
+        ];
+        let settings = read(&env).expect("valid");
+        assert_eq!(
+            settings.pins,
+            [("models".into(), "a/".into()), ("other".into(), String::new())]
+        );
+        assert!(settings.warnings.is_empty() && !format!("{settings:?}").contains("sesame"));
+        assert!(read(&env[..5]).expect_err("half a key").cause.contains("only one of"));
+        assert!(read(&env[..4]).expect_err("no key").cause.contains("needs a key"));
+        for wrong in ["acme/model", "s3:///a", "s3://models/a,s3://models/b"] {
+            assert!(parse_pins(wrong).is_err(), "{wrong}");
         }
     }
 

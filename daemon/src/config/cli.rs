@@ -100,7 +100,7 @@ pub enum DaemonCommand {
     /// Run a cache for this machine's clients, in front of Holdfast or MinIO.
     ///
     /// It serves S3 and the model hub from memory, and from a disk if HOLDFAST_CACHE_DIR and
-    /// HOLDFAST_CACHE_SIZE are set. It needs no credentials: the store authorizes every request.
+    /// HOLDFAST_CACHE_SIZE are set. It needs no cluster secret: the store authorizes each request.
     Cache(CacheArgs),
     /// Copy objects from the drives of a stopped or damaged cluster into a directory.
     ///
@@ -185,7 +185,7 @@ impl CacheArgs {
             "ADDRESS" => self.address.is_none(),
             "CERTS_DIR" => self.certs_dir.is_none(),
             "ALLOW_PLAIN_HTTP" | "LOG" | "MEMORY" | "READ_CACHE" | "RUNTIMES" => true,
-            _ => setting.starts_with("CACHE_") && setting != "CACHE_NAME",
+            _ => setting.starts_with("CACHE_"),
         }
     }
 }

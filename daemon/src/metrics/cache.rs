@@ -1,5 +1,6 @@
 //! The metrics of `holdfastd cache`. Those of its memory, disk and process are a gateway's.
 
+use holdfast_admin::CacheAgent;
 use holdfast_cache::{MemoryCacheStats, ProxyStats};
 use holdfast_disk_cache::DiskCacheStats;
 use holdfast_engine::ReadCacheStats;
@@ -15,6 +16,7 @@ use super::{
 pub(crate) fn text(
     stats: &ProxyStats,
     disk: Option<DiskCacheStats>,
+    agent: Option<&CacheAgent>,
     began_at_micros: u64,
     memory_bytes: u64,
 ) -> String {
@@ -32,6 +34,8 @@ pub(crate) fn text(
             .with(nodes().map(|(labels, up, _)| (labels, *up))),
         MetricFamily::counter("holdfast_cache_upstream_bytes_total", "Body bytes from this node.")
             .with(nodes().map(|(labels, _, bytes)| (labels, *bytes))),
+        MetricFamily::gauge("holdfast_cache_report_failed", "1 if the last report has failed.")
+            .with(agent.map(|agent| (Vec::new(), agent.has_report_failed()))),
     ];
     let MemoryCacheStats { capacity_bytes, used_bytes, hit_bytes, miss_bytes, evicted_bytes } =
         stats.memory;
@@ -39,6 +43,7 @@ pub(crate) fn text(
         ReadCacheStats { capacity_bytes, used_bytes, hit_bytes, miss_bytes, evicted_bytes };
     all.extend(read_cache::families(memory));
     all.extend(disk_cache::families(disk));
+    all.extend(disk_cache::of_warming(agent));
     all.extend(process::families(&ProcessStats::read(), began_at_micros, memory_bytes));
     // The alert rules take every target with this metric for a node of a cluster.
     for family in all.iter_mut().filter(|family| family.name == "holdfast_build_info") {

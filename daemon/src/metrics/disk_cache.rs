@@ -39,7 +39,7 @@ pub(super) fn families(stats: Option<DiskCacheStats>) -> [MetricFamily; 12] {
 
 /// Metrics of the requests of `adminctl cache warm`. They have no bucket label, because public
 /// metrics must not name buckets.
-pub(super) fn of_warming(agent: Option<&CacheAgent>) -> [MetricFamily; 2] {
+pub(super) fn of_warming(agent: Option<&CacheAgent>) -> [MetricFamily; 3] {
     let totals = agent.and_then(CacheAgent::request_totals);
     let states = ["ready", "warming", "failed"].map(|state| labels([("state", state)]));
     [
@@ -47,5 +47,7 @@ pub(super) fn of_warming(agent: Option<&CacheAgent>) -> [MetricFamily; 2] {
             .with(states.into_iter().zip(totals.into_iter().flat_map(|(counts, _)| counts))),
         MetricFamily::gauge("holdfast_disk_cache_missing_bytes", "Bytes that those requests lack.")
             .with(totals.map(|(_, missing)| (Vec::new(), missing))),
+        MetricFamily::gauge("holdfast_disk_cache_failed_pins", "Pins that cannot be completed.")
+            .with(agent.and_then(CacheAgent::failed_pins).map(|count| (Vec::new(), count))),
     ]
 }

@@ -1,8 +1,11 @@
-//! Runs `holdfastd cache`, which has no engine, no fabric and no credentials.
+//! Runs `holdfastd cache`, which has no engine, no fabric and no cluster secret.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
-use holdfast_cache::{CacheProxy, ProxyMemory};
+use holdfast_admin::{AgentHost, CacheAgent, UpstreamSource};
+use holdfast_cache::{CacheProxy, KeyedClient, ProxyMemory};
+use holdfast_disk_cache::DiskCache;
+use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_node::{
     failure::FatalError,
@@ -41,34 +44,28 @@ pub async fn run(
     let workers = platform.worker_runner();
     tls::keep_renewing(certs.clone(), &workers);
     let memory_bytes = sizes::memory(platform.memory(), settings.memory_bytes).bytes;
-    let memory = ProxyMemory::of(memory_bytes, settings.read_cache_bytes);
-    if settings.read_cache_bytes.is_some_and(|bytes| bytes != memory.blocks_bytes) {
-        tracing::warn!(
-            "HOLDFAST_READ_CACHE is below 16 MiB, or too large for the memory; using {}",
-            show_bytes(memory.blocks_bytes)
-        );
-    }
+    let memory = divide_memory(memory_bytes, settings.read_cache_bytes);
     let open = |config| {
         let free_percent = settings.cache_free_percent;
         disk_cache::open(config, free_percent, memory.disk_queue_bytes, clock.clone(), &workers)
     };
     let disk = settings.disk_cache.clone().map(open).transpose()?;
-    // There are no pins to wait for.
-    disk.iter().for_each(|disk| disk.resume_eviction());
     let proxy =
         CacheProxy::start(settings.upstreams.clone(), settings.connector(), memory, disk.clone());
-    let proxy = proxy.map_err(|error| {
+    let proxy = proxy.map(Arc::new).map_err(|error| {
         FatalError::new(format!("cannot start the cache: {error}"), "allow that system call")
     })?;
+    let agent = start_agent(platform, &settings, &proxy, disk.clone(), &workers).await;
     let scheme = if certs.is_some() { Scheme::Https } else { Scheme::Http };
     let url = container::local_url(settings.listen, scheme);
     let _health_url = container::publish_health_url(&format!("{url}/_health/live"));
     log_ready(&url, &settings, memory);
     let began_at = MetricSources::began_at(&*clock);
+    let routes = CacheRoutes { proxy, disk, agent: agent.clone(), began_at, memory_bytes };
     let stopping = watch::Sender::new(false);
     let serving = tokio::spawn(listener::serve(
         socket,
-        RequestRouter::for_cache(CacheRoutes { proxy, disk, began_at, memory_bytes }),
+        RequestRouter::for_cache(routes),
         certs.map(|certs| TlsAcceptor::from(certs.server_config())),
         open_files::raise_connection_limit(),
         TransferSizes::of(memory_bytes),
@@ -83,7 +80,44 @@ pub async fn run(
     // A panic has been logged, and the process ends anyway.
     let _ = serving.await;
     workers.stop();
+    if let Some(agent) = agent {
+        agent.leave().await;
+    }
     Ok(())
+}
+
+/// Starts the worker that warms the disk, if the cache has a key.
+async fn start_agent(
+    platform: &dyn Platform,
+    settings: &CacheSettings,
+    proxy: &Arc<CacheProxy>,
+    disk: Option<Arc<DiskCache>>,
+    workers: &Arc<WorkerRunner>,
+) -> Option<Arc<CacheAgent>> {
+    let Some(key) = &settings.key else {
+        tracing::info!("this cache cannot be warmed, because HOLDFAST_CACHE_ACCESS_KEY is not set");
+        // There are no pins to wait for.
+        disk.iter().for_each(|disk| disk.resume_eviction());
+        return None;
+    };
+    let clock = platform.clock();
+    let client = KeyedClient::new(proxy.clone(), key.credentials(), clock.clone());
+    let host = AgentHost::Cache(UpstreamSource::new(client, &settings.pins, clock.clone()));
+    let name = disk_cache::machine_name(settings.name.clone(), settings.listen.port);
+    let agent = CacheAgent::start(name, host, disk, workers, &clock, &*platform.random());
+    agent.wait_until_listed().await;
+    Some(agent)
+}
+
+fn divide_memory(memory_bytes: u64, read_cache_bytes: Option<u64>) -> ProxyMemory {
+    let memory = ProxyMemory::of(memory_bytes, read_cache_bytes);
+    if read_cache_bytes.is_some_and(|bytes| bytes != memory.blocks_bytes) {
+        tracing::warn!(
+            "HOLDFAST_READ_CACHE is below 16 MiB, or too large for the memory; using {}",
+            show_bytes(memory.blocks_bytes)
+        );
+    }
+    memory
 }
 
 fn log_ready(url: &str, settings: &CacheSettings, memory: ProxyMemory) {

@@ -3,12 +3,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_admin::CacheAgent;
+use holdfast_admin::{AgentHost, CacheAgent, EngineSource};
 use holdfast_disk_cache::{DiskCache, DiskCacheConfig};
 use holdfast_engine::Engine;
+use holdfast_hub::Hub;
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_node::failure::FatalError;
+use holdfast_s3_gateway::OlderCopies;
 use holdfast_types::seam::Clock;
 
 use super::{Process, sizes::memory_bytes};
@@ -22,11 +24,13 @@ const QUEUE_SHARE: u64 = 8;
 const QUEUE_BYTES_MAX: u64 = 4 << 30;
 
 /// Starts the cache if one is configured. Does not touch the disk.
-pub(super) fn start(process: &Process) -> Result<Option<Arc<DiskCache>>, FatalError> {
-    let Some(config) = process.config.disk_cache.clone() else { return Ok(None) };
+pub(super) fn start(process: &Process) -> Result<(), FatalError> {
+    let Some(config) = process.config.disk_cache.clone() else { return Ok(()) };
     let queue_bytes = memory_bytes(&*process.platform, &process.config) / QUEUE_SHARE;
     let free_percent = process.config.cache_free_percent;
-    open(config, free_percent, queue_bytes, process.clock.clone(), &process.workers).map(Some)
+    let cache = open(config, free_percent, queue_bytes, process.clock.clone(), &process.workers)?;
+    process.disk_cache.get_or_init(|| cache);
+    Ok(())
 }
 
 /// Starts a cache, and the worker that logs its problems.
@@ -52,16 +56,23 @@ pub(super) fn open(
 }
 
 /// Lets reads use the cache, and starts the agent that carries out `adminctl cache warm`.
-pub(super) fn attach(process: &Process, engine: &Arc<Engine>, cache: Option<Arc<DiskCache>>) {
+pub(super) fn attach(process: &Process, engine: &Arc<Engine>, hub: &Hub) {
+    let cache = process.disk_cache.get().cloned();
     if let Some(cache) = &cache {
         engine.attach_disk_cache(cache.clone());
     }
     let Process { workers, clock, random, config, .. } = process;
-    let read_host = || std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let host = config.cache_name.clone().unwrap_or_else(read_host);
-    let name = format!("{}:{}", host.trim(), config.listen.port);
-    let start = || CacheAgent::start(name, engine, cache, workers, clock, random.as_ref());
+    let name = machine_name(config.cache_name.clone(), config.listen.port);
+    let copies = hub.node().map(|node| node as Arc<dyn OlderCopies>);
+    let host = AgentHost::Gateway(EngineSource::new(engine.clone(), copies, clock.clone()).into());
+    let start = || CacheAgent::start(name, host, cache, workers, clock, random.as_ref());
     process.cache_agent.get_or_init(start);
+}
+
+/// The name in `adminctl cache status`.
+pub(super) fn machine_name(configured: Option<String>, port: u16) -> String {
+    let read_host = || std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{}:{port}", configured.unwrap_or_else(read_host).trim())
 }
 
 /// A worker whose rounds fail while the cache has a problem, so that the problem is logged.

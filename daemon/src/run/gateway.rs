@@ -38,7 +38,7 @@ use holdfast_s3_gateway::{
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
 
-use super::{Process, replication_pause::PausableNetwork};
+use super::{Process, disk_cache, replication_pause::PausableNetwork};
 use crate::{
     cluster::{local_node::host_and_port, witnesses::PeerWitnesses},
     config::redacted,
@@ -327,6 +327,8 @@ impl Process {
         if sources.drives.is_some() {
             let own = BucketAssignment::following(&sources.server, admin.other_nodes.clone());
             self.start_jobs(&config, &sources.services, own);
+        } else {
+            disk_cache::attach(self, engine, &hub);
         }
         let admin = holdfast_admin::install(&gateway, admin);
         self.start_admin_workers(&admin, &sources);

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_admin::CacheAgent;
 use holdfast_cache::{CacheProxy, VIA_HEADER};
 use holdfast_disk_cache::DiskCache;
 use http::{Method, Request, Response, StatusCode};
@@ -20,8 +21,10 @@ use crate::{
 };
 
 pub(crate) struct CacheRoutes {
-    pub(crate) proxy: CacheProxy,
+    pub(crate) proxy: Arc<CacheProxy>,
     pub(crate) disk: Option<Arc<DiskCache>>,
+    /// `None` without a key.
+    pub(crate) agent: Option<Arc<CacheAgent>>,
     /// When the process started, in microseconds since 1970.
     pub(crate) began_at: u64,
     pub(crate) memory_bytes: u64,
@@ -50,7 +53,9 @@ impl CacheRoutes {
             "/_metrics" => {
                 let disk = self.disk.as_ref().map(|disk| disk.stats());
                 let stats = self.proxy.stats();
-                let text = metrics::cache::text(&stats, disk, self.began_at, self.memory_bytes);
+                let agent = self.agent.as_deref();
+                let text =
+                    metrics::cache::text(&stats, disk, agent, self.began_at, self.memory_bytes);
                 metrics::text_response(StatusCode::OK, text)
             }
             _ => return None,

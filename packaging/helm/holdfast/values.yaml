@@ -94,7 +94,7 @@ importFrom:
   # MinIO's Secret, whose rootUser and rootPassword are copied into the generated Secret.
   rootSecret: ""
 
-# A cache on each selected machine, without any of the cluster's secrets. The Service NAME-cache
+# A cache on each GPU node, without any of the cluster's secrets. The Service NAME-cache
 # sends a pod to the cache on its own machine.
 cache:
   enabled: false
@@ -110,6 +110,8 @@ cache:
   plainHttp: false
   # If the nodes' certificate is from a private CA, a Secret with only ca.crt.
   caSecret: ""
+  # For `adminctl cache warm`, a Secret with only the accessKey and secretKey of a read-only user.
+  keySecret: ""
   # Without a disk, only the memory is used.
   disk:
     # A directory that the pods' user can write to: /mnt/nvme/holdfast

@@ -43,7 +43,10 @@ mod unconfigured;
 mod versioning;
 mod write_gate;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, Weak},
+};
 
 use async_trait::async_trait;
 use holdfast_engine_api::{
@@ -94,6 +97,7 @@ pub(crate) struct GatewayEnvironment {
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
     pub(crate) destinations: Arc<DestinationRegistry>,
+    pub(crate) older_copies: OnceLock<Weak<dyn content_id::OlderCopies>>,
 }
 
 impl Gateway {
@@ -206,7 +210,7 @@ impl Gateway {
 #[derive(Clone)]
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
-    names: Arc<GatewayEnvironment>,
+    pub(crate) names: Arc<GatewayEnvironment>,
     expiries: Arc<Expiries>,
     notifier: Arc<Notifier>,
     draft: Option<SettingsDraft>,
@@ -224,6 +228,7 @@ impl Operations {
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
             destinations: services.destinations.clone(),
+            older_copies: OnceLock::new(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {

@@ -12,8 +12,10 @@ use holdfast_engine_api::{
     attributes::encode_tags,
     meta::{Checksum, ObjectMeta, REDIRECT},
 };
+use holdfast_remote::s3::CONTENT_ID_HEADER;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
 use s3s::{Body, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -26,10 +28,7 @@ use crate::{
         original_headers::{AskedExpires, OriginalHeaders},
     },
     ops::{
-        Gateway,
-        content_id::{CONTENT_ID_HEADER, CachedCopy},
-        encryption::Encrypting,
-        object_lock, object_metadata, replica_record,
+        Gateway, content_id, encryption::Encrypting, object_lock, object_metadata, replica_record,
     },
 };
 
@@ -81,10 +80,12 @@ pub(crate) async fn get(
     let input = request.input;
     let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
     let get = asked!(input, conditions, key_access);
-    let cached = CachedCopy::of(&request.headers, &get);
-    let read = |get| match cached.as_ref().filter(|cached| cached.exists()) {
-        None => gateway.store.get_object(get),
-        Some(cached) => Box::pin(read_unless_cached(gateway, get, cached)),
+    let cached = request.headers.get(CONTENT_ID_HEADER);
+    let last_id = &Mutex::new(None);
+    let read = |get| async move {
+        let (read, id) = content_id::read(gateway, get, cached).await?;
+        *last_id.lock() = id;
+        Ok(read)
     };
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
     let length = read.range.end - read.range.start;
@@ -101,9 +102,10 @@ pub(crate) async fn get(
     output.version_id = gateway.read_version(read.info.version).await;
     described!(output, read, wanted, input.checksum_mode.is_some());
     let mut response = S3Response::with_headers(output, headers);
-    if let Some(cached) = cached {
-        response.headers.insert(CONTENT_ID_HEADER, cached.id_of(&read.info));
-        if cached.is_current(&read.info) {
+    let id = last_id.lock().take();
+    if let Some(id) = id {
+        response.headers.insert(CONTENT_ID_HEADER, id.clone());
+        if cached == Some(&id) {
             response.extensions.insert(StatusCode::NOT_MODIFIED);
             return Ok(response);
         }
@@ -111,20 +113,6 @@ pub(crate) async fn get(
     response.output.body =
         Some(Body::http_body_unsync(OutgoingBody { source: read.body, left: length }).into());
     Ok(response)
-}
-
-/// Reads only the metadata if the cache has the object's bytes. An encrypted object is still
-/// opened, so that a key that cannot be used fails this GET like any other (INV-CACHE-4).
-async fn read_unless_cached(
-    gateway: &Gateway,
-    get: api::GetObject,
-    cached: &CachedCopy,
-) -> Result<ObjectRead, StoreError> {
-    let head = gateway.store.head_object(get.clone()).await?;
-    if head.info.meta.encryption.is_none() && cached.is_current(&head.info) {
-        return Ok(head);
-    }
-    gateway.store.get_object(get).await
 }
 
 pub(crate) async fn head(

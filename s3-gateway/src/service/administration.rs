@@ -1,6 +1,6 @@
 //! Hands verified admin requests to the [`Administration`].
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use http::{Request, Response, request::Parts};
 use s3s::S3Result;
@@ -16,6 +16,7 @@ use crate::{
     context::{RequestInfo, Resource},
     error::not_implemented,
     identity::{Caller, RequestAuthorizer},
+    ops::content_id::OlderCopies,
     query::Pair,
     request::authentication::VerifiedRequest,
 };
@@ -32,6 +33,11 @@ impl GatewayService {
     /// When it is called twice.
     pub fn install_administration(&self, administration: Arc<dyn Administration>) {
         assert!(self.inner.admin.set(administration).is_ok(), "the admin handler is set only once");
+    }
+
+    /// Lets GETs read from the copies that `copies` finds. Only the first call has an effect.
+    pub fn install_older_copies(&self, copies: Weak<dyn OlderCopies>) {
+        let _ = self.inner.operations.names.older_copies.set(copies);
     }
 
     /// An editor that validates bucket settings as this gateway does.

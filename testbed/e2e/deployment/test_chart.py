@@ -112,6 +112,7 @@ SLIPS = [
     ({"env": {"TOO_LONG": 10**30}}, "TOO_LONG"),
     ({"ingress": {"enabled": True}}, "ingress.hosts"),
     ({"metrics": {"alertRules": "alerts.yaml"}}, "--set-file"),
+    ({"existingSecret": "root", "cache": CACHE | {"keySecret": "root"}}, "cache.keySecret must not"),
     ({"buckets": [{"name": "logs", "purge": True}]}, "purge would delete"),
     ({"buckets": [{"name": "logs", "withLock": True}]}, "withLock"),
     ({"users": [{"accessKey": "app", "secretKey": 12345678}]}, "in quotes"),
@@ -508,6 +509,18 @@ def test_caches_get_no_secret_of_the_nodes(helm, values, own, secrets):
     [container] = template["spec"]["containers"]
     assert container["args"][:3] == ["cache", "--address=:9000", "--upstream"]
     assert ({"name": "HOLDFAST_CACHE_SIZE", "value": "2Ti"} in (container["env"] or [])) == ("disk" in own)
+
+
+def test_caches_get_their_own_key_and_their_machines_name_and_are_updated_in_place(helm):
+    caches = render(helm, PLAIN | {"cache": CACHE | {"keySecret": "cache-key"}})["DaemonSet", "store-cache"]
+    assert find_fault(caches) is None
+    assert caches["spec"]["updateStrategy"] == {"rollingUpdate": {"maxUnavailable": 1}}
+    [container] = caches["spec"]["template"]["spec"]["containers"]
+    assert {variable["name"]: variable["valueFrom"] for variable in container["env"]} == {
+        "HOLDFAST_CACHE_NAME": {"fieldRef": {"fieldPath": "spec.nodeName"}},
+        "HOLDFAST_CACHE_ACCESS_KEY": {"secretKeyRef": {"name": "cache-key", "key": "accessKey"}},
+        "HOLDFAST_CACHE_SECRET_KEY": {"secretKeyRef": {"name": "cache-key", "key": "secretKey"}},
+    }
 
 
 def test_s3_and_the_console_are_exposed_separately(helm):

@@ -98,6 +98,9 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
         ("background_waiting_seconds", "HoldfastWorkHeldUp", 900, 7200),
         ("background_panics_total", "HoldfastWorkerPanicked", 1, "0x20 1"),
         ("hub_tag_stale_seconds", "HoldfastHubTagStale", 900, 7200),
+        ("cache_upstream_up", "HoldfastCacheCannotReachStore", 1, 0),
+        ("cache_report_failed", "HoldfastCacheReportFailing", 0, 1),
+        ("disk_cache_failed_pins", "HoldfastCachePinFailed", 0, 1),
         ("move_blockers", "HoldfastMoveBlocked", 0, 1),
         ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),
     ],
@@ -108,6 +111,16 @@ def test_upkeep_alerts_fire_beyond_their_thresholds(check, metric, alert, quiet,
         series[f'holdfast_{metric}{{job="{job}"}}'] = f"{value}x30"
         series[f'holdfast_cluster_usable_bytes{{job="{job}"}}'] = "100x30"
     check(series, firing(alert), {'{job="alarming"}': 1})
+
+
+def test_a_cache_raises_an_alert_for_its_disk_but_not_for_being_gone(check):
+    series = node("holdfast", "n1")
+    for name, up, metrics, healthy in (("sick", ALWAYS, ALWAYS, "0x30"), ("gone", FAILS, VANISHES, VANISHES)):
+        labels = f'{{job="holdfast-cache",instance="{name}"}}'
+        values = {"up": up, "holdfast_cache_build_info": metrics, "holdfast_disk_cache_healthy": healthy}
+        series |= {metric + labels: samples for metric, samples in values.items()}
+    query = 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+    check(series, query, {'{alertname="HoldfastCacheDiskUnhealthy",instance="sick"}': 1})
 
 
 def test_the_dashboard_counts_the_capacity_of_a_cluster_once(check):

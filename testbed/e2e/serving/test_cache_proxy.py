@@ -1,18 +1,27 @@
 """`holdfastd cache` in front of Holdfast and of MinIO, with clients in their default configuration."""
 
+import hashlib
 import json
 import os
+import re
 import shutil
+import signal
 import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
+from itertools import count
 
 import boto3
 import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from harness import TIMEOUT, client, free_port, is_ready, shared, until
+from harness import ROOT, TIMEOUT, client, free_port, is_ready, run, shared, until
+from huggingface_hub import snapshot_download
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, find_program, running_minio
 from support.hub_models import push, read_files
 from support.metrics import samples
@@ -25,6 +34,9 @@ MIB = 1 << 20
 MODEL = os.urandom(20 * MIB + 12345)
 # These differ between any two responses, or only the cache and its upstream use them.
 IGNORED_HEADERS = ("date", "x-amz-request-id", "x-amz-id-2", "x-ratelimit-", "x-holdfast-")
+MANUAL = (ROOT / "docs/serving-models.md").read_text()
+LOADERS = ROOT / "target/ci-loaders/bin"
+NUMBERS = count()
 
 
 class Cache:
@@ -60,6 +72,20 @@ class Cache:
 
     def fetched(self):
         return self.metric("cache_upstream_bytes_total")
+
+    def wait_for_requests(self, ready):
+        def is_done():
+            return self.metric('disk_cache_requests{state="ready"}') == ready
+
+        until("the requests should be ready", is_done, details=self.daemon.output)
+
+    def hits(self, s3, key, body, bucket="models"):
+        """Reads unaligned ranges, as a loader does, and returns whether none came from the store."""
+        before = self.metric("disk_cache_miss_bytes_total")
+        for first in range(0, len(body), 3_000_001):
+            _, (_, _, part) = get(s3, key, bucket, Range=f"bytes={first}-{first + 3_000_000}")
+            assert part == body[first : first + 3_000_001]
+        return self.metric("disk_cache_miss_bytes_total") == before
 
     def s3(self, keys):
         return boto3.client("s3", endpoint_url=self.url, aws_access_key_id=keys[0], aws_secret_access_key=keys[1])
@@ -141,9 +167,10 @@ def store(request):
 @pytest.fixture
 def cache_of(start, folder):
     def start_cache(store, *more_urls, **env):
-        (folder / "certs/CAs").mkdir(parents=True)
-        shutil.copy(store.ca, folder / "certs/CAs/ca.crt")
-        return Cache(start, folder, "--certs-dir", folder / "certs", "--upstream", *store.urls, *more_urls, **env)
+        home = folder / f"cache{next(NUMBERS)}"
+        (home / "certs/CAs").mkdir(parents=True)
+        shutil.copy(store.ca, home / "certs/CAs/ca.crt")
+        return Cache(start, home, "--certs-dir", home / "certs", "--upstream", *store.urls, *more_urls, **env)
 
     return start_cache
 
@@ -348,8 +375,248 @@ def test_errors_say_that_the_store_is_down(start, folder):
     reply = HubClient(cache.url, "").request("HEAD", "acme/model/resolve/main/config.json")
     assert (reply.status, "cannot reach the store" in reply.headers["x-error-message"]) == (503, True)
     assert not is_ready(cache.port)
-    for text in ["HOLDFAST_CLUSTER_SECRET is set, but a cache needs no secret", f"http://127.0.0.2:{port} is down"]:
+    for text in ["HOLDFAST_CLUSTER_SECRET is set, but a cache does not need it", f"http://127.0.0.2:{port} is down"]:
         until("the log should explain", lambda text=text: text in cache.daemon.output(), details=cache.daemon.output)
 
     start("--address", f"127.0.0.1:{port}")
     until("the cache should find the store", lambda: is_ready(cache.port), details=cache.daemon.output)
+
+
+def add_cache_key(store, folder):
+    """A new user with the manual's policy, as the cache's settings."""
+    policy = json.loads(re.search(r"```json\n(.*?)```", MANUAL, re.DOTALL)[1])
+    if isinstance(store, Minio):
+        policy["Statement"].pop()
+    (folder / "cache-policy").write_text(json.dumps(policy))
+    keys = store.add_reader(f"cache{next(NUMBERS)}", folder / "cache-policy")
+    return {"HOLDFAST_CACHE_ACCESS_KEY": keys[0], "HOLDFAST_CACHE_SECRET_KEY": keys[1]}
+
+
+@pytest.fixture
+def nodes(holdfast):
+    """The cluster, without the requests and the killed caches of earlier tests."""
+    view = holdfast.cluster.ask("cache", "status")
+    for request in view["requests"]:
+        holdfast.cluster.adminctl("cache", "forget", request["target"])
+    for name in {machine["name"] for machine in view["gateways"]}:
+        holdfast.cluster.adminctl("cache", "forget", "--machine", name)
+    return holdfast.cluster
+
+
+def test_pins_reach_the_chosen_caches_also_if_they_join_or_restart_later(holdfast, nodes, cache_of, folder):
+    secret = os.urandom(9 * MIB + 1)
+    bodies = {"warm/a b+ü": MODEL, "warm/secret": secret, "warm/config": b"{}", "warm/empty": b""}
+    for name, body in bodies.items():
+        options = {"ServerSideEncryption": "AES256"} if "secret" in name else {}
+        holdfast.s3.put_object(Bucket="models", Key=name, Body=body, **options)
+    key = add_cache_key(holdfast, folder)
+    first, other = (cache_of(holdfast, HOLDFAST_CACHE_NAME=name, **key) for name in ("a1", "b1"))
+    done = nodes.ask("cache", "warm", "s3://models/warm/", "--pin", "--on", "a*")
+    assert [(it["name"], it["progress"]["objects"]) for it in done["gateways"]] == [(f"a1:{first.port}", 3)]
+    late = cache_of(holdfast, HOLDFAST_CACHE_NAME="a2", **key)
+    late.wait_for_requests(1)
+
+    first.daemon.stop(signal.SIGKILL)
+    for path in first.directory.rglob("*.blocks"):
+        with path.open("r+b") as file:
+            file.write(b"corrupt")
+    first.start()
+    first.wait_for_requests(1)
+    # The encrypted object, and the first chunk of the others.
+    assert 9 * MIB < first.metric("disk_cache_written_bytes_total") < 18 * MIB
+    for cache in (first, late):
+        assert all(cache.hits(cache.s3(holdfast.keys), name, body) for name, body in bodies.items())
+    assert not any(secret[:32] in path.read_bytes() for path in late.directory.rglob("*.blocks"))
+    assert other.metric("disk_cache_files") == 0
+
+    late.daemon.stop()
+    assert [it["name"][:2] for it in nodes.ask("cache", "status")["gateways"]] == ["a1", "b1"]
+    nodes.adminctl("cache", "unpin", "s3://models/warm/")
+    until("the pin should end", lambda: first.metric("disk_cache_pinned_bytes") == 0)
+
+
+@pytest.mark.long("it waits until a cache counts as gone, and for a pin's next pass")
+def test_a_killed_cache_fails_nothing_and_a_pin_outlasts_an_outage_and_follows_its_keys(cache_of, folder):
+    with shared(1, 2, tls=True) as nodes:
+        store = Holdfast(nodes)
+        store.s3.create_bucket(Bucket="models")
+        store.s3.put_object(Bucket="models", Key="followed", Body=MODEL[:MIB])
+        key = add_cache_key(store, folder)
+        cache, killed = (cache_of(store, **key) for _ in range(2))
+        killed.daemon.stop(signal.SIGKILL)
+        assert f":{killed.port} is unreachable" in nodes.adminctl("cache", "warm", "s3://models", "--pin").stdout
+        assert [it for it in nodes.ask("status", "problems") if it["area"] == "caches"] == []
+        nodes.fault("stop-node", 1)
+        until("the reports should fail", lambda: cache.metric("cache_report_failed"))
+        assert (
+            error_of(client(cache.url, *store.keys).get_object, Bucket="models", Key="followed") == "ServiceUnavailable"
+        )
+        assert cache.metric("disk_cache_pinned_bytes") >= MIB
+        nodes.fault("start-node", 1)
+        nodes.wait_healthy()
+        store.s3.put_object(Bucket="models", Key="followed", Body=MODEL)
+        written = partial(cache.metric, "disk_cache_written_bytes_total")
+        until("the pin should follow", lambda: written() > len(MODEL) + MIB, seconds=300 + TIMEOUT)
+        cache.wait_for_requests(1)
+        assert cache.hits(cache.s3(store.keys), "followed", MODEL)
+
+
+def test_local_pins_need_only_s3_and_one_that_fails_is_reported(store, nodes, cache_of, folder):
+    store.s3.put_object(Bucket="models", Key="local/a b+ü", Body=MODEL)
+    store.s3.put_object(Bucket="models", Key="local/empty", Body=b"")
+    pins = "s3://models/absent/ s3://models/local/"
+    cache = cache_of(store, HOLDFAST_CACHE_PINS=pins, **add_cache_key(store, folder))
+    cache.wait_for_requests(1)
+    assert cache.metric("disk_cache_pinned_bytes") >= len(MODEL)
+    assert cache.hits(cache.s3(store.keys), "local/a b+ü", MODEL)
+    until("the other pin should fail", lambda: cache.metric("disk_cache_failed_pins") == 1)
+    until(
+        "the log should explain", lambda: "cannot warm s3://models/absent/: it has no objects" in cache.daemon.output()
+    )
+    assert cache.metric("cache_report_failed") == 0
+    # Warmed data is no more current or public than other data.
+    store.s3.put_object(Bucket="models", Key="local/a b+ü", Body=b"new")
+    assert get(cache.s3(store.keys), "local/a b+ü")[1][2] == b"new"
+    assert get(cache.s3(("nobody", "password")), "local/a b+ü")[1][0] == 403
+
+
+def test_a_local_pin_finds_the_region_of_minio(cache_of, folder):
+    if not (MINIO and MC):
+        pytest.skip("MinIO is not installed")
+    with running_minio(folder / "minio", tls=True, MINIO_SITE_REGION="eu-west-7") as server:
+        store = Minio(server)
+        (folder / "model").write_bytes(MODEL[:MIB])
+        server.mc("mb", "old/models")
+        server.mc("cp", folder / "model", "old/models/model")
+        cache_of(store, HOLDFAST_CACHE_PINS="s3://models", **add_cache_key(store, folder)).wait_for_requests(1)
+
+
+def test_after_a_new_readme_hub_and_s3_clients_hit_the_weights_that_were_warmed(holdfast, nodes, cache_of, folder):
+    cache = cache_of(holdfast, **add_cache_key(holdfast, folder))
+    s3 = cache.s3(holdfast.keys)
+    hub = HubClient(cache.url, hub_client(nodes).token)
+    commits = []
+    for readme in (b"first", b"second"):
+        commits.append(push(nodes, folder, "acme/warmed", {"model.safetensors": MODEL, "README.md": readme}))
+        nodes.adminctl("cache", "warm", "acme/warmed", "--pin")
+        old, new = (f"models/acme/warmed/{commit}/model.safetensors" for commit in (commits[0], commits[-1]))
+        assert cache.hits(s3, new, MODEL, "hub")
+        assert hub.request("GET", "acme/warmed/resolve/main/model.safetensors", {"Range": "bytes=7-"}).body == MODEL[7:]
+        assert cache.metric("disk_cache_miss_bytes_total") == 0
+        assert cache.metric("disk_cache_written_bytes_total") < len(MODEL) + MIB
+    assert get(s3, new, "hub")[1] == get(holdfast.s3, new, "hub")[1]
+
+    # A rewritten object is no longer a copy, even with its old metadata.
+    metadata = holdfast.s3.head_object(Bucket="hub", Key=new)["Metadata"]
+    holdfast.s3.put_object(Bucket="hub", Key=new, Body=MODEL[::-1], Metadata=metadata)
+    assert get(s3, new, "hub")[1][2] == MODEL[::-1]
+
+    # A list that claims another file's hash gives no access to that file.
+    claimed = "models/acme/warmed/" + "a" * 40
+    listed = json.load(s3.get_object(Bucket="hub", Key=f"models/acme/warmed/.commits/{commits[0]}")["Body"])
+    written = s3.put_object(Bucket="hub", Key=f"{claimed}/model.safetensors", Body=bytes(len(MODEL)), Metadata=metadata)
+    listed["files"]["model.safetensors"]["etag"] = written["ETag"]
+    document = json.dumps(listed).replace(commits[0], "a" * 40)
+    s3.put_object(Bucket="hub", Key=f"models/acme/warmed/.commits/{'a' * 40}", Body=document)
+    allow = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": [f"arn:aws:s3:::hub/{claimed}/*"]}
+    (folder / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+    writer = cache.s3(holdfast.add_reader("claimant", folder / "policy"))
+    assert get(writer, old, "hub")[1][0] == 403
+    assert get(writer, f"{claimed}/model.safetensors", "hub")[1][2] == bytes(len(MODEL))
+
+
+def test_a_caches_key_changes_only_its_own_reports_and_learns_only_what_it_may_read(holdfast, nodes, cache_of, folder):
+    holdfast.s3.create_bucket(Bucket="private")
+    for bucket in ("models", "private"):
+        holdfast.s3.put_object(Bucket=bucket, Key="plans/a", Body=b"a")
+    key, other_key = (add_cache_key(holdfast, folder) for _ in range(2))
+    cache = cache_of(holdfast, HOLDFAST_CACHE_NAME="a1", **key)
+    nodes.adminctl("cache", "warm", "s3://models/plans/", "--pin", "--on", "a1,hidden")
+    done = nodes.adminctl("cache", "warm", "s3://private/plans/", check=False)
+    assert done.returncode == 1
+    assert "needs s3:ListBucket and s3:GetObject for private/plans/*" in done.stdout + done.stderr
+
+    def report(keys, name):
+        body = json.dumps({"instance": "1", "is_new": True, "view": {"name": name, "fault": "\x1b[2J" * 999}}).encode()
+        request = AWSRequest("POST", f"{cache.url}/minio/admin/holdfast/v1/cache/report", data=body)
+        S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
+        sent = urllib.request.Request(request.url, body, dict(request.headers))
+        return urllib.request.urlopen(sent, timeout=TIMEOUT).read().decode()
+
+    assigned = report(other_key.values(), f"a1:{cache.port}")
+    assert [request["target"]["bucket"] for request in json.loads(assigned)] == ["models"]
+    assert "hidden" not in assigned
+    faults = sorted(it["fault"] for it in nodes.ask("cache", "status")["gateways"])
+    assert faults == ["", ("[2J" * 999)[:400]]
+    with pytest.raises(urllib.error.HTTPError, match="403"):
+        report(add_user(nodes, "loader", "readonly"), "a2")
+    user, password = key.values()
+    for command in (["status"], ["warm", "s3://models/plans/"], ["forget", "s3://models/plans/"]):
+        done = nodes.adminctl("--user", user, "--password", password, "cache", *command, check=False)
+        assert (done.returncode, "do not allow admin:" in done.stderr) == (1, True)
+
+    holdfast.disable(user)
+    until("the pin should end", lambda: cache.metric("disk_cache_pinned_bytes") == 0)
+    assert cache.metric("cache_report_failed") == 1
+    assert get(cache.s3(holdfast.keys), "plans/a")[1][2] == b"a"
+
+
+def tensor_digests(path):
+    data = path.read_bytes()
+    start = 8 + int.from_bytes(data[:8], "little")
+    tensors = json.loads(data[8:start])
+    tensors.pop("__metadata__", None)
+    ranges = {name: tensor["data_offsets"] for name, tensor in tensors.items()}
+    return {name: hashlib.sha256(data[start + a : start + b]).hexdigest() for name, (a, b) in ranges.items()}
+
+
+@pytest.mark.long("it downloads PyTorch and a model; CI reads the same kinds of ranges with boto3")
+def test_real_loaders_load_a_real_model_with_the_manuals_settings(store, nodes, cache_of, folder):
+    if not (LOADERS / "aws").exists():
+        pytest.skip("the loaders are not installed; run .ci/install-tools --long")
+    name = "sentence-transformers/all-MiniLM-L6-v2"
+    original = folder / "original"
+    snapshot_download(name, allow_patterns=["config.json", "model.safetensors"], local_dir=original)
+    shutil.rmtree(original / ".cache")
+    files = read_files(original)
+    if isinstance(store, Holdfast):
+        commit = nodes.ask("hub", "push", original, name)["commit"]
+        url = f"s3://hub/models/{name}/{commit}"
+    else:
+        url = "s3://models/real"
+        for path in files:
+            store.s3.upload_file(original / path, "models", f"real/{path}")
+    store.let_age()
+    recipe = re.search(r"pip install 'vllm\[runai\]'(.*?)vllm serve", MANUAL, re.DOTALL)[1]
+    settings = dict(re.findall(r"(\w+)=(\S+)", recipe))
+    del settings["AWS_CA_BUNDLE"]
+    settings |= {"AWS_ACCESS_KEY_ID": store.keys[0], "AWS_SECRET_ACCESS_KEY": store.keys[1], "HOME": str(folder)}
+
+    def stream(cache, _):
+        commands = f"load {cache.url} {url}/model.safetensors\ndigest\n"
+        loader = ROOT / "testbed/e2e/benchmarks/streamer_loader.py"
+        output = run(
+            LOADERS / "python", loader, env=settings | {"AWS_ENDPOINT_URL": cache.url}, input=commands, timeout=600
+        ).stdout
+        assert json.loads(output.splitlines()[-1]) == tensor_digests(original / "model.safetensors")
+
+    def copy(cache, target):
+        run(LOADERS / "aws", "s3", "cp", "--recursive", url, target, env=settings | {"AWS_ENDPOINT_URL": cache.url})
+        assert read_files(target) == files
+
+    def download(cache, home):
+        HubClient(cache.url, hub_client(nodes).token).hf(home, "download", name)
+        [snapshot] = home.glob("hub/models--*/snapshots/*")
+        assert read_files(snapshot) == files
+
+    size = len(files["model.safetensors"])
+    for is_warmed in (False, True):
+        pins = {"HOLDFAST_CACHE_PINS": f"{url}/"} | add_cache_key(store, folder) if is_warmed else {}
+        cache = cache_of(store, **pins)
+        if is_warmed:
+            cache.wait_for_requests(1)
+        for load in (stream, copy, download)[: 3 if isinstance(store, Holdfast) else 2]:
+            load(cache, folder / f"loaded{next(NUMBERS)}")
+            print(load.__name__, is_warmed, cache.fetched() / size, cache.metric("disk_cache_miss_bytes_total") / size)
+        # The streamer's ranges begin after the header, so the first part of another loader misses.
+        assert cache.fetched() < (1.05 if is_warmed else 1.25) * size

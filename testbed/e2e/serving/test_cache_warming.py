@@ -99,7 +99,7 @@ def test_every_gateway_is_filled_also_if_it_joins_or_restarts_later(nodes, start
     late.daemon.stop()
     shutil.rmtree(first.files()[0].parent)
     text = nodes.adminctl("cache", "warm", "s3://models/all/").stdout
-    assert "is on every gateway (2)" in text
+    assert "is on every machine (2)" in text
     assert "1 more are too small" in text
     assert all(is_cached(first, key, body) for key, body in bodies.items())
     assert first.name in nodes.adminctl("cache", "status").stdout
@@ -219,22 +219,22 @@ def test_a_pin_follows_a_move_to_another_pool(start, folder):
 def test_warm_names_each_gateway_that_lacks_the_data(nodes, start, folder):
     put(nodes, "wanted", MIB)
     warm = ("cache", "warm", "s3://models/wanted", "--pin")
-    assert "there is no gateway" in refused(nodes, *warm)
+    assert "there is no machine" in refused(nodes, *warm)
     Gateway(nodes, start, folder / "good", "64MiB")
     plain = Gateway(nodes, start, "", "")
-    assert f"gateway {plain.name}: it has no disk cache" in refused(nodes, *warm)
+    assert f"machine {plain.name}: it has no disk cache" in refused(nodes, *warm)
     nodes.adminctl(*warm, "--only-with-cache")
     broken = Gateway(nodes, start, folder / "disk/cache", "64MiB")
     done = nodes.adminctl("--json", *warm, "--only-with-cache", check=False)
     assert done.returncode == 1
-    assert "of 2 gateways ready" in done.stderr
+    assert "of 2 machines ready" in done.stderr
     errors = {it["name"]: it["progress"]["error"] for it in json.loads(done.stdout)["gateways"]}
     assert "check HOLDFAST_CACHE_DIR" in errors.pop(broken.name)
     assert list(errors.values()) == [""]
     fault, pin = until("both should be reported", lambda: len(found := problems(nodes)) == 2 and found)
-    assert fault["what"].startswith(f"gateway {broken.name}: disk cache in")
+    assert fault["what"].startswith(f"machine {broken.name}: disk cache in")
     assert fault["remedy"]["kind"] == "hardware"
-    assert f"is incomplete on gateway {broken.name}" in pin["what"]
+    assert f"is incomplete on machine {broken.name}" in pin["what"]
     (folder / "disk").mkdir()
     until_next_pass("the problems should end", lambda: problems(nodes) == [])
 
@@ -247,7 +247,7 @@ def test_a_killed_gateway_fails_nothing(nodes, start, folder):
     killed = Gateway(nodes, start, folder / "killed", "64MiB")
     nodes.adminctl(*warm)
     killed.daemon.stop(signal.SIGKILL)
-    assert f"note: gateway {killed.name} is unreachable" in nodes.adminctl(*warm).stdout
+    assert f"note: machine {killed.name} is unreachable" in nodes.adminctl(*warm).stdout
     assert problems(nodes) == []
 
 
@@ -256,7 +256,7 @@ def test_a_pin_for_some_machines_leaves_the_others_alone(nodes, start, folder):
     first, other = (Gateway(nodes, start, folder / it, "64MiB", HOLDFAST_CACHE_NAME=it) for it in ("a1", "b1"))
     done = nodes.ask("cache", "warm", "s3://models/chosen", "--pin", "--on", "a*,typo")
     assert [it["name"] for it in done["gateways"]] == [first.name]
-    assert done["notes"] == ["no gateway matches typo"]
+    assert done["notes"] == ["no machine matches typo"]
     late = Gateway(nodes, start, folder / "a2", "64MiB", HOLDFAST_CACHE_NAME="a2")
     wait_ready(nodes, late, "s3://models/chosen on a*,typo")
     assert is_cached(first, "chosen", body)
@@ -266,7 +266,7 @@ def test_a_pin_for_some_machines_leaves_the_others_alone(nodes, start, folder):
     assert "on a*,typo stays" in nodes.adminctl("cache", "forget", "s3://models/chosen").stdout
     nodes.adminctl("cache", "forget", "s3://models/chosen")
     until("the pin should end", lambda: first.metric("disk_cache_pinned_bytes") == 0)
-    assert "there is no gateway" in refused(nodes, "cache", "warm", "s3://models/chosen", "--on", "c*")
+    assert "there is no machine" in refused(nodes, "cache", "warm", "s3://models/chosen", "--on", "c*")
 
 
 def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
@@ -283,10 +283,11 @@ def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
     for tag in ("main", "v2"):
         files["README.md"] = tag.encode()
         commit = push("--tag", tag)
-        assert (
-            f"warm s3://hub/models/acme/readme/{commit}/"
-            in nodes.adminctl("cache", "warm", f"acme/readme@{tag}").stdout
-        )
+        directory = f"models/acme/readme/{commit}/"
+        for target in (f"acme/readme@{tag}", f"s3://hub/{directory}"):
+            nodes.adminctl("cache", "warm", target)
+        ranged = gateway.s3.get_object(Bucket="hub", Key=f"{directory}model.bin", Range="bytes=7-")
+        assert ranged["Body"].read() == files["model.bin"][7:]
         assert hub.get(f"acme/readme/resolve/{tag}/model.bin").body == files["model.bin"]
     assert gateway.metric("disk_cache_written_bytes_total") == written
     assert gateway.metric("disk_cache_miss_bytes_total") == 0
@@ -300,6 +301,7 @@ def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
         assert HubClient(gateway.url, token).get(path).status == status
     nodes.s3(1).put_object(Bucket="hub", Key=f"models/acme/readme/{first}/model.bin", Body=bytes(4 * MIB))
     assert hub.get(path).body == files["model.bin"]
+    assert gateway.s3.get_object(Bucket="hub", Key=f"{directory}model.bin")["Body"].read() == files["model.bin"]
 
 
 @pytest.fixture
@@ -402,7 +404,7 @@ def test_a_terminal_shows_a_progress_bar(nodes, start, folder):
         output = b""
         while not output.endswith(b"\n"):
             output += shown.read(4096)
-    assert b"[####################] 100 %, 1.0 MiB of 1.0 MiB, 1 of 1 gateways ready" in output
+    assert b"[####################] 100 %, 1.0 MiB of 1.0 MiB, 1 of 1 machines ready" in output
 
 
 def test_the_console_shows_who_has_what_and_withdraws_a_pin(nodes, start, folder, tabs):

@@ -3,17 +3,16 @@
 
 use std::{ops::Range, time::Duration};
 
+use holdfast_remote::s3::CONTENT_ID_HEADER;
 use http::{HeaderMap, StatusCode, header};
 use ring::digest::{Context, SHA256};
 
 use crate::limits::BLOCK_BYTES;
 
-/// Holdfast's name for the bytes of an object. A request has the name of the cached bytes, or
-/// [`NOTHING_CACHED`]. `s3-gateway/src/ops/content_id.rs` is the other side.
-pub(crate) const CONTENT_ID: &str = "x-holdfast-content-id";
+/// The content ID in a request whose bytes are not cached.
 pub(crate) const NOTHING_CACHED: &str = "none";
 
-/// The headers that name an object's bytes in a store without [`CONTENT_ID`]. An ETag alone is not
+/// The headers that name an object's bytes in a store without content IDs. An ETag alone is not
 /// enough, because MD5 can be made to collide.
 const VALIDATORS: [&str; 3] = ["etag", "last-modified", "x-amz-version-id"];
 
@@ -46,8 +45,8 @@ impl NamedContent {
         let value = |name: &str| headers.get(name).map_or(&[][..], |value| value.as_bytes());
         let [etag, modified, version] = VALIDATORS.map(value);
         let encoding = value("content-encoding");
-        let id = if headers.contains_key(CONTENT_ID) {
-            digest(&[value(CONTENT_ID), encoding])
+        let id = if headers.contains_key(CONTENT_ID_HEADER) {
+            digest(&[value(CONTENT_ID_HEADER), encoding])
         } else if etag.starts_with(b"\"") && has_strong_date(headers) {
             digest(&[name.as_bytes(), etag, modified, version, encoding])
         } else {

@@ -63,17 +63,21 @@ impl DiskBlocks {
         if self.cache.may_have(&place) {
             return;
         }
-        let payload = if content.is_encrypted {
-            let mut buffer = Vec::with_capacity(piece.bytes.len() + AES_256_GCM.tag_len());
-            buffer.extend_from_slice(&piece.bytes);
-            self.key(content)
-                .seal_in_place_append_tag(nonce(&range), Aad::empty(), &mut buffer)
-                .expect("a block is within the cipher's size limit");
-            buffer.into()
-        } else {
-            piece.bytes.clone()
-        };
-        self.cache.fill(&place, &[payload], &stored_range(content, &span(content, &range), wanted));
+        let wanted = stored_range(content, &span(content, &range), wanted);
+        self.cache.fill(&place, &[self.payload(content, piece)], &wanted);
+    }
+
+    /// A piece as the disk stores it.
+    pub(crate) fn payload(&self, content: NamedContent, piece: &CachedPiece) -> Bytes {
+        if !content.is_encrypted {
+            return piece.bytes.clone();
+        }
+        let mut buffer = Vec::with_capacity(piece.bytes.len() + AES_256_GCM.tag_len());
+        buffer.extend_from_slice(&piece.bytes);
+        self.key(content)
+            .seal_in_place_append_tag(nonce(&piece.range()), Aad::empty(), &mut buffer)
+            .expect("a block is within the cipher's size limit");
+        buffer.into()
     }
 
     /// Counts a piece that came from the upstream.
@@ -99,7 +103,7 @@ impl DiskBlocks {
         self.body(content, &span).whole_stripe((piece.start - span.start) / BLOCK_BYTES)
     }
 
-    fn body(&self, content: NamedContent, span: &Range<u64>) -> CachedBody {
+    pub(crate) fn body(&self, content: NamedContent, span: &Range<u64>) -> CachedBody {
         let secret: &[u8] = if content.is_encrypted { &self.secret } else { &[] };
         let name = digest(&[b"body", secret, &content.id, &span.start.to_be_bytes()]);
         let length = span.end - span.start;

@@ -8,15 +8,16 @@
 
 use std::ops::Range;
 
+use holdfast_remote::s3::CONTENT_ID_HEADER;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use crate::{
-    content::{CONTENT_ID, NamedContent},
+    content::NamedContent,
     request::{CacheableGet, ForwardedRequest},
 };
 
 /// The content ID, and the headers that a 304 may lack. They change only with that ID.
-const KEPT_HEADERS: [&str; 3] = [CONTENT_ID, "accept-ranges", "content-type"];
+const KEPT_HEADERS: [&str; 3] = [CONTENT_ID_HEADER, "accept-ranges", "content-type"];
 
 pub(crate) struct KnownObject {
     pub(crate) content: NamedContent,
@@ -37,11 +38,15 @@ impl KnownObject {
         self.headers.values().map(HeaderValue::len).sum()
     }
 
+    pub(crate) fn content_id(&self) -> Option<&HeaderValue> {
+        self.headers.get(CONTENT_ID_HEADER)
+    }
+
     /// The request that gives 304 if the object is still this one; `None` without a content ID.
     pub(crate) fn conditional(&self, request: &ForwardedRequest) -> Option<ForwardedRequest> {
-        let id = self.headers.get(CONTENT_ID)?.clone();
+        let id = self.content_id()?.clone();
         let mut request = request.clone();
-        request.headers.insert(CONTENT_ID, id);
+        request.headers.insert(CONTENT_ID_HEADER, id);
         Some(request)
     }
 
@@ -52,7 +57,7 @@ impl KnownObject {
         get: &CacheableGet,
         fresh: &HeaderMap,
     ) -> Option<(Response<()>, Range<u64>)> {
-        if fresh.get(CONTENT_ID)? != self.headers.get(CONTENT_ID)? {
+        if fresh.get(CONTENT_ID_HEADER)? != self.content_id()? {
             return None;
         }
         let mut head = Response::new(());

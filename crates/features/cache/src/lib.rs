@@ -1,9 +1,9 @@
 //! `holdfastd cache`: a caching proxy for S3 and the model hub, in front of Holdfast or MinIO.
 //!
-//! The store behind the cache is the *upstream*. The cache has no credentials and checks no
-//! signature. It forwards every request with the client's own signature, and serves cached bytes
-//! only after the upstream has accepted that request and named those bytes (INV-CACHE-4). It
-//! connects only to the upstream's nodes, and never follows a redirect.
+//! The store behind the cache is the *upstream*. The cache checks no signature. It forwards every
+//! request with the client's own signature, and serves cached bytes only after the upstream has
+//! accepted that request and named those bytes (INV-CACHE-4). Its own key, if it has one, is only
+//! for warming. It connects only to the upstream's nodes, and never follows a redirect.
 //!
 //! ```text
 //! request --> not a plain GET of an object -------------------------------> passes through
@@ -25,6 +25,7 @@
 //! | `blocks`, `memory`, `disk` | where pieces are kept |
 //! | `known` | what a conditional request asks, and the response that a 304 stands for |
 //! | `content` | what names an object's bytes |
+//! | `own_key` | [`KeyedClient`]: listing and fetching for the warmer |
 //! | `upload` | requests with a long body |
 //! | `upstream` | the choice of a node, failover and health checks |
 //! | `request` | the request as it is forwarded, and whether it may be cached |
@@ -39,6 +40,7 @@ mod fetch;
 mod known;
 mod limits;
 mod memory;
+mod own_key;
 mod reader;
 mod request;
 mod service;
@@ -47,5 +49,6 @@ mod upstream;
 
 pub use limits::ProxyMemory;
 pub use memory::MemoryCacheStats;
+pub use own_key::{KeyedCallError, KeyedClient, UpstreamObject};
 pub use service::{CacheProxy, ProxyStats};
 pub use upstream::VIA_HEADER;

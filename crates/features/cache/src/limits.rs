@@ -42,6 +42,12 @@ pub(crate) const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A reader gives up after this many fetches in a row that bring it no byte.
 pub(crate) const REFETCHES_MAX: u32 = 3;
 
+/// How long a request with the cache's own key waits for its response, or for more of its body.
+pub(crate) const OWN_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The longest listing or other document that such a request reads.
+pub(crate) const OWN_BODY_BYTES_MAX: usize = 32 << 20;
+
 /// The shares of the process's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProxyMemory {

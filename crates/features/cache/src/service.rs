@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream};
 use holdfast_disk_cache::DiskCache;
-use holdfast_remote::{Connector, StreamFailure, StreamedBody};
+use holdfast_remote::{Connector, StreamFailure, StreamedBody, s3::CONTENT_ID_HEADER};
 use holdfast_types::fifo_cache::FifoCache;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::{
     blocks::PieceStore,
-    content::{CONTENT_ID, NOTHING_CACHED, NamedContent},
+    content::{NOTHING_CACHED, NamedContent},
     disk::DiskBlocks,
     error::ProxyError,
     fetch::{FetchClaim, SharedFetches},
@@ -49,9 +49,9 @@ const KNOWN_OVERHEAD_BYTES: usize = 1024;
 
 /// Serves the requests of the cache's clients.
 pub struct CacheProxy {
-    sources: Arc<ReaderSources>,
+    pub(crate) sources: Arc<ReaderSources>,
     /// By [`CacheableGet::variant`].
-    known: Mutex<FifoCache<String, Arc<KnownObject>>>,
+    pub(crate) known: Mutex<FifoCache<String, Arc<KnownObject>>>,
     slots: Arc<Semaphore>,
     slots_max: usize,
     results: [AtomicU64; CacheResult::NAMES.len()],
@@ -210,7 +210,7 @@ impl CacheProxy {
     /// INV-CACHE-4: every path to a body leads through the upstream's response to this request.
     async fn get(&self, mut get: CacheableGet) -> ProxyOutcome {
         let ReaderSources { upstream, fetches, .. } = &*self.sources;
-        get.request.headers.insert(CONTENT_ID, HeaderValue::from_static(NOTHING_CACHED));
+        get.request.headers.insert(CONTENT_ID_HEADER, HeaderValue::from_static(NOTHING_CACHED));
         let (hit, _claim) = self.look_up(&get).await;
         let first = hit.as_ref().map_or(&get.request, |hit| &hit.conditional);
         let mut response = upstream.send(first, Bytes::new()).await?;
@@ -235,9 +235,13 @@ impl CacheProxy {
             let fetch = Some(fetches.start(content, range.clone(), range.start, body));
             PlannedRead { content, range, fetch }
         });
-        let bytes = known.header_bytes() + 2 * get.variant.len() + KNOWN_OVERHEAD_BYTES;
-        self.known.lock().insert(get.variant.clone(), Arc::new(known), bytes);
+        self.remember(&get.variant, known);
         Ok((result, Response::from_parts(head, self.sources.clone().body(get, read))))
+    }
+
+    pub(crate) fn remember(&self, variant: &str, known: KnownObject) {
+        let bytes = known.header_bytes() + 2 * variant.len() + KNOWN_OVERHEAD_BYTES;
+        self.known.lock().insert(variant.to_owned(), Arc::new(known), bytes);
     }
 
     /// Finds the request's bytes, or claims their fetch. If another request has the claim, this

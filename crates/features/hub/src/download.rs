@@ -7,8 +7,8 @@ use std::{ops::Range, sync::Arc};
 
 use futures::TryStreamExt as _;
 use holdfast_hub_format::{CommitFile, is_commit};
-use holdfast_remote::s3::{CallError, ServerRole};
-use holdfast_s3_gateway::CONTENT_ID_HEADER;
+use holdfast_remote::s3::{CONTENT_ID_HEADER, CallError, ServerRole};
+use holdfast_s3_gateway::OlderCopies as _;
 use holdfast_sigv4::sign::escape_path;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::StreamBody;
@@ -17,7 +17,7 @@ use hyper::body::Frame;
 use crate::{
     bucket::{is_lost_race, is_verified},
     client::HubClient,
-    first_copies::{FILE_BYTES_MIN, find_first_copies},
+    first_copies::FILE_BYTES_MIN,
     pull::stream::WantedFile,
     range,
     response::{HubBody, HubError, HubResult, is_hidden, set_header},
@@ -153,29 +153,23 @@ async fn read_fetched(
 /// needs the permission for both.
 async fn read_copy(
     access: &RepoAccess<'_>,
-    snapshot: &Arc<RepoSnapshot>,
+    snapshot: &RepoSnapshot,
     own: (&str, &str),
     file: &CommitFile,
     range: Option<&str>,
 ) -> Result<Response<HubBody>, CallError> {
     let client = access.client;
-    if !is_probe(client) && file.size >= FILE_BYTES_MIN && snapshot.list_etag.is_some() {
-        let key = access.repository.commit_key(&snapshot.commit);
-        let bucket = client.bucket.clone();
-        let repository = access.repository.clone();
-        let listed = snapshot.clone();
-        let search = async move {
-            let store = &**bucket.store();
-            Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &listed.list).await?))
-        };
-        let is_for_cache = client.request.headers.contains_key(CONTENT_ID_HEADER);
-        if let Some(copies) = access.node.first_copies(key, is_for_cache, Box::pin(search)).await
-            && let Some(first) = copies.get(file.content_hash()).filter(|it| it.key != own.0)
-            && client.may("s3:GetObject", own.0).await.unwrap_or(false)
-            && let Ok(response) = read_object(client, (&first.key, &first.etag), file, range).await
-        {
-            return Ok(response);
-        }
+    let is_for_cache = client.request.headers.contains_key(CONTENT_ID_HEADER);
+    if !is_probe(client)
+        && file.size >= FILE_BYTES_MIN
+        && snapshot.list_etag.is_some()
+        && access.node.applies_to(&client.bucket.name, is_for_cache)
+        && let Some(copies) = access.node.first_copies(access.repository, &snapshot.commit).await
+        && let Some(first) = copies.get(file.content_hash()).filter(|it| it.key != own.0)
+        && client.may("s3:GetObject", own.0).await.unwrap_or(false)
+        && let Ok(response) = read_object(client, (&first.key, &first.etag), file, range).await
+    {
+        return Ok(response);
     }
     read_object(client, own, file, range).await
 }

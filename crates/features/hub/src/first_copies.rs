@@ -1,8 +1,9 @@
 //! Finds the first stored copy of each large file of a commit.
 //!
 //! A push, an import or a pull copies unchanged files into the new commit's directory, for `s3://`
-//! readers. A gateway's caches take each copy for new data. Gateways therefore serve and warm the
-//! oldest copy in the repository, which stays the same when a commit changes only other files.
+//! readers. A gateway's caches take each copy for new data. Gateways and caches are therefore
+//! served from the oldest copy in the repository, which stays the same when a commit changes only
+//! other files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ pub struct FileCopy {
     pub key: String,
     /// Its ETag, with the quotes.
     pub etag: String,
+    /// The ETags that the commit's list records for files with this content.
+    pub(crate) listed_etags: Vec<String>,
 }
 
 /// The first copies of files, by their content hashes.
@@ -57,7 +60,10 @@ pub async fn find_first_copies(
     let prefix = repository.commit_key("");
     for object in list_all(store, bucket, prefix.clone()).await? {
         let commit = String::from_utf8_lossy(&object.key[prefix.len()..]).into_owned();
-        let Some(other) = read_list(store, bucket, object).await? else { continue };
+        if object.has_customer_key() {
+            continue;
+        }
+        let Some(other) = read_list(store, bucket, object.key).await? else { continue };
         for (path, file) in other.files.iter().filter(|it| sizes.contains_key(it.1.content_hash()))
         {
             directories.extend([commit.clone()].into_iter().chain(file.directory.clone()));
@@ -73,13 +79,23 @@ pub async fn find_first_copies(
             let etag = format!("\"{}\"", object.meta.etag);
             let is_verified = metadata(&user, VERIFIED_HEADER) == hash
                 || recorded.contains(&(key.clone(), hash.clone(), etag.clone()));
-            let copy = FileCopy { written_micros: object.meta.modified_micros, key, etag };
+            let copy = FileCopy {
+                written_micros: object.meta.modified_micros,
+                key,
+                etag,
+                listed_etags: Vec::new(),
+            };
             if is_verified
                 && sizes.get(hash.as_str()) == Some(&object.meta.size)
                 && first.get(&hash).is_none_or(|known| copy < *known)
             {
                 first.insert(hash, copy);
             }
+        }
+    }
+    for file in list.files.values() {
+        if let Some(copy) = first.get_mut(file.content_hash()) {
+            copy.listed_etags.push(file.etag.clone());
         }
     }
     Ok(first)
@@ -107,15 +123,12 @@ async fn list_all(
 }
 
 /// `None` if the list is gone or unusable, because one damaged commit must not affect the others.
-async fn read_list(
+pub(crate) async fn read_list(
     store: &dyn ObjectStore,
     bucket: &str,
-    object: ListedObject,
+    key: Bytes,
 ) -> Result<Option<CommitList>, StoreError> {
-    if object.has_customer_key() {
-        return Ok(None);
-    }
-    let get = GetObject { bucket: bucket.to_owned(), key: object.key, ..GetObject::default() };
+    let get = GetObject { bucket: bucket.to_owned(), key, ..GetObject::default() };
     match store.get_object(get).await {
         Ok(object) if object.range.end <= DOCUMENT_BYTES_MAX as u64 => {
             let json = object.body.try_collect::<Vec<Bytes>>().await?.concat();

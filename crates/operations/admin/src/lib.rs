@@ -22,7 +22,7 @@
 //! | `kms` | the key ring for encryption at rest |
 //! | `kms_rewrap` | the bucket job that rewraps object keys |
 //! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
-//! | `cache` | warming the disk caches of gateways, with [`CacheAgent`] in each gateway |
+//! | `cache` | warming caches and gateways, with a [`CacheAgent`] in each |
 //! | `events` | the targets of bucket notifications |
 //! | `replication` | the destinations of replication, and their state |
 //! | [`provision`] | making buckets and users match a provisioning file |
@@ -65,7 +65,11 @@ mod sealed;
 mod service;
 mod users;
 
-pub use cache::agent::CacheAgent;
+pub use cache::{
+    agent::{AgentHost, CacheAgent},
+    in_cache::UpstreamSource,
+    in_gateway::EngineSource,
+};
 pub use cluster::{AdminAction, AdminView, EngineAdmin};
 pub use import::import_marks;
 pub use minio::cluster::uuid;

@@ -216,7 +216,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "hub/disallow", Action("admin:ConfigUpdate"), Once => hub::disallow(admin, request).await?;
     POST "hub/limit", Action("admin:ConfigUpdate"), Once => hub::set_limit(admin, request).await?;
 
-    // The disk caches of gateways.
+    // The disks of caches and gateways.
     GET "cache", Action("admin:ServerInfo"), Repeatable => json(&cache::view(admin).await?);
     POST "cache/warm", Action("admin:StartBatchJob"), Checked => cache::warm(admin, request).await?;
     // An earlier release would ignore the machines in `cache/warm`, and warm every gateway.
@@ -224,6 +224,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         cache::warm(admin, request).await?;
     POST "cache/forget", Action("admin:CancelBatchJob"), Once =>
         cache::forget(admin, request).await?;
+    GET "cache/keys", Action("admin:DistJobStatus"), Repeatable =>
+        json(&cache::remote::keys(admin, request).await?);
 
     // Provisioning.
     GET "omitted-grants", Action("admin:ListUsers"), Repeatable =>
@@ -305,6 +307,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         routes::apply::answer(admin, request, body).await?;
     POST "hub/pull", Action("admin:ConfigUpdate"), Once =>
         json(&hub::pull(admin, request, json_body(body)?).await?);
+    POST "cache/report", Action("admin:DistJobStatus"), Repeatable =>
+        json(&cache::remote::report(admin, request, json_body(body)?).await?);
     POST "kms/import", Action("admin:KMSRestore"), Once, BodyLimit::LARGE =>
         admin.import_key_ring(body).await?;
     POST "events/set", Action("admin:ConfigUpdate"), Checked =>

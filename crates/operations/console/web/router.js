@@ -29,7 +29,7 @@ export const PAGES = {
   overview: { title: "Overview", group: "Cluster", icon: "pulse", action: "admin:ServerInfo" },
   drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
   pools: { title: "Pools", group: "Cluster", icon: "layers", action: "admin:ServerInfo" },
-  caches: { title: "Gateway caches", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
+  caches: { title: "Caches", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
   repair: { title: "Repair", group: "Cluster", icon: "shield", action: "admin:Heal" },
   jobs: { title: "Jobs", group: "Cluster", icon: "list", action: "admin:ListBatchJobs" },
   trace: { title: "Live trace", group: "Cluster", icon: "list", action: "admin:ServerTrace" },

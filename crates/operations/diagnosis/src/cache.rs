@@ -21,7 +21,7 @@ const INCOMPLETE_SECONDS_MIN: u64 = 3_600;
 pub struct CacheView {
     /// The requests, oldest first.
     pub requests: Vec<WarmRequestView>,
-    /// The gateways that have reported recently, by name.
+    /// The gateways and caches that have reported recently, by name.
     pub gateways: Vec<GatewayCacheView>,
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn find(view: &CacheView) -> Vec<Problem> {
         it.silent_seconds.is_none() && it.fault_seconds >= FAULT_SECONDS_MIN
     };
     let faults = view.gateways.iter().filter(is_faulty).map(|gateway| {
-        let what = format!("gateway {}: {}", gateway.name, gateway.fault);
+        let what = format!("machine {}: {}", gateway.name, gateway.fault);
         problem(Area::Caches, what, Fix::hardware("meanwhile, it reads from the nodes"))
     });
     let pins = view.requests.iter().filter(|request| request.pinned);
@@ -125,13 +125,13 @@ fn incomplete_pin(view: &CacheView, target: &str) -> Option<Problem> {
     let (why, fix) = if progress.state != WarmState::Failed {
         let [cached, total] = [progress.cached_bytes, progress.total_bytes].map(show_bytes);
         let why = format!("{cached} of {total} after {} minutes", progress.incomplete_seconds / 60);
-        (why, Fix::hardware("check the speed of that gateway's disk and network"))
+        (why, Fix::hardware("check the speed of that machine's disk and network"))
     } else {
         let fix = Fix::external("fix that cause").or_run("cache forget").with_operands(&[target]);
         (progress.error.clone(), fix)
     };
     let what =
-        format!("the pin {target} is incomplete on gateway {}{others} ({why})", gateway.name);
+        format!("the pin {target} is incomplete on machine {}{others} ({why})", gateway.name);
     Some(problem(Area::Caches, what, fix))
 }
 

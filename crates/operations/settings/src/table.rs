@@ -544,6 +544,20 @@ const MEMORY: SettingGroup = SettingGroup {
             "The machine's name in `adminctl cache status` and for `cache warm --on`",
         ),
         Setting::new(
+            "HOLDFAST_CACHE_ACCESS_KEY",
+            NONE,
+            "The read-only key with which `holdfastd cache` [warms its \
+             disk](serving-models.md#warm-and-pin-models)",
+        )
+        .secret(),
+        Setting::new("HOLDFAST_CACHE_SECRET_KEY", NONE, "The secret of that key").secret(),
+        Setting::new(
+            "HOLDFAST_CACHE_PINS",
+            NONE,
+            "Space-separated `s3://BUCKET/PREFIX` URLs that `holdfastd cache` pins by itself, also \
+             in front of MinIO",
+        ),
+        Setting::new(
             "HOLDFAST_REQUESTS",
             "One per MiB of memory, from 1,024 to 16,384",
             "The maximum number of concurrent S3 requests",

@@ -34,8 +34,9 @@ const ASSUMED_RATE: u64 = 110_000_000;
 const TRIAL_BELOW_RATE: u64 = 1_000_000_000;
 const TRIAL_AFTER_MICROS: u64 = 5 * SECOND_MICROS;
 
-/// Until the network is measured, a disk must be slow for this long. A busy machine delays reads.
-const SLOW_FOR_MICROS: u64 = 800_000;
+/// Before such a trial, a disk is judged only once clients have waited for this many bytes in a
+/// row. A busy machine delays reads too, and a short load gains little from the network.
+const JUDGED_BYTES_MIN: u64 = 48 << 20;
 
 #[derive(Default)]
 pub(crate) struct SourceSpeeds {
@@ -56,6 +57,7 @@ pub(crate) struct SourceSpeeds {
 #[derive(Default)]
 struct RateMeter {
     open: RateSample,
+    total_bytes: u64,
     last_end: u64,
     /// The rate of the sample before the open one.
     previous: Option<u64>,
@@ -98,10 +100,10 @@ impl SourceSpeeds {
         if now >= self.tested.1 && self.disk_rate < TRIAL_BELOW_RATE {
             self.untried_micros += rates.busy_micros;
         }
-        let is_proven = now < self.tested.1.max(self.seen.1)
-            || self.disk_rate >= TRIAL_BELOW_RATE
-            || self.untried_micros >= SLOW_FOR_MICROS;
-        if (is_proven && self.compare(now)) || self.untried_micros >= TRIAL_AFTER_MICROS {
+        let is_trial_due = self.untried_micros >= TRIAL_AFTER_MICROS;
+        let is_proven = now < self.tested.1 || self.disk.total_bytes >= JUDGED_BYTES_MIN;
+        let is_slow = (is_proven || is_trial_due) && self.compare(now);
+        if is_slow || is_trial_due {
             self.untried_micros = 0;
             self.bypass_until = now + BYPASS_MICROS;
             self.network = RateMeter::starting_at(now);
@@ -146,6 +148,7 @@ impl RateMeter {
 
     /// Counts a transfer, and returns the rates if it ends a sample.
     fn record(&mut self, began: u64, now: u64, bytes: u64) -> Option<RecentRates> {
+        self.total_bytes += bytes;
         self.open.bytes += bytes;
         self.open.transfers += 1;
         self.open.idle_micros += began.saturating_sub(self.last_end);
@@ -225,6 +228,17 @@ mod tests {
             load.speeds.record_miss(load.now, MB);
         }
         assert!(load.run(1000, [200, 1000, MB]).0 > 800);
+    }
+
+    #[test]
+    fn a_short_load_on_a_busy_machine_decides_nothing() {
+        let mut load = Load::default();
+        for _ in 0..1000 {
+            load.now += 1000;
+            load.speeds.record_miss(load.now, MB);
+        }
+        assert_eq!(load.run(40, [10, 1000, MB]).1, 0);
+        assert!(!load.is_reported());
     }
 
     #[test]

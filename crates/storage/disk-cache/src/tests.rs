@@ -354,7 +354,7 @@ async fn a_disk_is_bypassed_while_the_network_is_faster() {
         assert!(fixture.cache.may_have(&blocks) && fixture.cache.read(&blocks).await.is_some());
     }
     assert!(fixture.cache.may_have(&blocks), "a short delay may be the machine's");
-    for _ in 0..64 {
+    for _ in 0..256 {
         fixture.cache.read(&blocks).await;
     }
     assert!(!fixture.cache.may_have(&blocks) && fixture.has_problem("too slow"));

@@ -20,6 +20,9 @@
 {{- if and .Values.tlsSecret (eq (toString $cache.caSecret) .Values.tlsSecret) }}
 {{- fail "cache.caSecret must not be tlsSecret, whose private key the caches' machines could read; create a Secret with only ca.crt" }}
 {{- end }}
+{{- if and $cache.keySecret (has $cache.keySecret (list .Values.existingSecret .Values.tlsSecret (include "holdfast.fullname" .))) }}
+{{- fail "cache.keySecret must not be a Secret of the nodes, which the caches' machines could then read; create one with only accessKey and secretKey" }}
+{{- end }}
 {{- $name := printf "%s-cache" (include "holdfast.fullname" .) }}
 {{- $selector := dict "app.kubernetes.io/name" (print (include "holdfast.name" .) "-cache") "app.kubernetes.io/instance" .Release.Name }}
 {{- $pod := include "holdfast.labelsAndAnnotations" (list . .Values.podLabels .Values.podAnnotations) | fromYaml }}
@@ -55,6 +58,14 @@ spec:
             - {{ include "holdfast.poolUrl" (list $ .) }}
             {{- end }}
           env:
+            - name: HOLDFAST_CACHE_NAME
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            {{- with $cache.keySecret }}
+            - name: HOLDFAST_CACHE_ACCESS_KEY
+              valueFrom: { secretKeyRef: { name: {{ . | quote }}, key: accessKey } }
+            - name: HOLDFAST_CACHE_SECRET_KEY
+              valueFrom: { secretKeyRef: { name: {{ . | quote }}, key: secretKey } }
+            {{- end }}
             {{- if .Values.tlsSecret }}
             - name: HOLDFAST_ALLOW_PLAIN_HTTP
               value: "on"

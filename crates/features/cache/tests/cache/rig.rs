@@ -3,9 +3,10 @@
 use std::{fs, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_cache::{CacheProxy, ProxyMemory};
+use holdfast_cache::{CacheProxy, KeyedCallError, KeyedClient, ProxyMemory};
 use holdfast_disk_cache::{DiskCache, DiskCacheConfig};
 use holdfast_remote::{Connector, HttpClient, HttpResponse};
+use holdfast_sigv4::sign::Credentials;
 use holdfast_types::seam::{ManualClock, Random as _, SeededRandom};
 use http::{HeaderMap, Request};
 use tempfile::TempDir;
@@ -182,6 +183,21 @@ impl Rig {
     pub async fn restart(&mut self) {
         self.flush().await;
         self.cache = Self::start_cache(&self.nodes, &self.disk).await;
+    }
+
+    /// Stores an object as the warmer does.
+    pub async fn warm(&self, path: &str) -> Result<(), KeyedCallError> {
+        let [access_key, secret_key, region] = ["cache", "secret", "here"].map(str::to_owned);
+        let credentials = Credentials { access_key, secret_key, region };
+        let clock = Arc::new(ManualClock::at(0));
+        let client = KeyedClient::new(self.cache.proxy.clone(), credentials, clock);
+        let (bucket, key) = path[1..].split_once('/').unwrap();
+        let object = client.look_up(bucket, key).await?.unwrap();
+        let blocks = client.fetch_blocks(&object, 0..object.body.geometry.stripe_count()).await?;
+        for (stripe, block) in (0..).zip(blocks) {
+            self.disk.store(&object.body.whole_stripe(stripe), &[block]).await.unwrap();
+        }
+        Ok(())
     }
 
     pub async fn flush(&self) {

@@ -1,6 +1,6 @@
 //! Goal: no wrong byte, no stale header and no wrong grant (INV-CACHE-3, INV-CACHE-4). Method:
-//! change the store and damage the disk at random, and send every request both through the cache
-//! and straight to the store.
+//! change the store, and warm and damage the disk at random, and send every request both through
+//! the cache and straight to the store.
 
 use std::{
     fs::{self, OpenOptions},
@@ -137,6 +137,7 @@ async fn responses_equal_the_stores_whatever_changes_behind_the_cache() {
     for flavor in FLAVORS {
         let mut outcomes = Vec::new();
         let mut disk_errors = 0;
+        let mut warmed = 0;
         for seed in 0..4 {
             let mut trial = Trial {
                 rig: Rig::start(flavor, 2).await,
@@ -146,11 +147,14 @@ async fn responses_equal_the_stores_whatever_changes_behind_the_cache() {
             };
             PATHS.iter().for_each(|path| trial.overwrite(path));
             for step in 0..300 {
-                match trial.below(40) {
+                match trial.below(44) {
                     0 => trial.rig.restart().await,
                     1..=7 => trial.change_store(),
                     8..=13 => trial.damage_disk().await,
                     14..=18 => trial.rig.store.state.lock().now += 2,
+                    19..=22 => {
+                        warmed += u32::from(trial.rig.warm(trial.pick(&PATHS)).await.is_ok())
+                    }
                     _ => {
                         let context = format!("{flavor:?}, seed {seed}, step {step}");
                         let all = (0..4).map(|_| trial.compare(trial.request(), &context));
@@ -164,6 +168,7 @@ async fn responses_equal_the_stores_whatever_changes_behind_the_cache() {
             let count = outcomes.iter().filter(|it| it.0 == status && it.1 == result).count();
             assert!(count > 20, "{flavor:?}: only {count} times {status} {result}");
         }
+        assert!(warmed > 20, "{flavor:?}: only {warmed} objects were warmed");
         assert!(disk_errors > 0, "{flavor:?}: no damage was found");
     }
 }

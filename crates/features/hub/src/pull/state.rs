@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     bucket::ServedBucket,
-    first_copies::FirstCopies,
+    first_copies::{FirstCopies, find_first_copies, read_list},
     response::{HubChunks, HubError, HubResult},
 };
 
@@ -279,18 +279,24 @@ impl HubNode {
         self.upstream.is_some() || self.config.is_gateway
     }
 
-    /// For a gateway or a cache, the first copies of a commit's files (see `first_copies`), from
-    /// `search` or a recent call. `None` if that fails or is slow, because any copy serves as well.
+    /// The first copies of a commit's files (see `first_copies`), from a recent search. `None` if
+    /// that fails or is slow, because any copy serves as well.
     pub(crate) async fn first_copies(
         &self,
-        commit_key: String,
-        is_for_cache: bool,
-        search: BoxFuture<'static, HubResult<Arc<FirstCopies>>>,
+        repository: &Repository,
+        commit: &str,
     ) -> Option<Arc<FirstCopies>> {
-        match self.config.is_gateway || is_for_cache {
-            true => self.first_copies.run(commit_key, search).await.ok(),
-            false => None,
-        }
+        let key = repository.commit_key(commit);
+        let bucket = self.bucket.clone();
+        let repository = repository.clone();
+        let list_key = key.clone();
+        let search = async move {
+            let store = &**bucket.store();
+            let list = read_list(store, &bucket.name, list_key.into()).await?;
+            let list = list.ok_or_else(HubError::no_repository)?;
+            Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &list).await?))
+        };
+        self.first_copies.run(key, Box::pin(search)).await.ok()
     }
 
     pub(super) fn upstream(&self) -> HubResult<&UpstreamHub> {

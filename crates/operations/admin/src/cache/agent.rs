@@ -1,16 +1,19 @@
-//! [`CacheAgent`]: the worker that warms a gateway's disk cache. It also runs on a gateway without
-//! a disk cache, to report that there is none.
+//! [`CacheAgent`]: the worker that warms the disk of a gateway or a cache. It also runs without a
+//! disk, to report that there is none.
 //!
-//! The *plan* is the cluster document with the requests of `adminctl cache warm`. It also has a
-//! numbered *slot* for each gateway. The slot's number selects the document for that gateway's
-//! reports. A *pin* is a request whose data stays cached.
+//! A *pin* is a request whose data stays cached.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use holdfast_diagnosis::{GatewayCacheView, WarmProgress, WarmState};
 use holdfast_disk_cache::DiskCache;
-use holdfast_engine::Engine;
-use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_types::seam::{Clock, Random};
@@ -19,30 +22,41 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    documents::{
-        CacheDocuments, CachePlan, GONE_SECONDS, GatewayReport, GatewaySlot, REPORT_SECONDS,
-        WarmRequest,
-    },
+    documents::{MachineReport, REPORT_SECONDS, WarmRequest},
+    in_cache::UpstreamSource,
+    in_gateway::EngineSource,
+    source::WarmSource,
     task::{WORKER, WarmContext, WarmTask},
 };
 
-/// The longest that a starting or stopping gateway waits for its change to the plan.
+/// The longest that a starting or stopping machine waits for its change to the list.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keeps a gateway in the list of gateways, carries out the requests, and reports.
+/// The kind of process that an agent runs in.
+pub enum AgentHost {
+    /// `holdfastd gateway`.
+    Gateway(Box<EngineSource>),
+    /// `holdfastd cache`.
+    Cache(UpstreamSource),
+}
+
+/// Keeps a machine in the list of `adminctl cache status`, carries out the requests, and reports.
 pub struct CacheAgent {
     name: String,
     instance: String,
-    documents: CacheDocuments,
+    source: Arc<dyn WarmSource>,
+    clock: Arc<dyn Clock>,
     /// `None` without a disk cache.
     context: Option<Arc<WarmContext>>,
-    /// Cancelled once the gateway is listed.
+    /// Cancelled once the machine is listed.
     joined: CancellationToken,
+    has_report_failed: AtomicBool,
     /// By the ID of the request.
     tasks: Mutex<BTreeMap<String, RunningWarm>>,
 }
 
 struct RunningWarm {
+    is_pinned: bool,
     progress: Arc<Mutex<WarmProgress>>,
     /// Cancelled when later requests may begin.
     turn_ended: CancellationToken,
@@ -53,42 +67,58 @@ struct RunningWarm {
 
 #[dyn_async]
 impl CacheAgent {
-    /// Starts the worker of the gateway `name`.
+    /// Starts the worker of the machine `name`.
     pub fn start(
         name: String,
-        engine: &Arc<Engine>,
+        host: AgentHost,
         cache: Option<Arc<DiskCache>>,
         workers: &Arc<WorkerRunner>,
         clock: &Arc<dyn Clock>,
         random: &dyn Random,
     ) -> Arc<Self> {
+        let source: Arc<dyn WarmSource> = match host {
+            AgentHost::Gateway(source) => Arc::new(*source),
+            AgentHost::Cache(source) => Arc::new(source),
+        };
         let agent = Arc::new(Self {
             name,
             instance: format!("{:016x}", random.next_u64()),
-            documents: CacheDocuments::new(engine.store.clone(), clock.clone()),
-            context: cache.map(|cache| WarmContext::new(engine, cache, workers, clock)),
+            context: cache.map(|cache| WarmContext::new(source.clone(), cache, workers, clock)),
+            source,
+            clock: clock.clone(),
             joined: CancellationToken::new(),
+            has_report_failed: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
         workers.start(CacheWorker { agent: agent.clone(), reported: None, healthy_seconds: None });
         agent
     }
 
-    /// Waits briefly until the gateway is listed, so that no `cache warm` overlooks a gateway that
+    /// Waits briefly until the machine is listed, so that no `cache warm` overlooks a machine that
     /// already reports itself as ready.
     pub async fn wait_until_listed(&self) {
         let _ = tokio::time::timeout(CHANGE_TIMEOUT, self.joined.cancelled()).await;
     }
 
-    /// Removes the gateway from the list, after its worker was stopped. If that fails, the gateway
+    /// Removes the machine from the list, after its worker was stopped. If that fails, the machine
     /// is dropped from the list once its last report is old enough.
     pub async fn leave(&self) {
         self.tasks.lock().clear();
-        let remove = |plan: &mut CachePlan| {
-            plan.slots.retain(|_, slot| slot.instance != self.instance);
-            Ok::<_, StoreError>(())
-        };
-        let _ = tokio::time::timeout(CHANGE_TIMEOUT, self.documents.change(remove)).await;
+        let _ = tokio::time::timeout(CHANGE_TIMEOUT, self.report(None)).await;
+    }
+
+    /// Whether the last report has failed, so that `adminctl cache` may overlook this machine.
+    #[must_use]
+    pub fn has_report_failed(&self) -> bool {
+        self.has_report_failed.load(Relaxed)
+    }
+
+    /// The number of pins that have failed. `None` without a disk cache.
+    #[must_use]
+    pub fn failed_pins(&self) -> Option<usize> {
+        self.context.as_ref()?;
+        let has_failed = |it: &&RunningWarm| it.progress.lock().state == WarmState::Failed;
+        Some(self.tasks.lock().values().filter(|it| it.is_pinned).filter(has_failed).count())
     }
 
     /// The numbers of ready, warming and failed requests, and the bytes that are not cached yet.
@@ -104,55 +134,33 @@ impl CacheAgent {
 }
 
 impl CacheAgent {
-    /// Takes a slot, and frees those of gateways that are gone.
-    async fn join(&self, plan: &CachePlan) -> Result<u32, StoreError> {
-        let now = self.documents.now_seconds();
-        let mut gone = self.documents.reports(plan).await?;
-        // A starting gateway frees any slot with its own name, which is usually left from its
-        // previous run. If the slot belongs to another running gateway of the same name, that
-        // gateway joins again, and then both are listed.
+    async fn report(&self, view: Option<GatewayCacheView>) -> Result<(), WorkerError> {
         let is_new = !self.joined.is_cancelled();
-        gone.retain(|report| {
-            now.abs_diff(report.written_seconds) >= GONE_SECONDS
-                || (is_new && report.view.name == self.name)
-        });
-        let own = GatewaySlot {
-            name: self.name.clone(),
-            instance: self.instance.clone(),
-            has_cache: self.context.is_some(),
-            joined_seconds: now,
-        };
-        let add = |plan: &mut CachePlan| {
-            let is_kept =
-                |id: &String| *id != own.instance && gone.iter().all(|it| it.instance != *id);
-            plan.slots.retain(|_, slot| is_kept(&slot.instance));
-            let free = (0..u32::MAX).find(|slot| !plan.slots.contains_key(slot)).unwrap_or(0);
-            plan.slots.insert(free, own.clone());
-            Ok(free)
-        };
-        self.documents.change(add).await
+        let report = MachineReport { instance: self.instance.clone(), is_new, view };
+        let outcome = self.source.report(report).await;
+        self.has_report_failed.store(outcome.is_err(), Relaxed);
+        outcome
     }
 
-    /// Starts and ends tasks to match the plan. Pins take their space in the plan's order. Other
+    /// Starts and ends tasks to match the requests. Pins take their space in the given order. Other
     /// requests are fetched oldest first, so that an old one never evicts a new one.
-    fn follow(&self, plan: &CachePlan, now: u64) {
+    fn follow(&self, mut active: Vec<WarmRequest>, now: u64) {
         let Some(context) = &self.context else { return };
-        let mut active: Vec<&WarmRequest> =
-            plan.requests.iter().filter(|it| it.is_active(now) && it.is_for(&self.name)).collect();
         active.sort_by_key(|request| (!request.pinned).then_some(request.created_seconds));
-        let pins = Vec::from_iter(active.iter().filter(|it| it.pinned).map(|it| it.name()));
+        let pins = Vec::from_iter(active.iter().filter(|it| it.pinned).map(WarmRequest::name));
         let mut tasks = self.tasks.lock();
         tasks.retain(|id, _| active.iter().any(|request| request.id == *id));
         context.cache.retain_pins(|name| pins.iter().any(|pin| pin == name));
         let mut earlier = Vec::new();
         for request in active {
             let running = tasks.entry(request.id.clone()).or_insert_with(|| {
-                let task = WarmTask::new(context.clone(), request.clone());
+                let is_pinned = request.pinned;
+                let task = WarmTask::new(context.clone(), request);
                 let progress = task.progress.clone();
                 let turn_ended = task.turn_ended.clone();
                 let mut set = JoinSet::new();
                 set.spawn(task.run(earlier.clone()));
-                RunningWarm { progress, turn_ended, ready_seconds: now, _task: set }
+                RunningWarm { is_pinned, progress, turn_ended, ready_seconds: now, _task: set }
             });
             earlier.push(running.turn_ended.clone());
         }
@@ -194,8 +202,8 @@ impl CacheAgent {
 
 struct CacheWorker {
     agent: Arc<CacheAgent>,
-    /// The last report, and the slot that has it.
-    reported: Option<(u32, GatewayReport)>,
+    /// The last report, and its time.
+    reported: Option<(GatewayCacheView, u64)>,
     /// When the cache last had no fault.
     healthy_seconds: Option<u64>,
 }
@@ -207,36 +215,28 @@ impl Worker for CacheWorker {
     }
 
     fn pause(&self) -> Duration {
-        Duration::from_millis(if self.agent.joined.is_cancelled() { 1_000 } else { 200 })
+        let is_starting = !self.agent.joined.is_cancelled() && !self.agent.has_report_failed();
+        Duration::from_millis(if is_starting { 200 } else { 1_000 })
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
         let agent = &self.agent;
-        let plan = agent.documents.plan().await?;
-        let now = agent.documents.now_seconds();
-        agent.follow(&plan, now);
-        let slot = match plan.slots.iter().find(|(_, slot)| slot.instance == agent.instance) {
-            Some((slot, _)) => *slot,
-            None => agent.join(&plan).await?,
-        };
-        agent.joined.cancel();
+        let now = agent.clock.monotonic_micros() / 1_000_000;
+        if let Some(requests) = agent.source.requests(&agent.name).await? {
+            agent.follow(requests, now);
+        }
         let mut view = agent.view(now);
         let healthy = self.healthy_seconds.filter(|_| !view.fault.is_empty()).unwrap_or(now);
         self.healthy_seconds = Some(healthy);
         view.fault_seconds = now.saturating_sub(healthy);
-        let is_current = self.reported.as_ref().is_some_and(|(last_slot, last)| {
-            *last_slot == slot
-                && now.abs_diff(last.written_seconds) < REPORT_SECONDS
-                && (&last.view.requests, &last.view.fault) == (&view.requests, &view.fault)
+        let is_current = self.reported.as_ref().is_some_and(|(last, seconds)| {
+            now < seconds + REPORT_SECONDS
+                && (&last.requests, &last.fault) == (&view.requests, &view.fault)
         });
-        let report = GatewayReport {
-            instance: agent.instance.clone(),
-            written_seconds: now,
-            view,
-            ignores_machines: false,
-        };
-        if !is_current && agent.documents.write_report(slot, &report).await? {
-            self.reported = Some((slot, report));
+        if !is_current {
+            agent.report(Some(view.clone())).await?;
+            agent.joined.cancel();
+            self.reported = Some((view, now));
         }
         Ok(())
     }

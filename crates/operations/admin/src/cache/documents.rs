@@ -5,7 +5,7 @@
 //!
 //! The [`CachePlan`] has the requests, and a slot for each gateway. A gateway writes its reports to
 //! its slot's own document, so gateways do not contend. Slots are reused, because documents are
-//! never deleted.
+//! never deleted. `holdfastd cache` has a slot like a gateway, and a node writes its reports.
 //!
 //! The requests for chosen machines are a second document. Release 0.4 does not know it, and so
 //! neither drops their machines nor carries them out on every gateway.
@@ -42,6 +42,12 @@ pub(super) const GONE_SECONDS: u64 = 300;
 /// A request without a pin ends after this long, so that new gateways do not fetch old models.
 const REQUEST_SECONDS: u64 = 86_400;
 
+/// No cache joins while this many machines are listed. A gateway always does.
+const SLOTS_MAX: usize = 2_000;
+
+/// The error code for a cache that gets no slot.
+pub(super) const TOO_MANY_CACHES: &str = "TooManyCaches";
+
 const READS_AT_ONCE: usize = 32;
 
 /// What operators have requested, and which gateways there are.
@@ -53,8 +59,19 @@ pub(super) struct CachePlan {
     pub(super) slots: BTreeMap<u32, GatewaySlot>,
 }
 
+impl CachePlan {
+    /// The active requests for a machine.
+    pub(super) fn requests_for(&self, name: &str, now: u64) -> impl Iterator<Item = &WarmRequest> {
+        self.requests.iter().filter(move |it| it.is_active(now) && it.is_for(name))
+    }
+
+    fn slot_of(&self, instance: &str) -> Option<u32> {
+        self.slots.iter().find(|(_, slot)| slot.instance == instance).map(|(number, _)| *number)
+    }
+}
+
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct WarmRequest {
+pub(crate) struct WarmRequest {
     /// Changes when the request is repeated, so that no earlier report satisfies it.
     pub(super) id: String,
     pub(super) target: WarmTarget,
@@ -93,10 +110,31 @@ impl WarmRequest {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct GatewaySlot {
     pub(super) name: String,
-    /// Random for each start.
+    /// Random for each start. A cache's also has its access key (see [`keyed_instance`]).
     pub(super) instance: String,
     pub(super) has_cache: bool,
     pub(super) joined_seconds: u64,
+}
+
+/// The instance of a cache, which no other key and no gateway can have.
+pub(super) fn keyed_instance(own: &str, access_key: &str) -> String {
+    let own: String = own.chars().filter(char::is_ascii_hexdigit).take(16).collect();
+    format!("{own}@{access_key}")
+}
+
+/// `None` for a gateway.
+fn access_key_of(instance: &str) -> Option<&str> {
+    Some(instance.split_once('@')?.1)
+}
+
+/// What a gateway or a cache says about itself.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MachineReport {
+    pub(super) instance: String,
+    /// Whether this is its first report since it started.
+    pub(super) is_new: bool,
+    /// `None` when it stops. The requests in it are named by their IDs.
+    pub(super) view: Option<GatewayCacheView>,
 }
 
 /// The document of a slot. The requests in its view are named by their IDs.
@@ -188,15 +226,78 @@ impl CacheDocuments {
         })
     }
 
-    /// Returns `false` if the slot's previous owner has written meanwhile.
-    pub(super) async fn write_report(
+    /// Whether a cache has a slot, or can get one.
+    pub(super) async fn has_slot_for(
         &self,
-        slot: u32,
-        report: &GatewayReport,
+        plan: &CachePlan,
+        instance: &str,
     ) -> Result<bool, StoreError> {
+        if plan.slots.len() < SLOTS_MAX || plan.slot_of(instance).is_some() {
+            return Ok(true);
+        }
+        Ok(self.reports(plan).await?.iter().any(|report| self.is_gone(report)))
+    }
+
+    /// Stores a machine's report in its slot, or frees the slot if the machine stops.
+    pub(super) async fn record(&self, report: MachineReport) -> Result<(), StoreError> {
+        let MachineReport { instance, is_new, view } = report;
+        let Some(view) = view else {
+            let remove = |plan: &mut CachePlan| {
+                plan.slots.retain(|_, slot| slot.instance != instance);
+                Ok(())
+            };
+            return self.change(remove).await;
+        };
+        let plan = self.plan().await?;
+        let slot = match plan.slot_of(&instance) {
+            Some(slot) => slot,
+            None => self.join(&plan, &instance, is_new, &view).await?,
+        };
+        let written_seconds = self.now_seconds();
+        let report = GatewayReport { instance, written_seconds, view, ignores_machines: false };
+        let bytes = serde_json::to_vec(&report).expect("the report serializes to JSON");
         let (version, _) = self.read_slot(slot).await?;
-        let bytes = serde_json::to_vec(report).expect("the report serializes to JSON");
-        self.store.replace_document(&slot_document(slot), version, bytes.into()).await
+        // If the slot's previous owner has written meanwhile, the next report succeeds.
+        self.store.replace_document(&slot_document(slot), version, bytes.into()).await.map(drop)
+    }
+
+    /// Takes a slot, and frees those of machines that are gone.
+    async fn join(
+        &self,
+        plan: &CachePlan,
+        instance: &str,
+        is_new: bool,
+        view: &GatewayCacheView,
+    ) -> Result<u32, StoreError> {
+        // A starting machine frees any slot with its own name and key, which is usually left from
+        // its previous run. If the slot belongs to another running machine of the same name, that
+        // machine joins again, and then both are listed.
+        let is_predecessor = |report: &GatewayReport| {
+            is_new
+                && report.view.name == view.name
+                && access_key_of(&report.instance) == access_key_of(instance)
+        };
+        let mut gone = self.reports(plan).await?;
+        gone.retain(|report| self.is_gone(report) || is_predecessor(report));
+        let own = GatewaySlot {
+            name: view.name.clone(),
+            instance: instance.to_owned(),
+            has_cache: view.has_cache,
+            joined_seconds: self.now_seconds(),
+        };
+        let add = |plan: &mut CachePlan| {
+            let is_kept =
+                |id: &String| *id != own.instance && gone.iter().all(|it| it.instance != *id);
+            plan.slots.retain(|_, slot| is_kept(&slot.instance));
+            let free = (0..u32::MAX).find(|slot| !plan.slots.contains_key(slot)).unwrap_or(0);
+            plan.slots.insert(free, own.clone());
+            Ok(free)
+        };
+        self.change(add).await
+    }
+
+    fn is_gone(&self, report: &GatewayReport) -> bool {
+        self.now_seconds().abs_diff(report.written_seconds) >= GONE_SECONDS
     }
 
     async fn read_slot(&self, slot: u32) -> Result<(OperationId, Option<Bytes>), StoreError> {

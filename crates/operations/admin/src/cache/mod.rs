@@ -1,23 +1,31 @@
-//! Warming the disk caches of gateways (`adminctl cache`).
+//! Warming the disks of caches and gateways (`adminctl cache`).
 //!
 //! The *plan* is the cluster document with all warming requests. A *pin* is a request whose data
 //! stays cached.
 //!
 //! ```text
 //! adminctl --> any node --writes--> plan <--reads-- agent --starts--> a task for each request
-//!                  `------reads--> reports <--writes--'               (in every gateway)
+//!                  `------reads--> reports <--writes--'               (on every machine)
 //! ```
+//!
+//! A gateway's agent uses the documents itself, and a cache's agent calls a node for that.
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | the routes |
+//! | this one | the operator's routes |
+//! | `remote` | the routes that caches call |
 //! | `documents` | the plan and the gateways' reports |
 //! | `target` | the keys of a prefix, or of a revision in the hub |
-//! | `agent` | a gateway's worker, which follows the plan and reports |
+//! | `agent` | a machine's worker, which follows the plan and reports |
 //! | `task` | the passes that keep one request's data on the disk |
+//! | `source`, `in_gateway`, `in_cache` | what differs between the two kinds of machine |
 
 pub(crate) mod agent;
 pub(crate) mod documents;
+pub(crate) mod in_cache;
+pub(crate) mod in_gateway;
+pub(crate) mod remote;
+mod source;
 mod target;
 mod task;
 
@@ -61,7 +69,7 @@ fn view_of(plan: &CachePlan, reports: Vec<GatewayReport>, now: u64) -> CacheView
         let age = now.abs_diff(written_seconds);
         gateway.silent_seconds = (age >= SILENT_SECONDS).then_some(age);
         let mut by_id = std::mem::take(&mut gateway.requests);
-        for request in active().filter(|it| it.is_for(&gateway.name)) {
+        for request in plan.requests_for(&gateway.name, now) {
             let mut progress = by_id.remove(&request.id).unwrap_or_default();
             let is_ignored = ignores_machines && !request.machines.is_empty();
             let upgrade = || "its release ignores requests with --on; upgrade it".to_owned();
@@ -128,7 +136,7 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
 /// Points out the patterns that may be misspelt, and the pins that the request does not replace.
 fn notes_on(new: &WarmRequest, plan: &CachePlan) -> Vec<String> {
     let is_unused = |pattern: &&String| plan.slots.values().all(|it| !is_match(pattern, &it.name));
-    let unused = new.machines.iter().filter(is_unused).map(|it| format!("no gateway matches {it}"));
+    let unused = new.machines.iter().filter(is_unused).map(|it| format!("no machine matches {it}"));
     let others = plan.requests.iter().filter(|it| {
         it.pinned && it.machines != new.machines && it.target.to_string() == new.target.to_string()
     });
@@ -163,22 +171,16 @@ fn parse_target(request: &AdminRequest<'_>) -> AdminResult<WarmTarget> {
     Ok(WarmTarget { bucket, prefix: repository.prefix(), revision })
 }
 
-/// Checks that the caller may list and read the target. Both are needed because warming copies the
-/// data to other machines, and shows its size to the caller.
 async fn authorize(
     admin: &Admin,
     request: &AdminRequest<'_>,
-    WarmTarget { bucket, prefix, .. }: &WarmTarget,
+    target: &WarmTarget,
 ) -> AdminResult<()> {
-    let settings = admin.store.settings(bucket).await?;
-    let permissions = &request.permissions;
-    let keys = format!("{prefix}*");
-    let read = permissions.evaluate("s3:GetObject", (bucket, &keys), &settings).await?;
-    if read.is_allowed() && permissions.may_list((bucket, prefix), &settings).await? {
+    if target.is_readable(&*admin.store, &request.permissions).await? {
         return Ok(());
     }
-    let why = format!("warming needs s3:ListBucket and s3:GetObject for {bucket}/{keys}");
-    permissions.record("s3:GetObject", false, &why);
+    let why = format!("warming {}", target.needs());
+    request.permissions.record("s3:GetObject", false, &why);
     Err(denied(&why))
 }
 
@@ -201,10 +203,10 @@ pub(crate) async fn forget(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
         let before = plan.slots.len();
         plan.slots.retain(|_, slot| slot.name != name);
         if plan.slots.len() == before {
-            let why = format!("there is no gateway {name}; see `adminctl cache status`");
+            let why = format!("there is no machine {name}; see `adminctl cache status`");
             return Err(invalid("InvalidArgument", why));
         }
-        Ok(format!("removed the gateway {name}; if it still runs, it joins again"))
+        Ok(format!("removed the machine {name}; if it still runs, it joins again"))
     };
     admin.caches.change(remove).await
 }

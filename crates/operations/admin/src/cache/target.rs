@@ -10,6 +10,7 @@ use holdfast_engine_api::{
 };
 use holdfast_hub::find_first_copies;
 use holdfast_hub_format::{CommitFile, CommitList, HubTag, Repository};
+use holdfast_s3_gateway::admin::Permissions;
 use serde::{Deserialize, Serialize};
 
 /// The most objects of a request. Each costs memory, and a quorum read in every pass.
@@ -33,9 +34,10 @@ pub(super) struct WarmTarget {
 }
 
 /// The keys that a target stands for.
-#[derive(Default)]
-pub(super) struct TargetKeys {
-    pub(super) keys: Vec<Bytes>,
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TargetKeys {
+    pub(super) keys: Vec<String>,
     /// Whether the revision has weights, and pull-through has fetched none of them.
     pub(super) lacks_weights: bool,
     /// What the keys leave out.
@@ -52,6 +54,25 @@ impl fmt::Display for WarmTarget {
 }
 
 impl WarmTarget {
+    /// Whether a caller may list and read all of it. Both are needed because warming copies the
+    /// data to other machines, and shows its size.
+    pub(super) async fn is_readable(
+        &self,
+        store: &dyn ObjectStore,
+        permissions: &Permissions,
+    ) -> Result<bool, StoreError> {
+        let Self { bucket, prefix, .. } = self;
+        let settings = store.settings(bucket).await?;
+        let keys = format!("{prefix}*");
+        let read = permissions.evaluate("s3:GetObject", (bucket, &keys), &settings).await?;
+        Ok(read.is_allowed() && permissions.may_list((bucket, prefix), &settings).await?)
+    }
+
+    /// The end of a sentence that names those permissions.
+    pub(super) fn needs(&self) -> String {
+        format!("needs s3:ListBucket and s3:GetObject for {}/{}*", self.bucket, self.prefix)
+    }
+
     /// The current keys. A listing ends once it has more than `enough`.
     pub(super) async fn keys(
         &self,
@@ -75,7 +96,8 @@ impl WarmTarget {
         self.keys_of_commit(store, &repository, commit, &list).await
     }
 
-    /// The objects from which a gateway serves the commit's stored files to clients of the hub.
+    /// The commit's stored files, which S3 clients read, and their first copies, which the hub's
+    /// clients get. Unless they are encrypted, a GET of either uses the same data.
     async fn keys_of_commit(
         &self,
         store: &dyn ObjectStore,
@@ -94,33 +116,24 @@ impl WarmTarget {
         let mut keys = BTreeSet::new();
         let mut unfetched = Vec::new();
         let mut has_weights = false;
-        let mut has_older_copies = false;
         for (path, file) in &list.files {
             let listed = repository.file_key(commit, path, file);
             let stored = match list.on_demand {
                 true => [own_prefix.clone() + path, listed]
                     .into_iter()
-                    .find(|key| existing.contains(key.as_bytes())),
+                    .find(|key| existing.contains(key)),
                 false => Some(listed),
             };
             let Some(stored) = stored else {
                 unfetched.push((path, file));
                 continue;
             };
-            let first = copies.get(file.content_hash()).map_or(&stored, |copy| &copy.key);
             has_weights |= file.is_weights(path);
-            has_older_copies |= *first != stored && stored.starts_with(&own_prefix);
-            keys.insert(Bytes::from(first.clone()));
+            keys.extend(copies.get(file.content_hash()).map(|copy| copy.key.clone()));
+            keys.insert(stored);
         }
         let lacks_weights = !has_weights && unfetched.iter().any(|(path, it)| it.is_weights(path));
-        let mut notes = Vec::from_iter(describe_unfetched(unfetched));
-        notes.extend(has_older_copies.then(|| {
-            format!(
-                "unchanged files are cached as they were first stored, which serves only clients \
-                 of the hub; for S3 clients, warm s3://{}/{own_prefix}",
-                self.bucket
-            )
-        }));
+        let notes = Vec::from_iter(describe_unfetched(unfetched));
         Ok(TargetKeys { keys: keys.into_iter().collect(), lacks_weights, notes })
     }
 
@@ -139,7 +152,9 @@ impl WarmTarget {
                 Err(StoreError::NoSuchBucket { .. }) => break,
                 page => page?,
             };
-            found.keys.extend(page.objects.iter().map(|it| Bytes::copy_from_slice(&it.key)));
+            found.keys.extend(
+                page.objects.iter().map(|it| String::from_utf8_lossy(&it.key).into_owned()),
+            );
             let Some(next) = page.next else { break };
             list.after = next;
         }

@@ -1,4 +1,4 @@
-//! [`WarmTask`]: keeps the data of one request on a gateway's disk.
+//! [`WarmTask`]: keeps the data of one request on a machine's disk.
 //!
 //! A *pin* is a request whose data stays cached.
 //!
@@ -15,12 +15,9 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_diagnosis::{WarmProgress, WarmState};
 use holdfast_disk_cache::{CachedBody, DiskCache};
-use holdfast_engine::{Engine, StoredObject};
-use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_types::{Backoff, seam::Clock};
@@ -28,7 +25,11 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{documents::WarmRequest, target::OBJECTS_MAX};
+use super::{
+    documents::WarmRequest,
+    source::{SourceObject, WarmSource},
+    target::OBJECTS_MAX,
+};
 
 pub(super) const WORKER: &str = "cache-warming";
 
@@ -42,10 +43,12 @@ const CHUNK_BYTES: u64 = 8 << 20;
 const LOOKUPS_AT_ONCE: usize = 8;
 
 /// The pause between passes is this many times as long as finding the bodies took, but stays
-/// between [`PAUSE_MIN`] and [`PAUSE_MAX`].
+/// between the source's minimum and [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 50;
-const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// During a pause, the cache's index is checked this often.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// A request has failed after this many errors in a row. The pauses between these attempts add up
 /// to more than a node's restart.
@@ -55,9 +58,11 @@ const ATTEMPTS_MAX: u32 = 5;
 /// expiry time, whichever is longer.
 const UNLISTED_PIN_MIN: Duration = Duration::from_secs(3_600);
 
-/// What the tasks of a gateway share.
+const MISSING: &str = "it does not exist";
+
+/// What the tasks of a machine share.
 pub(super) struct WarmContext {
-    engine: Arc<Engine>,
+    source: Arc<dyn WarmSource>,
     pub(super) cache: Arc<DiskCache>,
     workers: Arc<WorkerRunner>,
     clock: Arc<dyn Clock>,
@@ -66,13 +71,13 @@ pub(super) struct WarmContext {
 
 impl WarmContext {
     pub(super) fn new(
-        engine: &Arc<Engine>,
+        source: Arc<dyn WarmSource>,
         cache: Arc<DiskCache>,
         workers: &Arc<WorkerRunner>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            engine: engine.clone(),
+            source,
             cache,
             workers: workers.clone(),
             clock: clock.clone(),
@@ -101,7 +106,7 @@ pub(super) struct WarmTask {
     pub(super) progress: Arc<Mutex<WarmProgress>>,
     pub(super) turn_ended: CancellationToken,
     /// The bodies of each key, as last seen.
-    objects: BTreeMap<Bytes, Vec<CachedBody>>,
+    objects: BTreeMap<String, Vec<CachedBody>>,
     /// When the keys were last listed, by monotonic time.
     listed_micros: u64,
     /// The bodies that were verified or stored since the disk cache last scanned its disk. `scan`
@@ -120,6 +125,7 @@ impl WarmTask {
     pub(super) fn new(context: Arc<WarmContext>, request: WarmRequest) -> Self {
         Self {
             listed_micros: context.clock.monotonic_micros(),
+            pause: context.source.pause_min(),
             context,
             request,
             progress: Arc::default(),
@@ -129,7 +135,6 @@ impl WarmTask {
             scan: 0,
             fills_left: ATTEMPTS_MAX,
             failures: 0,
-            pause: PAUSE_MIN,
         }
     }
 
@@ -156,9 +161,9 @@ impl WarmTask {
     /// cheap to check.
     async fn wait(&self, mut pause: Duration) {
         let is_ready = self.failures == 0 && self.progress.lock().state == WarmState::Ready;
-        while pause > PAUSE_MIN {
-            tokio::time::sleep(PAUSE_MIN).await;
-            pause -= PAUSE_MIN;
+        while pause > CHECK_EVERY {
+            tokio::time::sleep(CHECK_EVERY).await;
+            pause -= CHECK_EVERY;
             if is_ready {
                 let scan = self.context.cache.wait_until_open().await;
                 if scan != Ok(self.scan) || !self.count() {
@@ -181,8 +186,10 @@ impl WarmTask {
         if is_temporary && self.failures < ATTEMPTS_MAX {
             return Backoff::new(Duration::from_secs(1), PAUSE_MAX).pause(self.failures);
         }
-        progress.state =
-            if progress.error.is_empty() { WarmState::Ready } else { WarmState::Failed };
+        let state = if progress.error.is_empty() { WarmState::Ready } else { WarmState::Failed };
+        if std::mem::replace(&mut progress.state, state) != state && state == WarmState::Failed {
+            tracing::warn!("cannot warm {}: {}", self.request.target, progress.error);
+        }
         self.turn_ended.cancel();
         self.pause
     }
@@ -193,7 +200,8 @@ impl WarmTask {
         let is_pinned = self.request.pinned;
         let began = self.context.clock.monotonic_micros();
         let found = self.find_bodies().await;
-        self.pause = (self.since(began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+        let pause_min = self.context.source.pause_min();
+        self.pause = (self.since(began) * PAUSE_FACTOR).clamp(pause_min, PAUSE_MAX);
         let gap = found.inspect_err(|_| {
             // Unpin the data if listing has failed for a long time. Otherwise the data of deleted
             // objects could stay forever.
@@ -245,9 +253,9 @@ impl WarmTask {
 
     /// Updates `objects`. If some of the requested objects are missing, returns the reason.
     async fn find_bodies(&mut self) -> Result<Option<WarmFailure>, WarmFailure> {
-        let engine = self.context.engine.clone();
+        let source = self.context.source.clone();
         let target = self.request.target.clone();
-        let found = target.keys(&*engine.store, OBJECTS_MAX).await;
+        let found = source.keys(&self.request).await;
         let found = found.map_err(|error| format!("cannot list its objects: {error}"))?;
         if found.keys.len() > OBJECTS_MAX {
             let why = format!("it has more than {OBJECTS_MAX} objects; request longer prefixes");
@@ -258,18 +266,20 @@ impl WarmTask {
         self.progress.lock().notes = found.notes;
         let mut unread = None;
         let mut objects = BTreeMap::new();
-        let lookups = found.keys.into_iter().map(|key| lookup(&engine, &target.bucket, key));
+        let mut seen = HashSet::new();
+        let lookups = found.keys.into_iter().map(|key| lookup(&*source, &target.bucket, key));
         let mut lookups = stream::iter(lookups.collect::<Vec<_>>()).buffered(LOOKUPS_AT_ONCE);
         while let Some((key, bodies)) = lookups.next().await {
             match bodies {
-                Ok(bodies) => drop(objects.insert(key, bodies)),
-                Err(StoreError::NoSuchKey { .. }) if target.revision.is_none() => {}
+                // Several keys can be served from one copy.
+                Ok(Some(bodies)) if bodies.first().is_some_and(|body| !seen.insert(*body)) => {}
+                Ok(Some(bodies)) => drop(objects.insert(key, bodies)),
+                Ok(None) if target.revision.is_none() => {}
+                Ok(None) => unread = Some(describe(&key, MISSING)),
                 Err(error) => {
                     unread = Some(describe(&key, &error));
-                    // Keep the key's previous bodies, so that they stay pinned, unless the object
-                    // is known to be deleted.
-                    let is_unknown = !matches!(error, StoreError::NoSuchKey { .. });
-                    objects.extend(self.objects.remove_entry(&key).filter(|_| is_unknown));
+                    // Keep the key's previous bodies, so that they stay pinned.
+                    objects.extend(self.objects.remove_entry(&key));
                 }
             }
         }
@@ -312,19 +322,20 @@ impl WarmTask {
         Ok(outcomes.into_iter().collect::<Result<(), String>>()?)
     }
 
-    async fn fill_object(&self, key: &Bytes, bodies: &[CachedBody]) -> Result<(), String> {
+    async fn fill_object(&self, key: &str, bodies: &[CachedBody]) -> Result<(), String> {
         self.context.cache.wait_until_open().await?;
-        let object = self.context.engine.stored_object(&self.request.target.bucket, key).await;
+        let object = self.context.source.open(&self.request.target.bucket, key).await;
         let object = object.map_err(|error| describe(key, &error))?;
-        if object.cacheable_bodies() != bodies {
-            return Err(describe(key, &"it has changed meanwhile"));
+        let object = object.ok_or_else(|| describe(key, MISSING))?;
+        if object.bodies() != bodies {
+            return Err(describe(key, "it has changed meanwhile"));
         }
         for body in bodies.iter().copied().filter(|body| !self.has(*body)).collect::<Vec<_>>() {
             let count = body.geometry.stripe_count();
             let step = (CHUNK_BYTES / body.geometry.stripe_bytes()).max(1);
             let firsts = (0..count).step_by(step as usize);
             let chunks =
-                firsts.map(|it| self.fill_chunk(key, &object, body, it..count.min(it + step)));
+                firsts.map(|it| self.fill_chunk(key, &*object, body, it..count.min(it + step)));
             let chunks = stream::iter(chunks.collect::<Vec<_>>()).buffer_unordered(CHUNKS_AT_ONCE);
             chunks.try_collect::<()>().await?;
             self.checked.lock().insert(body);
@@ -335,8 +346,8 @@ impl WarmTask {
     /// Verifies these stripes on the disk, and fetches them from the first one that is not intact.
     async fn fill_chunk(
         &self,
-        key: &Bytes,
-        object: &StoredObject,
+        key: &str,
+        object: &dyn SourceObject,
         body: CachedBody,
         stripes: Range<u64>,
     ) -> Result<(), String> {
@@ -347,7 +358,7 @@ impl WarmTask {
             first += 1;
         }
         if first < stripes.end {
-            let fetched = object.fetch_stripes(body, first..stripes.end).await;
+            let fetched = object.fetch(body, first..stripes.end).await;
             for (stripe, payloads) in (first..).zip(fetched.map_err(|error| describe(key, &error))?)
             {
                 cache.store(&body.whole_stripe(stripe), &payloads).await?;
@@ -360,14 +371,14 @@ impl WarmTask {
 }
 
 async fn lookup(
-    engine: &Engine,
+    source: &dyn WarmSource,
     bucket: &str,
-    key: Bytes,
-) -> (Bytes, Result<Vec<CachedBody>, StoreError>) {
-    let bodies = engine.stored_object(bucket, &key).await.map(|it| it.cacheable_bodies());
+    key: String,
+) -> (String, Result<Option<Vec<CachedBody>>, String>) {
+    let bodies = source.open(bucket, &key).await.map(|found| found.map(|it| it.bodies()));
     (key, bodies)
 }
 
-fn describe(key: &[u8], error: &impl std::fmt::Display) -> String {
-    format!("cannot read {}: {error}", String::from_utf8_lossy(key))
+fn describe(key: &str, error: &str) -> String {
+    format!("cannot read {key}: {error}")
 }

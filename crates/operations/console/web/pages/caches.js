@@ -1,4 +1,4 @@
-// The disk caches of gateways, and their progress with the requests of `adminctl cache warm`.
+// The disks of caches and gateways, and their progress with the requests of `adminctl cache warm`.
 
 import { command, getJson, may } from "../api.js";
 import { notify, openDialog, sentence } from "../dialogs.js";
@@ -32,7 +32,7 @@ const CACHE = "/_admin/v1/cache";
 
 /** @type {import("../dom.js").Column[]} */
 const COLUMNS = [
-  ["Gateway", "grow"],
+  ["Machine", "grow"],
   ["State"],
   ["Size", "end wide"],
   ["Used", "end"],
@@ -44,7 +44,7 @@ const COLUMNS = [
 export default async function render(page) {
   const allowed = await may({ forget: ["admin:CancelBatchJob"] });
   const content = h("div");
-  fill(page.main, heading("Gateway caches"), content);
+  fill(page.main, heading("Caches"), content);
   await poll(page, 3, async () => {
     /** @type {{gateways: Gateway[], requests: WarmRequest[]}} */
     const { gateways, requests } = await getJson(CACHE, { signal: page.signal });
@@ -56,8 +56,8 @@ export default async function render(page) {
     refill(
       content,
       gateways.length
-        ? section("Gateways", null, table(COLUMNS, gateways.map(gatewayRow)))
-        : emptyState("drive", "No gateways", hint),
+        ? section("Machines", null, table(COLUMNS, gateways.map(gatewayRow)))
+        : emptyState("drive", "No caches or gateways", hint),
       requests.map((request) => requestSection(request, gateways, allowed.forget)),
     );
   });
@@ -101,7 +101,7 @@ function requestSection({ target, pinned }, gateways, mayForget) {
   return section(
     pinned ? `${target} (pinned)` : target,
     mayForget && textButton("Withdraw", () => withdraw(target)),
-    table([["Gateway", "grow"], ["State"], ["Cached", "end"]], rows),
+    table([["Machine", "grow"], ["State"], ["Cached", "end"]], rows),
   );
 }
 
@@ -111,6 +111,6 @@ function withdraw(target) {
     notify(await command(`${CACHE}/forget`, { query: { target } }));
     showPage();
   }
-  const content = h("p", {}, "Gateways may then evict ", mono(target), ", and new ones skip it.");
+  const content = h("p", {}, "Machines may then evict ", mono(target), ", and new ones skip it.");
   openDialog("Withdraw request", content, { label: "Withdraw", submit });
 }

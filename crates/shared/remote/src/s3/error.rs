@@ -110,7 +110,7 @@ pub struct ErrorDocument {
     /// The explanation.
     pub message: String,
     /// The region that the server expects.
-    pub(super) region: Option<String>,
+    pub region: Option<String>,
     cause: Option<String>,
 }
 

@@ -32,3 +32,7 @@ pub use self::{
     multipart::{MultipartUpload, ReceivedParts, UploadedPart, part_bytes, part_ranges, read_part},
     xml::{XmlElement, expect_root},
 };
+
+/// Holdfast's name for the bytes of an object. A GET of `holdfastd cache` has the name of the
+/// cached bytes, or `none`, and its response has that of the object.
+pub const CONTENT_ID_HEADER: &str = "x-holdfast-content-id";
