@@ -8,7 +8,7 @@
 //! | `caller`, `credentials` | the sender of a request; root's keys and the cluster secrets |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
 //! | [`openid`] | the interfaces to OpenID Connect providers |
-//! | `directory_writes`, `log_slots` | storing changes of the directory, and the documents of its log |
+//! | `directory_writes`, `log_slots` | storing changes of the directory, and its log |
 //! | `token_order` | the newest token of each OpenID user |
 //! | [`site`] | the role in a pair of sites, and the other site's key |
 //! | [`events`] | bucket notifications: rules, targets and listeners |

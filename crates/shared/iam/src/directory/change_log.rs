@@ -7,10 +7,13 @@
 //! One document orders all writers at any time (INV-USERS-1):
 //!
 //! ```text
-//!          append                close                 restart, and write the directory
-//!         .------.                                     .-------------------------------.
-//!         v      |                                     |                               v
-//!   open: the last page orders ---------> closed: the directory orders        open, at the next page
+//!   append
+//!   .----.
+//!   v    |               close
+//!   open: the last page ------> closed: the directory's document
+//!   ^                           |
+//!   '---------------------------'
+//!    restart at the next page, and write the directory
 //! ```
 //!
 //! A reader stops at the entry that closes the log, because later pages continue a newer directory.

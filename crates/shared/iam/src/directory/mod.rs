@@ -1,10 +1,10 @@
 //! The user directory: a cluster's users, groups, named policies, access keys and session
 //! revocations.
 //!
-//! The directory is one cluster document and a log of later changes. Copies of a [`Directory`] share
-//! their records, so [`Directory::change`] costs only what it changes. Times and random bytes are
-//! passed in, and the module does no I/O. It does not authorize requests. It only identifies the
-//! [`DirectoryCaller`] and the caller's policies.
+//! The directory is one cluster document and a log of later changes. Copies of a [`Directory`]
+//! share their records, so [`Directory::change`] costs only what it changes. Times and random bytes
+//! are passed in, and the module does no I/O. It does not authorize requests. It only identifies
+//! the [`DirectoryCaller`] and the caller's policies.
 //!
 //! - A user's name is also the access key with which the user signs.
 //! - An [`AccessKey`] is a service account: an additional key that belongs to a user or to root.
