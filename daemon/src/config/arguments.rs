@@ -42,19 +42,17 @@ impl Cli {
 }
 
 /// The definition of the command line, in which the long help of the program and of its roles
-/// also lists all settings.
+/// also lists their settings.
 fn command_with_help() -> Command {
-    let settings = holdfast_settings::help();
-    let with_settings = |command: Command| {
-        command
-            .after_help("--help also lists the environment variables.")
-            .after_long_help(&settings)
+    let with_help = |command: Command, settings: String| {
+        command.after_help("--help also lists the environment variables.").after_long_help(settings)
     };
+    let with_settings = |command| with_help(command, holdfast_settings::help());
     with_settings(Cli::command())
         .max_term_width(holdfast_settings::HELP_COLUMNS)
         .mut_subcommand("server", with_settings)
         .mut_subcommand("gateway", with_settings)
-        .mut_subcommand("cache", with_settings)
+        .mut_subcommand("cache", |command| with_help(command, holdfast_settings::cache_help()))
 }
 
 /// The index of `server` or `gateway`, if only the flags listed here precede it.

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import count
+from pathlib import Path
 
 import boto3
 import pytest
@@ -20,7 +21,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from harness import ROOT, TIMEOUT, client, free_port, is_ready, run, shared, until
+from harness import BIN, ROOT, TIMEOUT, client, free_port, is_ready, run, shared, until
 from huggingface_hub import snapshot_download
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, find_program, running_minio
 from support.hub_models import push, read_files
@@ -480,6 +481,20 @@ def test_local_pins_need_only_s3_and_one_that_fails_is_reported(store, nodes, ca
     assert get(cache.s3(("nobody", "password")), "local/a b+ü")[1][0] == 403
 
 
+@pytest.mark.long("it needs the last release")
+def test_a_local_pin_works_in_front_of_the_last_release(cache_of, folder):
+    if "HOLDFAST_RELEASED_BIN" not in os.environ:
+        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
+    with shared(1, 2, tls=True, holdfastd=Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd") as nodes:
+        store = Holdfast(nodes)
+        store.s3.create_bucket(Bucket="models")
+        store.s3.put_object(Bucket="models", Key="model", Body=MODEL)
+        cache = cache_of(store, HOLDFAST_CACHE_PINS="s3://models", **add_cache_key(store, folder))
+        cache.wait_for_requests(1)
+        assert cache.hits(cache.s3(store.keys), "model", MODEL)
+        assert "only HOLDFAST_CACHE_PINS warms this cache" in cache.daemon.output()
+
+
 def test_a_local_pin_finds_the_region_of_minio(cache_of, folder):
     if not (MINIO and MC):
         pytest.skip("MinIO is not installed")
@@ -617,6 +632,11 @@ def test_real_loaders_load_a_real_model_with_the_manuals_settings(store, nodes, 
             cache.wait_for_requests(1)
         for load in (stream, copy, download)[: 3 if isinstance(store, Holdfast) else 2]:
             load(cache, folder / f"loaded{next(NUMBERS)}")
-            print(load.__name__, is_warmed, cache.fetched() / size, cache.metric("disk_cache_miss_bytes_total") / size)
-        # The streamer's ranges begin after the header, so the first part of another loader misses.
-        assert cache.fetched() < (1.05 if is_warmed else 1.25) * size
+        assert cache.fetched() < 1.05 * size
+        assert (cache.metric("disk_cache_miss_bytes_total") < size / 100) == is_warmed
+
+
+def test_the_help_lists_what_a_cache_reads_and_no_secret_of_the_cluster():
+    text = run(BIN / "holdfastd", "cache", "--help").stdout
+    assert all(f"HOLDFAST_{name}" in text for name in ("UPSTREAM", "CACHE_PINS", "CACHE_SECRET_KEY", "MEMORY"))
+    assert not any(f"HOLDFAST_{name}" in text for name in ("CLUSTER_SECRET", "ROOT_PASSWORD", "VOLUMES"))

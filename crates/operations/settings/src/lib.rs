@@ -12,7 +12,7 @@
 mod render;
 mod table;
 
-pub use render::{HELP_COLUMNS, help, man_section, markdown};
+pub use render::{HELP_COLUMNS, cache_help, help, man_section, markdown};
 pub use table::{ROOT_PASSWORD, ROOT_USER};
 
 /// The prefix of Holdfast's own variables.

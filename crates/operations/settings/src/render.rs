@@ -12,13 +12,48 @@ const INTRODUCTION: &str = "A flag takes precedence over its variable, and a Hol
     over MinIO's. The `_FILE` form of a secret names a file that contains the value. The systemd \
     service reads its variables from `/etc/default/holdfast`.";
 
+const CACHE_INTRODUCTION: &str = "A flag takes precedence over its variable. The `_FILE` form of \
+    a secret names a file that contains the value. The systemd service reads its variables from \
+    `/etc/default/holdfast-cache`.";
+
+/// How the names of the settings that `holdfastd cache` reads begin.
+const CACHE_PREFIXES: &[&str] = &[
+    "HOLDFAST_UPSTREAM",
+    "HOLDFAST_ADDRESS",
+    "HOLDFAST_CERTS_DIR",
+    "HOLDFAST_ALLOW_PLAIN_HTTP",
+    "HOLDFAST_CACHE_",
+    "HOLDFAST_MEMORY",
+    "HOLDFAST_READ_CACHE",
+    "HOLDFAST_RUNTIMES",
+    "HOLDFAST_LOG",
+    "SSL_CERT_",
+    "MIMALLOC_",
+    "OTEL_",
+];
+
 /// The daemon's settings for `--help`.
 #[must_use]
 pub fn help() -> String {
-    let mut paragraphs = vec![format!("Environment variables:\n{}", wrap(INTRODUCTION, 2))];
+    help_for(INTRODUCTION, |_| true)
+}
+
+/// The settings of a cache for `--help`. They include none of the cluster's secrets.
+#[must_use]
+pub fn cache_help() -> String {
+    help_for(CACHE_INTRODUCTION, |name| CACHE_PREFIXES.iter().any(|it| name.starts_with(it)))
+}
+
+fn help_for(introduction: &str, is_listed: fn(&str) -> bool) -> String {
+    let mut paragraphs = vec![format!("Environment variables:\n{}", wrap(introduction, 2))];
     for group in DAEMON {
-        let note = (!group.note.is_empty()).then(|| wrap(group.note, 2));
-        let entries = group.settings.iter().map(|setting| {
+        let listed: Vec<_> = group.settings.iter().filter(|it| is_listed(it.name)).collect();
+        if listed.is_empty() {
+            continue;
+        }
+        let has_note = !group.note.is_empty() && listed.len() == group.settings.len();
+        let note = has_note.then(|| wrap(group.note, 2));
+        let entries = listed.into_iter().map(|setting| {
             let mut lines = vec![wrap(&spellings(setting).join(", "), 2)];
             lines.extend(details(setting).iter().map(|detail| wrap(detail, 10)));
             lines.join("\n")
