@@ -146,7 +146,7 @@ def test_abandoned_uploads_are_shown_and_kept_by_default():
 
 def test_abandoned_uploads_are_found_in_every_bucket_that_has_one():
     """The drives name those buckets, in more than one page. Later uploads are in buckets that the count has not met."""
-    with shared(2, 2, scale="1/86400") as cluster:
+    with shared(2, 2, scale="1/65536") as cluster:
         s3 = cluster.s3()
 
         def problems():

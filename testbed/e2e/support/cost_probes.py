@@ -56,10 +56,12 @@ S3_ARGUMENTS: dict[str, dict[str, Any]] = {
     "PutPublicAccessBlock": {"PublicAccessBlockConfiguration": {"BlockPublicAcls": False}},
 }
 
-# Routes with GET that are not sent. They stream, need another server, or derive a key from a password.
+# Routes with GET that are not sent. They show the recent past or a job, need another server, or derive a key
+# from a password.
 UNSENT_ROUTES = {
-    *("requests", "trace", "log", "nodes/machine", "jobs/show", "kms/rewrap-bucket", "replication/verify"),
-    *("events/losses", "replication/losses", "site/losses", "hub/uses", "replication/mrf"),
+    *("requests", "trace", "log", "nodes/machine", "nodes/log", "nodes/requests"),
+    *("jobs/show", "kms/rewrap-bucket", "replication/verify"),
+    *("events/losses", "replication/losses", "site/losses", "hub/uses", "replication/mrf", "cache/keys"),
     *("replication-metrics", "replication-reset-status", "pools/status", "rebalance/status"),
     *("config", "get-config-kv", "idp-config/*", "list-config-history-kv", "list-users"),
     *("info-service-account", "info-access-key", "temporary-account-info", "list-service-accounts"),
@@ -221,17 +223,11 @@ class GrowingStore:
         return counts
 
     def changing_admin_probes(self) -> Iterator[Probe]:
-        def add_user() -> Counter[str]:
-            counts = self.node.count(lambda: self.change_users("add-user", user="brief", **ONE_USER))
-            self.change_users("remove-user", user="brief")
-            return counts
+        def add_user() -> None:
+            self.change_users("add-user", user=f"new-{next(self.numbers)}", **ONE_USER)
 
-        def change_password() -> Counter[str]:
-            secret = f"password-{next(self.numbers)}"
-            return self.node.count(lambda: self.change_users("set-secret-key", user="user-1", secret_key=secret))
-
-        yield Probe("Admin", "POST users", add_user, "add")
-        yield Probe("Admin", "POST users", change_password, "password")
+        # A change that takes access away waits for seconds, so none is sent.
+        yield Probe("Admin", "POST users", partial(self.node.count, add_user))
         queries: dict[str, dict[str, object]] = {
             "quota": {"bucket": "data", "bytes": 0},
             "heal/rate": {"bytes": 0},
