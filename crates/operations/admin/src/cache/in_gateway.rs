@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_disk_cache::CachedBody;
 use holdfast_engine::{Engine, StoredObject};
-use holdfast_engine_api::{StoreError, api::GetObject};
+use holdfast_engine_api::{ObjectStore as _, StoreError, api::GetObject};
 use holdfast_jobs::WorkerError;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::OlderCopies;
