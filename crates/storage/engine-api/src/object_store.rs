@@ -56,6 +56,12 @@ pub trait ObjectStore: Send + Sync + 'static {
         feature: &'static str,
     ) -> Result<(), StoreError>;
 
+    /// Runs `work`, and combines the concurrent operations that it makes on this store into one
+    /// message for each node, as DeleteObjects does.
+    async fn in_one_batch(&self, work: BoxFuture<'_, ()>) {
+        work.await;
+    }
+
     /// Creates a bucket without settings.
     async fn create_bucket(&self, name: &str, location: &str) -> Result<BucketInfo, StoreError> {
         self.create_bucket_with(name, location, BTreeMap::new()).await
@@ -190,12 +196,6 @@ pub trait ObjectStore: Send + Sync + 'static {
         anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError>;
-
-    /// Runs `work`, and combines the concurrent operations that it makes on this store into one
-    /// message for each node, as DeleteObjects does.
-    async fn in_one_batch(&self, work: BoxFuture<'_, ()>) {
-        work.await;
-    }
 
     /// S3: CopyObject.
     async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError>;
