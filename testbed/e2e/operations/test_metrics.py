@@ -9,7 +9,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from harness import ROOT, shared, until
-from support.metrics import samples, scrape, token
+from support.metrics import documented, samples, scrape, token
 
 # What MinIO's dashboards of cluster, nodes and buckets ask for, but for what docs/metrics.md leaves out.
 ASKED = """
@@ -126,12 +126,9 @@ def test_what_is_written_of_metrics_is_there(measured):
     for page in ("cluster", "node", "bucket"):
         minio |= names(scrape(measured, f"/minio/v2/metrics/{page}")[1])
     assert {f"minio_{name}" for name in ASKED} <= minio, sorted({f"minio_{name}" for name in ASKED} - minio)
-    page = (ROOT / "docs/metrics.md").read_text()
-    table = page.split("| `holdfast_` |")[1].split("\n\n")[0]
-    listed = [
-        "holdfast_" + name for row in table.splitlines()[2:] for name in re.findall(r"`(\w+)`", row.split(" | ")[0])
-    ]
-    assert sorted(listed) == sorted(own)
+    assert sorted(documented("holdfast_")) == sorted(own)
+    # test_cache_proxy.py compares this table with a cache's metrics.
+    own |= set(documented("holdfast_cache_"))
     written = [ROOT / "packaging/grafana/holdfast.json", *(ROOT / "packaging/prometheus").iterdir()]
     for file in [*written, *(ROOT / "docs").glob("*.md")]:
         # A log filter names a crate, not a metric.

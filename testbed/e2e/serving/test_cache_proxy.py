@@ -25,7 +25,7 @@ from harness import BIN, ROOT, TIMEOUT, client, free_port, is_ready, run, shared
 from huggingface_hub import snapshot_download
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, find_program, running_minio
 from support.hub_models import push, read_files
-from support.metrics import samples
+from support.metrics import documented, samples
 from support.model_hub import SETTINGS, HubClient, hub_client
 from support.processes import status_field
 from support.s3_calls import error_of, set_versioning, tag_set
@@ -574,6 +574,21 @@ def test_a_caches_key_changes_only_its_own_reports_and_learns_only_what_it_may_r
     until("the pin should end", lambda: cache.metric("disk_cache_pinned_bytes") == 0)
     assert cache.metric("cache_report_failed") == 1
     assert get(cache.s3(holdfast.keys), "plans/a")[1][2] == b"a"
+
+
+def test_the_charts_example_user_can_report_and_the_metrics_are_documented(holdfast, nodes, cache_of, folder):
+    example = re.search(
+        r"^policies:.*?(?=^users:)", (ROOT / "docs/kubernetes.md").read_text(), re.DOTALL | re.MULTILINE
+    )
+    users = "users: [{accessKey: cache, secretKey: password, policy: cache}]"
+    (folder / "provision.yaml").write_text(example[0] + users)
+    nodes.adminctl("apply", folder / "provision.yaml")
+    cache = cache_of(holdfast, HOLDFAST_CACHE_ACCESS_KEY="cache", HOLDFAST_CACHE_SECRET_KEY="password")
+    until("the cache should be listed", lambda: nodes.ask("cache", "status")["gateways"], details=cache.daemon.output)
+    text = urllib.request.urlopen(f"{cache.url}/_metrics", timeout=TIMEOUT).read().decode()
+    assert sorted(re.findall(r"^# TYPE (holdfast_cache_\w+)", text, re.MULTILINE)) == sorted(
+        documented("holdfast_cache_")
+    )
 
 
 def tensor_digests(path):

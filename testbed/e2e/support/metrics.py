@@ -9,7 +9,7 @@ import urllib.error
 import urllib.request
 from typing import Any
 
-from harness import TIMEOUT, Cluster
+from harness import ROOT, TIMEOUT, Cluster
 
 SAMPLE = re.compile(r'(\w+)(\{(?:\w+="(?:[^"\\]|\\.)*",?)*\})? (\S+)')
 
@@ -55,3 +55,9 @@ def metric_value(text: str, name: str) -> float:
     found = re.search(rf"^{name}(?:{{.*}})? (\S+)$", text, re.MULTILINE)
     assert found, name
     return float(found[1])
+
+
+def documented(prefix: str) -> list[str]:
+    """The names in the table of docs/metrics.md for this prefix."""
+    table = (ROOT / "docs/metrics.md").read_text().split(f"| `{prefix}` |")[1].split("\n\n")[0]
+    return [prefix + name for row in table.splitlines()[2:] for name in re.findall(r"`(\w+)`", row.split(" | ")[0])]
