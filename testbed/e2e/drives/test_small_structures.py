@@ -103,11 +103,11 @@ def test_buckets_users_and_keys_survive_a_bad_block_and_are_stored_twice_again(s
         daemon.stop()
         shutil.rmtree(store.drive / "index")
         for path in [*store.drive.glob("log/*.seg"), *store.drive.glob("volumes/*")]:
-            for found in re.finditer(b'HFUSERS|"wrapped"', path.read_bytes()):
+            for found in re.finditer(b'HFUSERS|HFUSLOG|"wrapped"', path.read_bytes()):
                 flip(path, found.start())
         damaged = set()
         for path in store.drive.glob("runs/*.run"):
-            for text in (b"precious", b"HFUSERS", b'"wrapped"'):
+            for text in (b"precious", b"HFUSERS", b"HFUSLOG", b'"wrapped"'):
                 if (at := copy(path.read_bytes(), text)) >= 0:
                     flip(path, at)
                     damaged.add(path)
@@ -232,8 +232,8 @@ def test_a_lost_page_of_the_users_log_gives_back_no_access(start, folder):
 
     store.serve()
     store.adminctl("scrub", "start")
-    until("the page should be quarantined", lambda: store.ask("quarantine", "list"))
-    assert "lost: the cluster record directory/log-00" in store.adminctl("drive", "accept", "--dry-run").stdout
+    lost = "lost: the cluster record directory/log-00"
+    until("the page should be lost", lambda: lost in store.adminctl("drive", "accept", "--dry-run").stdout)
     store.adminctl("drive", "accept", "--yes")
     assert "adminctl user reset" in store.adminctl("user", "list", check=False).stderr
     with pytest.raises(ClientError):

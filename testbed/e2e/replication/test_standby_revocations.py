@@ -258,3 +258,18 @@ def test_a_gateway_that_outlives_its_nodes_serves_no_client_of_a_replaced_primar
         started = pool.submit(a.start, 1)
         until("the gateway should learn of the promotion", is_denied)
         started.result()
+
+
+@pytest.mark.long("it needs the previous release")
+def test_logged_changes_of_users_reach_a_standby_of_the_previous_release(old):
+    with two_clusters(1, holdfastd=old) as (a, b):
+        add_user(a, "ann")
+        with_keys(a, root_keys(b), "site", "add", *b.endpoints, *(f"--primary-url={url}" for url in a.endpoints))
+        a.fault("stop-node", 1)
+        restart(a, 1, NEW, stop=False)
+        a.wait_healthy()
+        a.adminctl("level", "raise", "--yes")
+        for name in ("bob", "eve"):
+            add_user(a, name)
+        assert "not arrived" not in a.adminctl("user", "remove", "ann").stdout
+        assert [it["user"] for it in json.loads(b.adminctl("--json", "user", "list").stdout)] == ["bob", "eve"]

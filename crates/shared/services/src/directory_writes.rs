@@ -55,7 +55,7 @@ impl Users {
     }
 
     /// The first step of replacing all users. Returns the users as they are, or `None` if they
-    /// cannot be decrypted or parsed. Any later change makes [`Self::finish_replacement`] fail.
+    /// or their log are unreadable. Any later change makes [`Self::finish_replacement`] fail.
     ///
     /// # Errors
     /// When the store does not respond.
@@ -63,7 +63,11 @@ impl Users {
     pub async fn begin_replacement(&self) -> Result<Option<Arc<Directory>>, StoreError> {
         match self.close_log().await {
             Ok(copy) => Ok(Some(copy.content)),
-            Err(StoreError::KeyUnavailable { .. } | StoreError::Internal { .. }) => Ok(None),
+            Err(
+                StoreError::KeyUnavailable { .. }
+                | StoreError::Internal { .. }
+                | StoreError::BodyRejected { .. },
+            ) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -392,7 +392,8 @@ impl Users {
                         "{name}: {error}; restore a backup, or run `adminctl user reset` to keep \
                          the users from before that page, with new secret keys"
                     );
-                    return Err(StoreError::Internal { message });
+                    // Unlike an internal error, this one shows its message to the client.
+                    return Err(StoreError::BodyRejected { code: "ServiceUnavailable", message });
                 }
             };
         }

@@ -281,5 +281,6 @@ async fn a_reset_keeps_the_logged_users_up_to_an_unreadable_page() {
     assert!(store.replace_document("directory/log-01", version, cut).await.unwrap());
     let refused = users.with_revision().await.unwrap_err().to_string();
     assert!(refused.contains("directory/log-01") && refused.contains("user reset"), "{refused}");
+    assert!(users.begin_replacement().await.unwrap().is_none());
     assert_eq!(left(users).await, "ann bob");
 }
