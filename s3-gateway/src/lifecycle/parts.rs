@@ -59,9 +59,11 @@ impl ScanPart {
 
     /// Whether a key of the part's set is in its slice.
     pub(super) fn has(&self, key: &[u8]) -> bool {
-        // All releases must agree on this hash, which is the upper half of FNV-1a.
-        let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        let hash = || (key.iter().fold(0xcbf2_9ce4_8422_2325, step) >> 32) as usize;
+        // All releases must agree on this hash. Its rotation lets the last bytes reach all bits.
+        let step = |hash: u64, byte: &u8| {
+            (hash.rotate_left(29) ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        };
+        let hash = || (key.iter().fold(0, step) >> 32) as usize;
         self.slices == 1 || hash() % self.slices == self.number % self.slices
     }
 }
@@ -115,4 +117,25 @@ pub(super) async fn share(
     let is_shared = count > 1 && run.start_parts(&arguments).await;
     run.add(PARTS_STARTED, if is_shared { count as u64 } else { 0 });
     Ok(is_shared)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keys that differed only in their last bytes once left two of four slices empty.
+    #[test]
+    fn consecutive_keys_are_divided_evenly_among_the_slices() {
+        let keys: Vec<_> = (6000..8000).map(|n| format!("{n:08}")).collect();
+        for slices in 2..=8 {
+            let count_of = |number| {
+                let whole = String::new();
+                let part = ScanPart { whole, number, count: slices, set: 0, slices, epoch: 0 };
+                keys.iter().filter(|key| part.has(key.as_bytes())).count()
+            };
+            let counts: Vec<_> = (1..=slices).map(count_of).collect();
+            assert_eq!(counts.iter().sum::<usize>(), keys.len());
+            assert!(counts.iter().all(|count| count * slices > keys.len() * 3 / 4), "{counts:?}");
+        }
+    }
 }
