@@ -332,8 +332,7 @@ impl Process {
         }
         let admin = holdfast_admin::install(&gateway, admin);
         self.start_admin_workers(&admin, &sources);
-        let metrics = self.metrics(sources.clone(), &gateway, admin.clone());
-        router.install(gateway.clone(), admin, metrics, hub);
+        router.install(gateway.clone(), admin.clone(), self.metrics(sources, &gateway, admin), hub);
         self.open_console(router, engine, gateway, reports, &openid);
         here
     }

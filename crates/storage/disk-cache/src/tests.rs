@@ -323,11 +323,12 @@ async fn a_removed_directory_is_reported_until_it_is_back() {
 }
 
 /// A reader thread gets the time before its read and after it. Here 20 ms pass between the two.
-struct SlowReadClock(ManualClock, AtomicBool);
+/// The wall time stands still, because a read in a new minute would get the time once more.
+struct SlowReadClock(ManualClock, AtomicBool, u64);
 
 impl Clock for SlowReadClock {
     fn wall_micros(&self) -> u64 {
-        self.0.wall_micros()
+        self.2
     }
 
     fn monotonic_micros(&self) -> u64 {
@@ -343,7 +344,7 @@ async fn a_disk_is_bypassed_while_the_network_is_faster() {
     let Fixture { cache, clock, directory } = Fixture::new(8 * MIB);
     let config = cache.state.lock().config.clone();
     drop(cache);
-    let slow = Arc::new(SlowReadClock(clock.clone(), AtomicBool::new(false)));
+    let slow = Arc::new(SlowReadClock(clock.clone(), AtomicBool::new(false), clock.wall_micros()));
     let cache = DiskCache::start(config, 16 * MIB, slow).unwrap();
     cache.leave_free(0);
     let fixture = Fixture { cache, clock, directory }.scanned();

@@ -153,7 +153,7 @@ async fn responses_equal_the_stores_whatever_changes_behind_the_cache() {
                     8..=13 => trial.damage_disk().await,
                     14..=18 => trial.rig.store.state.lock().now += 2,
                     19..=22 => {
-                        warmed += u32::from(trial.rig.warm(trial.pick(&PATHS)).await.is_ok())
+                        warmed += u32::from(trial.rig.warm(trial.pick(&PATHS)).await.is_ok());
                     }
                     _ => {
                         let context = format!("{flavor:?}, seed {seed}, step {step}");

@@ -29,7 +29,6 @@
 //! | `old_fetches` | the claims and records of release 0.3 |
 //! | `space`, `uses` | the keeper's work |
 //! | `cache_pins` | the gateways' pins, which the keeper does not evict |
-//! | `older_copies` | the first copies of files, for S3 readers |
 //! | `operator` | the admin API's operations |
 //! | `cleanup` | the worker that rechecks stale tags and cleans up after interrupted fetches |
 
@@ -41,7 +40,6 @@ mod documents;
 mod fetch;
 pub(crate) mod lookup;
 mod old_fetches;
-mod older_copies;
 mod operator;
 pub(crate) mod owner;
 mod parts;
