@@ -156,25 +156,3 @@ class Member(Node):
     def __init__(self, cluster, number):
         self.url = cluster.endpoints[number - 1]
         self.port = urlsplit(self.url).port
-
-
-@pytest.mark.long("it needs the last release")
-def test_the_last_release_enforces_a_ban_that_has_followed_a_move(slapd, old):
-    with shared(2, 1, holdfastd=old, env=ldap_settings(slapd, "1s")) as cluster:
-        members = [Member(cluster, number) for number in (1, 2)]
-        cluster.s3().create_bucket(Bucket="home")
-        dn = slapd.add_user("gus")
-        group = slapd.add_group("g", dn)
-        cluster.adminctl("policy", "attach", "readwrite", "--to-group", group)
-        assert members[0].sts("gus")[0] == 200
-        cluster.adminctl("user", "disable", "gus")
-        slapd.replace(group, "member", slapd.move(dn, f"cn=Gus,{MOVED}"))
-        escaped = members[0].sign_in("gus")
-        statement = {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::home/*"}
-        (cluster.dir / "policy").write_text(json.dumps({"Statement": [statement]}))
-        cluster.adminctl("policy", "set", "objects", cluster.dir / "policy", "--minio")
-        cluster.fault("stop-node", 2)
-        restart(cluster, 2, NEW, stop=False)
-        until("both nodes should refuse the session", lambda: {it.put(escaped) for it in members} == {"InvalidToken"})
-        assert all("is disabled" in member.sts("gus")[1]["Message"] for member in members)
-        until("the log should name the policy", lambda: "policy objects: it allows less" in cluster.log(2))

@@ -159,9 +159,6 @@ def test_nodes_of_both_releases_finish_the_same_fetch_at_once(old):
     with pull_upstream() as upstream, shared(3, 1, holdfastd=old, env=upstream.settings()) as cluster:
         restart(cluster, 1, NEW)
         cluster.wait_healthy()
-        # The two old nodes race for each fetch with conditional writes. For 10 s after a restart, the
-        # code of 0.3.0 may not find out that it has lost, and then fails the download with 503.
-        time.sleep(11)
         token = hub_client(cluster).token
         for number in range(12):
             model = upstream.add(f"o/raced-{number}", {"w.bin": os.urandom(WEIGHT_SIZES[number % 4])})

@@ -341,7 +341,7 @@ def test_main_is_complete_at_a_standby(upstream, folder):
 
 
 @pytest.mark.long("it needs the previous release")
-def test_nodes_of_both_releases_serve_what_the_other_has_fetched(upstream, old, folder):
+def test_nodes_of_both_releases_serve_what_the_other_has_fetched(upstream, old):
     models = [upstream.add(f"o/mixed-{number}", {"config.json": b"{}", "w.bin": LARGE[number:]}) for number in range(4)]
     with shared(3, 1, holdfastd=old, env=upstream.settings()) as cluster:
         hubs = [hub_client(cluster, node=node) for node in (1, 2, 3)]
@@ -351,15 +351,6 @@ def test_nodes_of_both_releases_serve_what_the_other_has_fetched(upstream, old, 
         for hub, model in zip(hubs[:2], models[1:3], strict=True):
             assert hub.files(model.name) == model.files
         cluster.adminctl("hub", "pull", models[3].name, "--pin")
-        assert "level" in refused(cluster, "hub", "limit", "1TiB")
-        for number in "ab":
-            push(cluster, folder / number, "o/replaced", {"w": number.encode()})
-        prune = "hub", "prune", "--keep", "0", "--older-than", "2s", "--yes"
-        replaced_at = time.monotonic()
-        until("the commit should be old enough", lambda: time.monotonic() > replaced_at + 3)
-        for node in (1, 2):
-            kept = cluster.adminctl(*prune, node=node)
-            assert kept.stdout == "nothing to prune\n" and "recorded" in kept.stderr
         for model in models:
             model.statuses += DEAD
             assert all(hub.files(model.name) == model.files for hub in hubs)
@@ -368,5 +359,4 @@ def test_nodes_of_both_releases_serve_what_the_other_has_fetched(upstream, old, 
             restart(cluster, node, NEW)
         cluster.wait_healthy()
         cluster.adminctl("level", "raise", "--yes")
-        assert "recorded" in cluster.adminctl("hub", "prune", "--dry-run").stderr
         assert all(hubs[2].files(model.name) == model.files for model in models)

@@ -239,23 +239,3 @@ def test_the_last_release_refuses_a_chosen_parity(node, start, old):
     assert salvage.returncode == 1 and "newer release" in salvage.stderr
     node.start({}, "d{1...4}")
     check_all(node.s3, "")
-
-
-@pytest.mark.long("it needs the last release")
-def test_a_cluster_of_the_last_release_needs_the_new_level_for_another_parity(folder, old):
-    cluster = Cluster(folder, 2, 2, holdfastd=old, env={MINIO: "EC:1"})
-    try:
-        facts = cluster.read_facts() | {"holdfastd": str(BIN / "holdfastd")}
-        (folder / "cluster.json").write_text(json.dumps(facts))
-        for number in (1, 2):
-            cluster.fault("stop-node", number)
-        cluster.start(1, 2)
-        cluster.wait_healthy()
-        assert "pool 0 keeps its parity of 2" in cluster.log(1)
-        add = ["pool", "add", *cluster.start_pool(1, 4), "--force", "--yes"]
-        assert "level 6" in cluster.adminctl(*add, check=False).stderr
-        cluster.adminctl("level", "raise", "--yes")
-        cluster.adminctl(*add)
-        assert [pool["tolerance"]["parity"] for pool in cluster.ask("pool", "list")] == [2, 1]
-    finally:
-        cluster.down()

@@ -204,16 +204,3 @@ def test_a_backup_restores_without_an_error_after_its_time_limit(form):
     assert "was restored" in succeed(nodes, "backup", "finish")
     assert "no backup is in progress" in refusal_of_finish(nodes)
     nodes.assert_contents(expected)
-
-
-@pytest.mark.long
-def test_a_gateway_of_the_last_release_is_not_trusted_to_record_its_writes(form, start_gateway, old):
-    # A new cluster would start at a level that the last release cannot join.
-    nodes = form(2, 1, binary=old)
-    nodes.stop()
-    nodes.start()
-    nodes.wait_healthy()
-    start_gateway(nodes, old)
-    assert "cannot hold writes" in nodes.admin("backup", "start", "--hold", "1m").stderr
-    assert "will not be accepted" in succeed(nodes, "backup", "start")
-    assert "gateway at port" in refusal_of_finish(nodes)

@@ -220,7 +220,7 @@ def test_revocations_and_a_switch_beside_the_previous_release(old):
         b.adminctl("level", "raise", "--yes")
         wait_caught_up(a)
         b.adminctl("user", "disable", "bob")
-        assert "older release" in problem_with(b, "have not arrived")["cure"]
+        until("the old primary should follow", lambda: "disabled" in a.adminctl("user", "list").stdout)
 
         restart(a, 3, NEW)
         with_keys(a, root_keys(b), "user", "remove", "ann", node=3)
@@ -229,8 +229,7 @@ def test_revocations_and_a_switch_beside_the_previous_release(old):
             lambda: "not arrived" not in with_keys(a, root_keys(b), "site", "status", node=3).stdout,
         )
         wait_caught_up(a)
-        warnings = with_keys(a, root_keys(b), "site", "switch", node=3).stderr
-        assert "not known yet" in warnings and "not equal" not in warnings
+        assert "not equal" not in with_keys(a, root_keys(b), "site", "switch", node=3).stderr
 
 
 def test_a_gateway_that_outlives_its_nodes_serves_no_client_of_a_replaced_primary(sites, start):

@@ -369,8 +369,9 @@ def test_warm_names_a_gateway_of_the_last_release(start, folder):
         new = Gateway(nodes, start, folder / "cache", "64MiB")
         nodes.adminctl("cache", "warm", "s3://models", "--pin")
         assert is_cached(new, "model", body)
-        older = Gateway(nodes, partial(start, binary=old), "", "")
-        assert f"gateway at port {older.port} runs an older release" in refused(nodes, "cache", "warm", "s3://models")
+        older = Gateway(nodes, partial(start, binary=old), folder / "older", "64MiB")
+        until("it should report", lambda: len(nodes.ask("cache", "status")["gateways"]) == 2)
+        assert f"{older.port}: its release ignores" in refused(nodes, "cache", "warm", "s3://models", "--on", "*")
 
 
 def test_warming_needs_permission_for_the_command_and_the_data(nodes):

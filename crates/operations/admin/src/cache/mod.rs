@@ -39,7 +39,6 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, denied, invalid},
 };
-use holdfast_types::ClusterLevel;
 use serde_json::{Value, json};
 
 use self::{
@@ -106,7 +105,6 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     if found.keys.is_empty() && found.notes.is_empty() {
         return Err(invalid("InvalidArgument", format!("{target} has no objects")));
     }
-    let older_gateways = older_gateways(admin).await?;
     admin.replay_guard.admit_request(request).await?;
     let new = WarmRequest {
         id: format!("{:016x}", admin.random.next_u64()),
@@ -130,7 +128,8 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     };
     admin.caches.change_requests(!new.machines.is_empty(), add).await?;
     let notes = notes_on(&new, &*admin.caches.plan().await?);
-    Ok(json!({ "target": name, "older_gateways": older_gateways, "notes": notes }))
+    // The `adminctl` of 0.4 requires `older_gateways`.
+    Ok(json!({ "target": name, "older_gateways": [], "notes": notes }))
 }
 
 /// Points out the patterns that may be misspelt, and the pins that the request does not replace.
@@ -182,16 +181,6 @@ async fn authorize(
     let why = format!("warming {}", target.needs());
     request.permissions.record("s3:GetObject", false, &why);
     Err(denied(&why))
-}
-
-/// One sentence for each connected gateway whose release neither warms nor reports.
-async fn older_gateways(admin: &Admin) -> AdminResult<Vec<String>> {
-    if admin.store.level() >= ClusterLevel::GROWTH {
-        return Ok(Vec::new());
-    }
-    let mut obstacles = admin.level()?.view().await?.obstacles;
-    obstacles.retain(|obstacle| obstacle.starts_with("gateway "));
-    Ok(obstacles)
 }
 
 /// Withdraws a request, or removes a gateway from the list.

@@ -15,7 +15,7 @@ use crate::{
     lsm::{
         corruption::CorruptRanges,
         front::{FrontEnds, after_key, key_of, version_of},
-        listing::ListingLoad,
+        rollup::CommonPrefixes,
         runs::{CorruptBlockRange, ReadMode, RunContent, RunError, RunItem, RunStore, set},
     },
     value::Value,
@@ -92,6 +92,27 @@ pub enum Missing {
     },
     /// The records for a page of a listing.
     Listing(Box<ListingLoad>),
+}
+
+/// What to read for a listing. The module `listing` reads it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListingLoad {
+    /// The first key, inclusive.
+    pub start: Bytes,
+    /// The end, exclusive.
+    pub end: Option<Bytes>,
+    /// Which versions.
+    pub depth: Depth,
+    /// The most records, not counting those that are skipped.
+    pub limit: usize,
+    /// The load ends once its values have more bytes than this.
+    pub bytes_max: usize,
+    /// Whether the scan returns only a digest, so that plain values need not be kept.
+    pub digest: bool,
+    /// The common prefixes to skip.
+    pub prefixes: Option<CommonPrefixes>,
+    /// The number of records to read before the first skip.
+    pub unskipped: usize,
 }
 
 /// A page of raw records.

@@ -18,9 +18,11 @@ use bytes::Bytes;
 
 use crate::{
     lsm::{
-        base::{Base, BaseError, BasePage, DecodedPage, Depth, REMOVED_MAX, RemovedKeys},
+        base::{
+            Base, BaseError, BasePage, DecodedPage, Depth, ListingLoad, REMOVED_MAX, RemovedKeys,
+        },
         front::{after_key, key_of},
-        rollup::{CommonPrefixes, RollupCursor},
+        rollup::RollupCursor,
     },
     value::Value,
 };
@@ -30,27 +32,6 @@ pub(crate) const FIRST_READ_RECORDS: usize = 2;
 
 /// Each further read is this many times larger, so that a page of 1,000 keys takes four reads.
 pub(crate) const READ_GROWTH: usize = 8;
-
-/// What to read for a listing.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ListingLoad {
-    /// The first key, inclusive.
-    pub start: Bytes,
-    /// The end, exclusive.
-    pub end: Option<Bytes>,
-    /// Which versions.
-    pub depth: Depth,
-    /// The most records, not counting those that are skipped.
-    pub limit: usize,
-    /// The load ends once its values have more bytes than this.
-    pub bytes_max: usize,
-    /// Whether the scan returns only a digest, so that plain values need not be kept.
-    pub digest: bool,
-    /// The common prefixes to skip.
-    pub prefixes: Option<CommonPrefixes>,
-    /// The number of records to read before the first skip.
-    pub unskipped: usize,
-}
 
 /// The result of a [`ListingLoad`].
 pub(crate) struct LoadedSegments {
@@ -207,7 +188,12 @@ impl BaseSegment {
             return None;
         }
         let is_inside = |position: &Bytes| end.is_none_or(|end| position[..] < *end);
-        let items = &items[items.partition_point(|(register, _)| register[..] < *start)..];
+        let (passed, items) = items.split_at(items.partition_point(|(at, _)| at[..] < *start));
+        // A walk that skips delete markers comes back for a key that its last step had only in
+        // part. If the segment ends within that key, another load has to read the whole of it.
+        if !passed.is_empty() && self.end.as_ref().is_some_and(|end| end.starts_with(start)) {
+            return None;
+        }
         let next = items.get(limit).map(|(register, _)| register).or(self.end.as_ref());
         let next = next.filter(|next| is_inside(next));
         let is_covered =

@@ -23,7 +23,7 @@ pub(crate) mod digested;
 pub(crate) mod front;
 pub mod key_range;
 pub(crate) mod layers;
-pub mod listing;
+pub(crate) mod listing;
 pub mod manifest;
 pub(crate) mod prefetched;
 pub(crate) mod published;

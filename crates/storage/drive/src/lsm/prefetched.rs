@@ -14,9 +14,9 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan},
+    lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, ListingLoad, Missing, VersionSpan},
     lsm::digested::DigestedPage,
-    lsm::listing::{BaseSegment, ListingLoad, LoadedSegments},
+    lsm::listing::{BaseSegment, LoadedSegments},
     value::Value,
 };
 

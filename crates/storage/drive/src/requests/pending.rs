@@ -47,9 +47,12 @@ impl Decide for ListPending {
         }
         let mut has_met_none = self.after.is_none();
         let mut pending = Vec::new();
+        // Usually even the oldest item is too young, so read no others until that is known.
+        let mut wanted = if space == REPAIR_SPACE { self.limit as usize } else { 1 };
         loop {
             // Items in corrupt ranges are left out. The other drives of the set list the same work.
-            let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
+            let page = core.table.layers.scan(&start, Some(&end), wanted)?;
+            wanted = self.limit as usize;
             // Advance the key at which listings start (`FirstPending`) after each page, so that the
             // page is not read again if the request waits for the device and is retried.
             has_met_none = has_met_none && advance_first_pending(&mut core.table, space, &page);

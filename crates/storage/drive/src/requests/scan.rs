@@ -20,6 +20,7 @@ use holdfast_types::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
+    lsm::base::ListingLoad,
     lsm::digested::{digest_plain, metadata_bytes},
     lsm::front::{key_of, name_of, version_of},
     lsm::layers::{
@@ -28,7 +29,7 @@ use crate::{
         plain::{PlainPage, PlainValue},
         prefix_end,
     },
-    lsm::listing::{FIRST_READ_RECORDS, ListingLoad, READ_GROWTH},
+    lsm::listing::{FIRST_READ_RECORDS, READ_GROWTH},
     lsm::rollup::{CommonPrefixes, RollupCursor},
     state::{
         core::Core,

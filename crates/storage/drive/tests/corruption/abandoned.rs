@@ -108,7 +108,7 @@ fn a_pass_is_complete_only_if_it_has_read_the_manifests() {
         let mut rig = Rig::new();
         rig.put(&object(1, 9_000));
         rig.checkpoint_twice();
-        rig.scrub(ScrubOrder::Start);
+        rig.only(DriveRequest::Scrub(ScrubOrder::Start)).unwrap().unwrap();
         let mut steps = 0;
         for _ in 0..200 {
             rig.clock.advance_micros(1_000_000);

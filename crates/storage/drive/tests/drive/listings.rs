@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use holdfast_drive::{device::sim::SimDisk, drive::run_jobs};
 use holdfast_drive_api::{
-    Accept, DigestInput, DriveRequest, Rollup, Scan, ScanPage, Settle, ShardSource,
+    Accept, DigestInput, DriveRequest, Rollup, Scan, ScanPage, ScannedKey, Settle, ShardSource,
 };
 use holdfast_register::{HolderMask, upload::UploadPhase};
 use holdfast_types::{
@@ -22,14 +22,20 @@ fn rolled_up(start: Bytes, limit: u32) -> Scan {
     Scan { rollup: Rollup::new(0, "/".into()).map(Box::new), ..live_scan(start, limit) }
 }
 
-/// The names of all pages of a scan, continuing after the common prefix of each page's last name.
+/// The live names of all pages of a scan, continuing after the common prefix of the last one. A
+/// drive may also show a tombstone at the edge of a cached range.
 fn list(subject: &mut Subject, mut scan: Scan) -> Listed {
     let mut listed = Listed::default();
     loop {
         let page = subject.scan(scan.clone(), &mut listed);
-        listed.names.extend(page.keys.iter().map(|key| key.name.clone()));
-        let last = page.keys.last().map(|key| &key.name[..]);
-        let behind = last.map(|last| Bytes::from([last, &[0]].concat()));
+        let is_live = |key: &&ScannedKey| {
+            let mut heads = key.view.registers.values().filter_map(|state| state.head());
+            heads.any(|held| held.entry.kind != EntryKind::Tombstone)
+        };
+        let live = page.keys.iter().filter(is_live);
+        listed.names.extend(live.map(|key| key.name.clone()));
+        let last = listed.names.last();
+        let behind = page.keys.last().map(|last| Bytes::from([&last.name[..], &[0]].concat()));
         let skipped = scan.rollup.as_ref().and_then(|it| it.prefix_end(scan.kind(), last?));
         let Some(next) = page.next.clone().or(behind).filter(|_| page.more) else { return listed };
         scan.start = next.max(skipped.unwrap_or_default());

@@ -32,4 +32,5 @@ pub(crate) use self::{
     quota::{Reservation, check_quota, reserve_quota},
     registry::{Buckets, install},
     usage::{usage_of_all, usage_of_one},
+    with_uploads::buckets_with_uploads,
 };

@@ -11,42 +11,40 @@ use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
 use holdfast_engine_api::StoreError;
 use holdfast_types::{BucketId, ClusterLevel};
 
-use crate::drives::SetDrives;
+use crate::{drives::SetDrives, set::sets::Sets};
 
 use super::Buckets;
 
 /// The number of buckets requested from a drive at once. The drive may return fewer.
 const PAGE: u32 = 1_000;
 
-impl Buckets {
-    /// The names of the buckets that may have uploads, in order. If the drives cannot list them,
-    /// those are all buckets.
-    pub(crate) async fn with_uploads(&self) -> Result<Vec<String>, StoreError> {
-        let Some(ids) = self.ids_with_uploads().await else {
-            return Ok(self.records().await?.into_iter().map(|(name, _)| name).collect());
-        };
-        // A bucket is in the registry before any drive learns of it, its name never changes, and
-        // its ID is never reused. So the registry is read only for an ID that is new here.
-        let mut known = self.upload_bucket_names.lock().clone();
-        if ids.iter().any(|id| !known.contains_key(id)) {
-            let records = self.records().await?.into_iter();
-            known = records.map(|(name, record)| (record.stamp().id, Some(name))).collect();
-        }
-        let named: BTreeMap<_, _> =
-            ids.into_iter().map(|id| (id, known.remove(&id).flatten())).collect();
-        let names: BTreeSet<String> = named.values().flatten().cloned().collect();
-        *self.upload_bucket_names.lock() = named;
-        Ok(names.into_iter().collect())
+/// The names of the buckets that may have uploads, in order. If the drives cannot list them,
+/// those are all buckets.
+pub(crate) async fn buckets_with_uploads(buckets: &Buckets) -> Result<Vec<String>, StoreError> {
+    let Some(ids) = ids_with_uploads(&buckets.sets).await else {
+        return Ok(buckets.records().await?.into_iter().map(|(name, _)| name).collect());
+    };
+    // A bucket is in the registry before any drive learns of it, its name never changes, and
+    // its ID is never reused. So the registry is read only for an ID that is new here.
+    let mut known = buckets.upload_bucket_names.lock().clone();
+    if ids.iter().any(|id| !known.contains_key(id)) {
+        let records = buckets.records().await?.into_iter();
+        known = records.map(|(name, record)| (record.stamp().id, Some(name))).collect();
     }
+    let named: BTreeMap<_, _> =
+        ids.into_iter().map(|id| (id, known.remove(&id).flatten())).collect();
+    let names: BTreeSet<String> = named.values().flatten().cloned().collect();
+    *buckets.upload_bucket_names.lock() = named;
+    Ok(names.into_iter().collect())
+}
 
-    async fn ids_with_uploads(&self) -> Option<BTreeSet<BucketId>> {
-        if self.sets.level() < ClusterLevel::SCALE {
-            return None;
-        }
-        let of_sets = join_all(self.sets.all().iter().map(|set| ids_in_set(&set.drives))).await;
-        let of_sets: Vec<_> = of_sets.into_iter().collect::<Option<_>>()?;
-        Some(of_sets.into_iter().flatten().collect())
+async fn ids_with_uploads(sets: &Sets) -> Option<BTreeSet<BucketId>> {
+    if sets.level() < ClusterLevel::SCALE {
+        return None;
     }
+    let of_sets = join_all(sets.all().iter().map(|set| ids_in_set(&set.drives))).await;
+    let of_sets: Vec<_> = of_sets.into_iter().collect::<Option<_>>()?;
+    Some(of_sets.into_iter().flatten().collect())
 }
 
 /// The lists of a read quorum, which has every acknowledged upload. `None` without a quorum.

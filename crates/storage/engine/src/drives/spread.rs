@@ -57,9 +57,21 @@ pub(crate) fn items<I: Send + 'static, T: Send + 'static>(
         let results = stream::iter(std::iter::from_fn(next));
         let results = results.buffer_unordered((at_once + index) / count);
         let sending = results.map(Ok).forward(sender.clone()).boxed();
-        tasks.push(context.runner.runtimes.spread(cork::gathered(sending).boxed()).boxed());
+        let sending = cork::gathered(sending).boxed();
+        tasks.push(match count {
+            1 => switch_runtime(&context.runner, sending),
+            _ => context.runner.runtimes.spread(sending).boxed(),
+        });
     }
     stream::select(outputs, tasks.filter_map(|_| future::ready(None))).boxed()
+}
+
+/// Does `work` on the next runtime. If there is only one, it stays in the caller's task.
+pub(crate) fn switch_runtime<'a, T: Send + 'static>(
+    runner: &'a WorkerRunner,
+    work: BoxFuture<'static, T>,
+) -> BoxFuture<'a, T> {
+    if runner.runtimes.has_several() { runner.runtimes.spread(work).boxed() } else { work }
 }
 
 /// Does `work` on a body of `size` bytes: on the next runtime if the body is large, and otherwise
@@ -96,7 +108,7 @@ mod tests {
                     let at_once = running.fetch_add(1, SeqCst) + 1;
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     running.fetch_sub(1, SeqCst);
-                    (item, at_once, tokio::task::id())
+                    (item, at_once, tokio::task::try_id())
                 };
                 wait.boxed()
             };

@@ -83,6 +83,7 @@ use crate::{
         backup::OBSTACLE,
         move_document::{Blocker, MoveDocument, MoverLease, edit_progress, read_progress},
     },
+    drives::spread,
     multipart::Uploads,
     repair::throttle::Throttle,
     set::sets::Sets,
@@ -178,7 +179,7 @@ impl Moves {
             let moves = self.shared();
             let bucket = name.clone();
             let moving = async move { moves.move_bucket(&bucket, id, goal).await }.boxed();
-            let moving = self.sets.seams.runner.runtimes.spread(moving);
+            let moving = spread::switch_runtime(&self.sets.seams.runner, moving);
             if let Err(error) = isolate(&self.sets.seams.runner, workers::MOVER, moving).await {
                 tracing::warn!(bucket = name, %error, "cannot move the bucket now");
             }

@@ -23,7 +23,7 @@ use holdfast_types::{BucketId, ClusterLevel, OperationId, SetIndex, VersionId};
 
 use crate::{
     body::admission::Admission,
-    bucket::{Buckets, usage_of_all, usage_of_one},
+    bucket::{Buckets, buckets_with_uploads, usage_of_all, usage_of_one},
     drives::cork,
     multipart::Uploads,
     set::backup_gate::BackupGate,
@@ -190,7 +190,7 @@ impl ObjectStore for Store {
     }
 
     async fn buckets_with_uploads(&self) -> Result<Vec<String>, StoreError> {
-        self.buckets.with_uploads().await
+        buckets_with_uploads(&self.buckets).await
     }
 
     async fn put_object(

@@ -213,7 +213,7 @@ async fn common_prefixes_are_listed_throughout_a_move() {
                 assert_eq!(list(&pools.gateway, call, "", 2 + listings % 9).await, expected);
             }
             listings += 1;
-            sleep(Duration::from_millis(20)).await;
+            sleep(Duration::from_millis(1)).await;
         }
     };
     tokio::select! {

@@ -129,7 +129,8 @@ impl<'a> Attempts<'a> {
         };
         self.scope = scope;
         self.facts.was_resumed = retry == Retry::SameMachine;
-        let (mut machine, mut unknown) = (None, None);
+        let mut machine = None;
+        let mut unknown = None;
         if self.facts.was_resumed {
             machine = Some(Box::new(coordinator.machine.clone()));
             // If the retry cannot begin, the outcome of the failed attempt stays unknown.

@@ -22,6 +22,8 @@ use holdfast_types::{
 
 use crate::body::data::Data;
 
+use super::unread::UnreadRange;
+
 /// A future entry, without its ballot and order.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
@@ -210,5 +212,5 @@ pub(crate) struct ScanResult {
     /// Whether a drive ended its page early, because it had read past many deleted keys.
     pub(crate) has_skipped_many: bool,
     /// The ranges that the page does not cover. Only a scan with a delimiter has any.
-    pub(crate) unread: Vec<super::unread::UnreadRange>,
+    pub(crate) unread: Vec<UnreadRange>,
 }

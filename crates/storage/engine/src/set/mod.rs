@@ -27,7 +27,7 @@
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
 //! | `task_documents` | the documents through which nodes share a move or a rebuild |
-//! | `unread` | the rest of each common prefix, which drives leave out of a page |
+//! | `position`, `unread` | where a scan ends; the rest of each common prefix, which it skips |
 //! | `transfer` | the scans and writes of a move between pools |
 //! | `copy_batch` | a mover's writes to many versions of a key under one promise |
 //! | `space` | the free space that background work may use |
@@ -50,6 +50,7 @@ mod lacking;
 pub mod membership;
 mod notes;
 pub(crate) mod owed;
+mod position;
 pub(crate) mod read;
 pub(crate) mod registry;
 mod resolve;

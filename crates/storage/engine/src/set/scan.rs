@@ -35,8 +35,11 @@ use super::{
     Set,
     digests::HeardPages,
     draft::ScanResult,
+    position::name_after,
     unread::{UnreadRange, take_unread},
 };
+
+pub(crate) use super::position::ScanPosition;
 
 /// The number of skipped names that are read concurrently. Their requests share messages.
 const READS_AT_ONCE: usize = 256;
@@ -60,21 +63,6 @@ pub(crate) enum OpenEntryPolicy {
     Leave,
     /// As [`Self::Leave`], but records of the feed come with their metadata.
     Peek,
-}
-
-/// A name, and a position among its versions.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct ScanPosition {
-    pub(crate) name: Bytes,
-    /// [`VersionId::NULL`] is before all versions.
-    pub(crate) version: VersionId,
-}
-
-impl ScanPosition {
-    /// Whether this position is past the start of the versions of `name`.
-    pub(super) fn is_behind_start_of(&self, name: &Bytes) -> bool {
-        *name < self.name || (*name == self.name && !self.version.is_null())
-    }
 }
 
 /// The range and options of a scan.
@@ -504,14 +492,6 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix[..=keep].to_vec();
     end[keep] += 1;
     Some(end)
-}
-
-/// The smallest name that sorts after `name`.
-pub(super) fn name_after(name: &[u8]) -> Bytes {
-    let mut next = Vec::with_capacity(name.len() + 1);
-    next.extend_from_slice(name);
-    next.push(0);
-    next.into()
 }
 
 /// The number of counting drives that cover the least covered name. That number falls only where a

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{ListingKind, Rollup, ScanPage, ScannedKey};
 use holdfast_types::VersionId;
 
-use super::scan::{ScanPosition, name_after};
+use super::position::{ScanPosition, name_after};
 
 /// The rest of a common prefix, which a scan does not cover.
 #[derive(Clone, PartialEq, Eq, Debug)]

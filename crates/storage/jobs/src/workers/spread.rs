@@ -27,6 +27,12 @@ impl RuntimeRotation {
         }
     }
 
+    /// Whether there is more than one runtime.
+    #[must_use]
+    pub fn has_several(&self) -> bool {
+        self.runtimes.get().is_some()
+    }
+
     /// The runtime whose turn it is.
     #[must_use]
     pub fn next(&self) -> Handle {

@@ -186,7 +186,7 @@ impl Scrub {
     /// Whether to call [`Self::next`] without waiting for a tick. This is true only after a step
     /// was planned or read, so that a failing lookup is not repeated at once, and a client's
     /// request does not have to start the scrub after a rest.
-    pub fn take_progress(&mut self) -> bool {
+    pub(crate) fn take_progress(&mut self) -> bool {
         std::mem::take(&mut self.has_progressed)
     }
 
