@@ -74,7 +74,7 @@ pub use context::{InternalCaller, is_bucket_name};
 pub use holdfast_jobs::bucket_names;
 pub use holdfast_services::{ClusterSecrets, CredentialSource, RootCredentials};
 pub use ops::{
-    bucket::is_new_bucket_name, content_id::OlderCopies, replica_headers, replica_record,
+    bucket::is_new_bucket_name, content_id::EqualObjects, replica_headers, replica_record,
 };
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;

@@ -6,7 +6,7 @@ use std::{cell::Cell, collections::BTreeSet};
 
 use bytes::Bytes;
 use holdfast_hub_format::{CommitFile, HASH_HEADER};
-use holdfast_hub_source::{ContentSource, HashingReader};
+use holdfast_hub_source::{ContentSource, HashingReader, PART_BYTES};
 use holdfast_remote::s3::{
     CallError, MultipartUpload, S3Call, S3Sender as _, UploadedPart, expect_root, part_ranges,
 };
@@ -17,10 +17,6 @@ use super::{
     bucket::{HubBucket, ObjectContent},
     header_text,
 };
-
-/// The part size for copies inside the cluster, unless that would need too many parts. This size
-/// keeps each request short, and cheap to retry.
-const COPY_PART_BYTES: u64 = 64 << 20;
 
 /// The name and value of the header that makes a write conditional.
 type WriteGuard<'a> = (&'a str, &'a str);
@@ -112,7 +108,7 @@ impl FileUpload<'_> {
     }
 
     /// Copies `from` inside the cluster. The copy is conditional on the original's ETag, so the
-    /// content need not be hashed again.
+    /// content need not be hashed again. It has the parts of an upload, and so the original's ETag.
     async fn copy(
         &self,
         from: &VerifiedObject,
@@ -126,7 +122,7 @@ impl FileUpload<'_> {
             self.counters.reused_bytes.update(|bytes| bytes + length);
             Ok::<_, CallError>(result.text_of("ETag").to_owned())
         };
-        if from.size <= COPY_PART_BYTES {
+        if from.size <= PART_BYTES {
             let call = self.create(Method::PUT).header(guard.0, guard.1);
             let call = call.header("x-amz-metadata-directive", "REPLACE");
             let call = call.header("x-amz-tagging-directive", "REPLACE");
@@ -134,7 +130,7 @@ impl FileUpload<'_> {
         }
         let copy_parts = async |upload: &MultipartUpload<'_>| {
             let mut etags = Vec::new();
-            for (number, range) in (1..).zip(part_ranges(from.size, COPY_PART_BYTES)) {
+            for (number, range) in (1..).zip(part_ranges(from.size, PART_BYTES)) {
                 let bytes = format!("bytes={}-{}", range.start, range.end - 1);
                 let call = upload.part_call(number).header("x-amz-copy-source-range", bytes);
                 etags.push(send(call, "CopyPartResult", range.end - range.start).await?);

@@ -10,7 +10,7 @@ use holdfast_hub::Hub;
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_node::failure::FatalError;
-use holdfast_s3_gateway::OlderCopies;
+use holdfast_s3_gateway::EqualObjects;
 use holdfast_types::seam::Clock;
 
 use super::{Process, sizes::memory_bytes};
@@ -63,7 +63,7 @@ pub(super) fn attach(process: &Process, engine: &Arc<Engine>, hub: &Hub) {
     }
     let Process { workers, clock, random, config, .. } = process;
     let name = machine_name(config.cache_name.clone(), config.listen.port);
-    let copies = hub.node().map(|node| node as Arc<dyn OlderCopies>);
+    let copies = hub.node().map(|node| node as Arc<dyn EqualObjects>);
     let host = AgentHost::Gateway(EngineSource::new(engine.clone(), copies, clock.clone()).into());
     let start = || CacheAgent::start(name, host, cache, workers, clock, random.as_ref());
     process.cache_agent.get_or_init(start);

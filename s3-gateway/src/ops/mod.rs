@@ -97,7 +97,7 @@ pub(crate) struct GatewayEnvironment {
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
     pub(crate) destinations: Arc<DestinationRegistry>,
-    pub(crate) older_copies: OnceLock<Weak<dyn content_id::OlderCopies>>,
+    pub(crate) equal_objects: OnceLock<Weak<dyn content_id::EqualObjects>>,
 }
 
 impl Gateway {
@@ -228,7 +228,7 @@ impl Operations {
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
             destinations: services.destinations.clone(),
-            older_copies: OnceLock::new(),
+            equal_objects: OnceLock::new(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {

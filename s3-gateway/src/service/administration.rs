@@ -16,7 +16,7 @@ use crate::{
     context::{RequestInfo, Resource},
     error::not_implemented,
     identity::{Caller, RequestAuthorizer},
-    ops::content_id::OlderCopies,
+    ops::content_id::EqualObjects,
     query::Pair,
     request::authentication::VerifiedRequest,
 };
@@ -35,9 +35,9 @@ impl GatewayService {
         assert!(self.inner.admin.set(administration).is_ok(), "the admin handler is set only once");
     }
 
-    /// Lets GETs read from the copies that `copies` finds. Only the first call has an effect.
-    pub fn install_older_copies(&self, copies: Weak<dyn OlderCopies>) {
-        let _ = self.inner.operations.names.older_copies.set(copies);
+    /// Lets GETs treat equal objects as one. Only the first call has an effect.
+    pub fn install_equal_objects(&self, equal: Weak<dyn EqualObjects>) {
+        let _ = self.inner.operations.names.equal_objects.set(equal);
     }
 
     /// An editor that validates bucket settings as this gateway does.

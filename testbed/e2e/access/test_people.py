@@ -1,6 +1,5 @@
 """LDAP and OpenID users keep what belongs to them through moves, lockouts, restarts and changes of the settings."""
 
-import json
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +11,6 @@ from harness import shared, until
 from identity_provider import Provider
 from support.ldap_node import REFUSED, Node, outcomes, with_key, writer
 from support.ldap_server import BASE, PACKAGE, PEOPLE, Slapd
-from support.releases import NEW, restart
 from support.releases import old as old
 from support.replication import root_keys, with_keys
 from support.web_identity import credentials

@@ -5,7 +5,6 @@ import json
 import os
 import random
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 

@@ -4,7 +4,6 @@ import base64
 import json
 import os
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

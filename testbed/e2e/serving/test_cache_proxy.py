@@ -334,17 +334,22 @@ def test_hf_download_fetches_only_the_files_that_a_commit_changes(holdfast, cach
 
 
 def test_a_commit_that_claims_another_files_hash_does_not_supply_that_files_bytes(holdfast, cache_of, folder):
-    hub = HubClient(cache_of(holdfast).url, hub_client(holdfast.cluster).token)
+    cache = cache_of(holdfast)
+    hub = HubClient(cache.url, hub_client(holdfast.cluster).token)
     s3 = holdfast.cluster.s3()
-    honest = push(holdfast.cluster, folder, "acme/claimed", {"model.py": b"right"})
+    right, wrong = os.urandom(MIB), os.urandom(MIB)
     forged = "a" * 40
     directory = "models/acme/claimed"
+    other = push(holdfast.cluster, folder, "acme/other", {"w.bin": right})
+    claim = s3.head_object(Bucket="hub", Key=f"models/acme/other/{other}/w.bin")["Metadata"]
+    written = s3.put_object(Bucket="hub", Key=f"{directory}/{forged}/w.bin", Body=wrong, Metadata=claim)
+    honest = push(holdfast.cluster, folder, "acme/claimed", {"w.bin": right})
     listed = json.load(s3.get_object(Bucket="hub", Key=f"{directory}/.commits/{honest}")["Body"])
-    written = s3.put_object(Bucket="hub", Key=f"{directory}/{forged}/model.py", Body=b"wrong")
-    listed["files"]["model.py"]["etag"] = written["ETag"]
+    listed["files"]["w.bin"]["etag"] = written["ETag"]
     s3.put_object(Bucket="hub", Key=f"{directory}/.commits/{forged}", Body=json.dumps(listed).replace(honest, forged))
-    for commit, body in [(forged, b"wrong"), (honest, b"right")] * 2:
-        assert hub.get(f"acme/claimed/resolve/{commit}/model.py").body == body
+    for commit, body in [(forged, wrong), (honest, right)] * 2:
+        assert hub.get(f"acme/claimed/resolve/{commit}/w.bin").body == body
+        assert get(cache.s3(holdfast.keys), f"{directory}/{commit}/w.bin", "hub", Range="bytes=0-")[1][2] == body
 
 
 def test_200_readers_stay_within_the_memory(holdfast, cache_of):
@@ -383,10 +388,10 @@ def test_errors_say_that_the_store_is_down(start, folder):
     until("the cache should find the store", lambda: is_ready(cache.port), details=cache.daemon.output)
 
 
-def add_cache_key(store, folder):
+def add_cache_key(store, folder, may_report=True):
     """A new user with the manual's policy, as the cache's settings."""
     policy = json.loads(re.search(r"```json\n(.*?)```", MANUAL, re.DOTALL)[1])
-    if isinstance(store, Minio):
+    if isinstance(store, Minio) or not may_report:
         policy["Statement"].pop()
     (folder / "cache-policy").write_text(json.dumps(policy))
     keys = store.add_reader(f"cache{next(NUMBERS)}", folder / "cache-policy")
@@ -462,11 +467,19 @@ def test_a_killed_cache_fails_nothing_and_a_pin_outlasts_an_outage_and_follows_i
         assert cache.hits(cache.s3(store.keys), "followed", MODEL)
 
 
+def test_the_key_of_a_cache_makes_no_other_key_and_keeps_its_password(holdfast, nodes, folder):
+    user, password = add_cache_key(holdfast, folder).values()
+    (folder / "password").write_text("new-password")
+    for command in (("accesskey", "create"), ("user", "set-password", user, "--password-file", folder / "password")):
+        done = nodes.adminctl("--user", user, "--password", password, *command, check=False)
+        assert "AccessDenied" in done.stderr, done
+
+
 def test_local_pins_need_only_s3_and_one_that_fails_is_reported(store, nodes, cache_of, folder):
     store.s3.put_object(Bucket="models", Key="local/a b+ü", Body=MODEL)
     store.s3.put_object(Bucket="models", Key="local/empty", Body=b"")
     pins = "s3://models/absent/ s3://models/local/"
-    cache = cache_of(store, HOLDFAST_CACHE_PINS=pins, **add_cache_key(store, folder))
+    cache = cache_of(store, HOLDFAST_CACHE_PINS=pins, **add_cache_key(store, folder, may_report=False))
     cache.wait_for_requests(1)
     assert cache.metric("disk_cache_pinned_bytes") >= len(MODEL)
     assert cache.hits(cache.s3(store.keys), "local/a b+ü", MODEL)
@@ -520,6 +533,12 @@ def test_after_a_new_readme_hub_and_s3_clients_hit_the_weights_that_were_warmed(
         assert cache.metric("disk_cache_miss_bytes_total") == 0
         assert cache.metric("disk_cache_written_bytes_total") < len(MODEL) + MIB
     assert get(s3, new, "hub")[1] == get(holdfast.s3, new, "hub")[1]
+
+    # The cached bytes do not depend on the older commit.
+    stored = holdfast.s3.get_object(Bucket="hub", Key=old)
+    holdfast.s3.delete_object(Bucket="hub", Key=old)
+    assert cache.hits(s3, new, MODEL, "hub")
+    holdfast.s3.put_object(Bucket="hub", Key=old, Body=MODEL, Metadata=stored["Metadata"])
 
     # A rewritten object is no longer a copy, even with its old metadata.
     metadata = holdfast.s3.head_object(Bucket="hub", Key=new)["Metadata"]

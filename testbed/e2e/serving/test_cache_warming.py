@@ -11,9 +11,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import BotoCoreError
 from console import add_user, allow, console_url, expect, root_keys
 from harness import BIN, TIMEOUT, shared, until
 from support.cache_gateway import Gateway, put, put_parts
+from support.hub_models import push
 from support.hub_pulls import keys
 from support.hub_upstream import pull_upstream
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
@@ -272,17 +274,17 @@ def test_a_pin_for_some_machines_leaves_the_others_alone(nodes, start, folder):
 def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
     files = {"model.bin": os.urandom(4 * MIB), "README.md": b"first"}
 
-    def push(*options):
+    def push_files(*options):
         return nodes.ask("hub", "push", write_files(folder / "model", files), "acme/readme", *options)["commit"]
 
-    first = push()
+    first = push_files()
     gateway = Gateway(nodes, start, folder / "cache", "64MiB")
     hub = HubClient(gateway.url, hub_client(nodes).token)
     nodes.adminctl("cache", "warm", "acme/readme", "--pin")
     written = gateway.metric("disk_cache_written_bytes_total")
     for tag in ("main", "v2"):
         files["README.md"] = tag.encode()
-        commit = push("--tag", tag)
+        commit = push_files("--tag", tag)
         directory = f"models/acme/readme/{commit}/"
         for target in (f"acme/readme@{tag}", f"s3://hub/{directory}"):
             nodes.adminctl("cache", "warm", target)
@@ -302,6 +304,26 @@ def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
     nodes.s3(1).put_object(Bucket="hub", Key=f"models/acme/readme/{first}/model.bin", Body=bytes(4 * MIB))
     assert hub.get(path).body == files["model.bin"]
     assert gateway.s3.get_object(Bucket="hub", Key=f"{directory}model.bin")["Body"].read() == files["model.bin"]
+
+
+def test_a_corrupt_older_copy_does_not_fail_a_gateways_reads(start, folder):
+    weights = os.urandom(20 * MIB)
+    with shared(1, 2, env=SETTINGS | {"HOLDFAST_READ_CACHE": "off"}) as nodes:
+        older = push(nodes, folder, "acme/m", {"w": weights, "README.md": b"first"})
+        mark = weights[15 * MIB + 100 :][:32]
+        files = [path for drive in (1, 2) for path in nodes.drive(1, drive).rglob("*") if path.is_file()]
+        places = [(path, path.read_bytes().find(mark)) for path in files if path.stat().st_size > MIB]
+        newer = push(nodes, folder, "acme/m", {"w": weights, "README.md": b"second"})
+        for path, offset in filter(lambda place: place[1] >= 0, places):
+            with path.open("r+b") as file:
+                file.seek(offset)
+                file.write(bytes(32))
+                file.flush()
+                os.fsync(file)
+        gateway = Gateway(nodes, start, folder / "cache", "64MiB")
+        with pytest.raises(BotoCoreError):
+            gateway.s3.get_object(Bucket="hub", Key=f"models/acme/m/{older}/w")["Body"].read()
+        assert gateway.s3.get_object(Bucket="hub", Key=f"models/acme/m/{newer}/w")["Body"].read() == weights
 
 
 @pytest.fixture

@@ -139,7 +139,7 @@ impl ForwardedRequest {
         let authority = Authority::try_from(self.headers.get(header::HOST)?.as_bytes()).ok()?;
         let host = authority.host();
         let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let is_plain = (is_address || host == "localhost") && authority.as_str().starts_with(host);
+        let is_plain = (is_address || !host.contains('.')) && authority.as_str().starts_with(host);
         Some(if is_plain { String::new() } else { authority.to_string() })
     }
 }

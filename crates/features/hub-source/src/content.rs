@@ -5,7 +5,8 @@ use futures::{TryStreamExt as _, stream::BoxStream};
 use holdfast_remote::s3::{CallError, part_bytes};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
-const PART_BYTES: u64 = 16 << 20;
+/// The part size of a stored file. Equal files need equal parts to get the same ETag.
+pub const PART_BYTES: u64 = 16 << 20;
 
 /// The number of bytes that [`HashingReader::finish`] reads and hashes at a time.
 const HASHED_BYTES: u64 = 1 << 20;

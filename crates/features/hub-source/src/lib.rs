@@ -21,7 +21,7 @@ mod revision;
 pub use url::Url;
 
 pub use self::{
-    content::{ContentSource, ContentStream, HashingReader, blob_hash},
+    content::{ContentSource, ContentStream, HashingReader, PART_BYTES, blob_hash},
     download::{RANGE_BYTES, UpstreamFile},
     requests::{REFUSAL_HEADERS, UpstreamError, UpstreamHub},
     revision::{UpstreamCommit, UpstreamRevision},

@@ -8,7 +8,6 @@ use std::{ops::Range, sync::Arc};
 use futures::TryStreamExt as _;
 use holdfast_hub_format::{CommitFile, is_commit};
 use holdfast_remote::s3::{CONTENT_ID_HEADER, CallError, ServerRole};
-use holdfast_s3_gateway::OlderCopies as _;
 use holdfast_sigv4::sign::escape_path;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::StreamBody;
@@ -17,7 +16,6 @@ use hyper::body::Frame;
 use crate::{
     bucket::{is_lost_race, is_verified},
     client::HubClient,
-    first_copies::FILE_BYTES_MIN,
     pull::stream::WantedFile,
     range,
     response::{HubBody, HubError, HubResult, is_hidden, set_header},
@@ -94,7 +92,7 @@ async fn read(
     let mut range = range_of(client, file);
     let listed_key = snapshot.file_key(access.repository, path);
     if !snapshot.list.on_demand {
-        let object = read_copy(access, snapshot, (&listed_key, &file.etag), file, range).await;
+        let object = read_object(client, (&listed_key, &file.etag), file, range).await;
         return object.map_err(|error| explain(error, access, snapshot, &listed_key));
     }
     // If a fetch of this file had a wrong hash, a client that resumes gets the whole file, because
@@ -137,7 +135,7 @@ async fn read_fetched(
         let Some(meta) = client.bucket.describe(key).await? else { continue };
         let etag = format!("\"{}\"", meta.etag);
         if is_verified(&meta, file) || (*key == listed_key && etag == file.etag) {
-            match read_copy(access, snapshot, (key, &etag), file, range).await {
+            match read_object(client, (key, &etag), file, range).await {
                 Err(error) if is_lost_race(&error) => {}
                 // A caller who may not list gets 403 for an object that has just been deleted.
                 Err(error) if is_hidden(&error) && client.bucket.describe(key).await?.is_none() => {
@@ -147,31 +145,6 @@ async fn read_fetched(
         }
     }
     Ok(None)
-}
-
-/// Reads the commit's object `own`, or an older copy that is more likely cached. The caller
-/// needs the permission for both.
-async fn read_copy(
-    access: &RepoAccess<'_>,
-    snapshot: &RepoSnapshot,
-    own: (&str, &str),
-    file: &CommitFile,
-    range: Option<&str>,
-) -> Result<Response<HubBody>, CallError> {
-    let client = access.client;
-    let is_for_cache = client.request.headers.contains_key(CONTENT_ID_HEADER);
-    if !is_probe(client)
-        && file.size >= FILE_BYTES_MIN
-        && snapshot.list_etag.is_some()
-        && access.node.applies_to(&client.bucket.name, is_for_cache)
-        && let Some(copies) = access.node.first_copies(access.repository, &snapshot.commit).await
-        && let Some(first) = copies.get(file.content_hash()).filter(|it| it.key != own.0)
-        && client.may("s3:GetObject", own.0).await.unwrap_or(false)
-        && let Ok(response) = read_object(client, (&first.key, &first.etag), file, range).await
-    {
-        return Ok(response);
-    }
-    read_object(client, own, file, range).await
 }
 
 async fn read_object(

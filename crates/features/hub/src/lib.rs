@@ -17,7 +17,7 @@
 //! | `names` | finding a repository by its name in any letter case, or by an alias |
 //! | `revisions` | from a revision's name to its files, with a cache |
 //! | `download`, `range` | HEAD and GET of a file |
-//! | `first_copies` | the copy of an unchanged file that gateways have cached |
+//! | `equal_files` | the unchanged files of commits, which caches keep once |
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `retry` | the status that makes a client retry |
 //! | `info`, `tree` | the JSON that describes repositories, files and directories |
@@ -26,7 +26,7 @@
 mod bucket;
 mod client;
 mod download;
-mod first_copies;
+mod equal_files;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -42,7 +42,6 @@ mod service;
 mod tree;
 
 pub use self::{
-    first_copies::{FileCopy, FirstCopies, find_first_copies},
     pull::{
         cache_pins::CACHE_PLANS,
         settings::PullSettings,

@@ -63,7 +63,7 @@ impl Hub {
             let workers = gateway.services().workers.clone();
             let has_upstream = config.pull.is_some() && !config.is_gateway;
             let node = owner::create_node(ServedBucket { gateway, name, clock }, config);
-            node.bucket.gateway.install_older_copies(Arc::<HubNode>::downgrade(&node));
+            node.bucket.gateway.install_equal_objects(Arc::<HubNode>::downgrade(&node));
             if has_upstream {
                 workers.start(FetchCleanup(node.clone()));
             }

@@ -566,9 +566,9 @@ mod tests {
             matches!(route.replay, Repeatable) && !matches!(route.methods, ["GET" | "ANY"])
         });
         let paths: Vec<_> = unguarded.map(|route| route.paths.join(" ")).collect();
-        // The other site's messages are not an operator's commands.
-        let expected = "site/link decision background-heal/status service?* replication/diff \
-                        kms/v1/status kms/status";
+        // The messages of a cache and of the other site are not an operator's commands.
+        let expected = "cache/report site/link decision background-heal/status service?* \
+                        replication/diff kms/v1/status kms/status";
         assert_eq!(paths.join(" "), expected);
     }
 }

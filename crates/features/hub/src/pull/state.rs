@@ -14,18 +14,12 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_engine_api::{
-    api::{GetObject, ObjectInfo},
-    meta::ObjectMeta,
-    replication::SiteSetting,
-};
-use holdfast_hub_format::{
-    HASH_HEADER, PullView, RepoOrigin, Repository, VERIFIED_HEADER, is_commit,
-};
+use holdfast_engine_api::{meta::ObjectMeta, replication::SiteSetting};
+use holdfast_hub_format::{PullView, RepoOrigin, Repository};
 use holdfast_hub_source::{UpstreamHub, UpstreamRevision};
 use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, HttpClient};
-use holdfast_s3_gateway::OlderCopies;
+use holdfast_s3_gateway::EqualObjects;
 use holdfast_types::view::ClusterView;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -38,8 +32,8 @@ use super::{
     shared_calls::SharedCalls,
 };
 use crate::{
-    bucket::{ServedBucket, metadata},
-    first_copies::{FILE_BYTES_MIN, FirstCopies, find_first_copies, read_list},
+    bucket::ServedBucket,
+    equal_files::{CopiesByEtag, content_name, find_copies},
     response::{HubChunks, HubError, HubResult},
 };
 
@@ -58,8 +52,7 @@ const DRIVE_SPACE_WAIT: Duration = Duration::from_secs(2);
 const RECHECK_SECONDS: u64 = 600;
 const MISS_SECONDS: u64 = 60;
 
-/// How long a gateway reuses its search for the first copies of a commit's files. After a prune, it
-/// reads the commit's own copies for at most this long.
+/// How long a gateway reuses its search for the older copies of a commit's files.
 const COPIES_SECONDS: u64 = 60;
 
 /// Lets a burst of clients share one response or failure.
@@ -170,7 +163,7 @@ pub struct HubNode {
     /// For the history of a replicated tag: the newest commit whose files are all here, and whether
     /// that is the commit that the tag names.
     pub(super) replica_tags: SharedCalls<(Option<String>, bool)>,
-    first_copies: SharedCalls<Arc<FirstCopies>>,
+    copies: SharedCalls<Arc<CopiesByEtag>>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
@@ -257,7 +250,7 @@ impl HubNode {
                 Ok((_, true)) => RECHECK_SECONDS,
                 _ => BURST_SECONDS,
             }),
-            first_copies: SharedCalls::new(clock.clone(), RECHECK_WAIT, |result| {
+            copies: SharedCalls::new(clock.clone(), RECHECK_WAIT, |result| {
                 if result.is_ok() { COPIES_SECONDS } else { BURST_SECONDS }
             }),
             unsent_uses: Mutex::default(),
@@ -285,26 +278,6 @@ impl HubNode {
     /// because the nodes have them.
     pub(crate) const fn can_fetch(&self) -> bool {
         self.upstream.is_some() || self.config.is_gateway
-    }
-
-    /// The first copies of a commit's files (see `first_copies`), from a recent search. `None` if
-    /// that fails or is slow, because any copy serves as well.
-    pub(crate) async fn first_copies(
-        &self,
-        repository: &Repository,
-        commit: &str,
-    ) -> Option<Arc<FirstCopies>> {
-        let key = repository.commit_key(commit);
-        let bucket = self.bucket.clone();
-        let repository = repository.clone();
-        let list_key = key.clone();
-        let search = async move {
-            let store = &**bucket.store();
-            let list = read_list(store, &bucket.name, list_key.into()).await?;
-            let list = list.ok_or_else(HubError::no_repository)?;
-            Ok(Arc::new(find_first_copies(store, &bucket.name, &repository, &list).await?))
-        };
-        self.first_copies.run(key, Box::pin(search)).await.ok()
     }
 
     pub(super) fn upstream(&self) -> HubResult<&UpstreamHub> {
@@ -355,33 +328,33 @@ impl HubNode {
     }
 }
 
-/// Lets the S3 readers of a commit's directory share the first copies with the hub's clients.
 #[dyn_async]
-impl OlderCopies for HubNode {
-    fn applies_to(&self, bucket: &str, is_for_cache: bool) -> bool {
-        (self.config.is_gateway || is_for_cache) && bucket == self.bucket.name
+impl EqualObjects for HubNode {
+    fn content_name(&self, bucket: &str, key: &str, meta: &ObjectMeta) -> Option<String> {
+        (bucket == self.bucket.name).then(|| content_name(key, meta))?
     }
 
-    async fn find(&self, key: &str, meta: &ObjectMeta) -> Option<(String, ObjectInfo)> {
+    fn reads_oldest(&self, bucket: &str) -> bool {
+        self.config.is_gateway && bucket == self.bucket.name
+    }
+
+    /// Also `None` if the search fails or is slow, because any copy serves as well.
+    async fn oldest(&self, key: &str, meta: &ObjectMeta) -> Option<String> {
+        let name = content_name(key, meta)?;
         let (repository, commit, _) = Repository::split_key(key)?;
-        if !is_commit(commit) || meta.size < FILE_BYTES_MIN || meta.encryption.is_some() {
-            return None;
+        let directory = repository.files_prefix(commit);
+        let bucket = self.bucket.clone();
+        let commit = commit.to_owned();
+        let search = async move {
+            Ok(Arc::new(find_copies(&**bucket.store(), &bucket.name, &repository, &commit).await?))
+        };
+        let copies = self.copies.run(directory, Box::pin(search)).await.ok()?;
+        for (_, older) in copies.get(&meta.etag)?.iter().take_while(|(_, it)| it != key) {
+            let copy = self.bucket.describe(older).await.ok().flatten();
+            if copy.and_then(|copy| content_name(older, &copy)).as_ref() == Some(&name) {
+                return Some(older.clone());
+            }
         }
-        let hash = metadata(&meta.user, HASH_HEADER);
-        let copies = self.first_copies(&repository, commit).await?;
-        let first = copies.get(hash).filter(|first| first.key != key)?;
-        // An object that was rewritten with its old metadata has another ETag.
-        let is_verified = metadata(&meta.user, VERIFIED_HEADER) == hash
-            || first.listed_etags.contains(&format!("\"{}\"", meta.etag));
-        if !is_verified {
-            return None;
-        }
-        let bucket = self.bucket.name.clone();
-        let get = GetObject { bucket, key: first.key.clone().into(), ..GetObject::default() };
-        let copy = self.bucket.store().head_object(get).await.ok()?.info;
-        let is_intact = first.etag == format!("\"{}\"", copy.meta.etag)
-            && copy.meta.size == meta.size
-            && copy.meta.encryption.is_none();
-        is_intact.then(|| (first.key.clone(), copy))
+        None
     }
 }

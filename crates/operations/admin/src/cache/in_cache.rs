@@ -74,7 +74,9 @@ impl UpstreamSource {
             return Err(failure);
         }
         *self.assigned.lock() = Some(Vec::new());
-        if *status == StatusCode::FORBIDDEN || code == TOO_MANY_CACHES {
+        // A key for local pins need not be allowed to report.
+        let is_optional = code == "AccessDenied" && !self.local_pins.is_empty();
+        if (*status == StatusCode::FORBIDDEN && !is_optional) || code == TOO_MANY_CACHES {
             return Err(failure);
         }
         let until = self.clock.monotonic_micros() + UNSUPPORTED_MICROS;

@@ -8,7 +8,7 @@ use holdfast_engine::{Engine, StoredObject};
 use holdfast_engine_api::{ObjectStore as _, StoreError, api::GetObject};
 use holdfast_jobs::WorkerError;
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::OlderCopies;
+use holdfast_s3_gateway::EqualObjects;
 use holdfast_types::seam::Clock;
 
 use super::{
@@ -22,7 +22,7 @@ pub struct EngineSource {
     engine: Arc<Engine>,
     documents: CacheDocuments,
     /// `None` if the hub is off.
-    copies: Option<Arc<dyn OlderCopies>>,
+    copies: Option<Arc<dyn EqualObjects>>,
 }
 
 impl EngineSource {
@@ -30,7 +30,7 @@ impl EngineSource {
     #[must_use]
     pub fn new(
         engine: Arc<Engine>,
-        copies: Option<Arc<dyn OlderCopies>>,
+        copies: Option<Arc<dyn EqualObjects>>,
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self { documents: CacheDocuments::new(engine.store.clone(), clock), engine, copies }
@@ -39,12 +39,12 @@ impl EngineSource {
     /// The object whose body a GET of `key` returns.
     async fn served_object(&self, bucket: &str, key: &str) -> Result<StoredObject, StoreError> {
         let mut served = Bytes::from(key.to_owned());
-        if let Some(copies) = self.copies.as_ref().filter(|it| it.applies_to(bucket, false)) {
+        if let Some(copies) = self.copies.as_ref().filter(|it| it.reads_oldest(bucket)) {
             let get =
                 GetObject { bucket: bucket.into(), key: served.clone(), ..Default::default() };
             // An object with SSE-C has no HEAD without its key, but can be warmed.
             if let Ok(own) = self.engine.store.head_object(get).await
-                && let Some((copy, _)) = copies.find(key, &own.info.meta).await
+                && let Some(copy) = copies.oldest(key, &own.info.meta).await
             {
                 served = copy.into();
             }

@@ -8,7 +8,6 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{GetObject, ListObjects},
 };
-use holdfast_hub::find_first_copies;
 use holdfast_hub_format::{CommitFile, CommitList, HubTag, Repository};
 use holdfast_s3_gateway::admin::Permissions;
 use serde::{Deserialize, Serialize};
@@ -96,8 +95,7 @@ impl WarmTarget {
         self.keys_of_commit(store, &repository, commit, &list).await
     }
 
-    /// The commit's stored files, which S3 clients read, and their first copies, which the hub's
-    /// clients get. Unless they are encrypted, a GET of either uses the same data.
+    /// The commit's stored files.
     async fn keys_of_commit(
         &self,
         store: &dyn ObjectStore,
@@ -111,7 +109,6 @@ impl WarmTarget {
             let prefix = repository.files_prefix(&directory);
             existing.extend(self.list(store, prefix, usize::MAX).await?.keys);
         }
-        let copies = find_first_copies(store, &self.bucket, repository, list).await?;
         let own_prefix = repository.files_prefix(commit);
         let mut keys = BTreeSet::new();
         let mut unfetched = Vec::new();
@@ -129,7 +126,6 @@ impl WarmTarget {
                 continue;
             };
             has_weights |= file.is_weights(path);
-            keys.extend(copies.get(file.content_hash()).map(|copy| copy.key.clone()));
             keys.insert(stored);
         }
         let lacks_weights = !has_weights && unfetched.iter().any(|(path, it)| it.is_weights(path));

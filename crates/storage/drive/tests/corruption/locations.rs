@@ -322,8 +322,8 @@ fn a_range_of_pending_items_is_known_again() {
     let all = MANY as usize / 2;
     let list =
         ListPending { kind: PendingKind::Tombstones, age_micros: 0, after: None, limit: 1 << 20 };
-    let met = rig.only(DriveRequest::ListPending(list));
-    assert!(matches!(met, Some(Err(_))), "rot is met: {met:?}");
+    let met = rig.call(DriveRequest::ListPending(list));
+    assert!(met.is_err(), "rot is met: {met:?}");
     run_jobs(&mut rig.drive);
     for _ in 0..2 {
         assert_eq!(rig.all_pending(PendingKind::Tombstones).len(), all);
