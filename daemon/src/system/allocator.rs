@@ -22,11 +22,10 @@ use libmimalloc_sys::{
     mi_zalloc_aligned,
 };
 
+use super::thread_cache::{self, SizeClass};
+
 /// mimalloc gives this alignment to every block of at least this many bytes (`MI_MAX_ALIGN_SIZE`).
 const NATURAL_ALIGN: usize = 16;
-
-/// All blocks are aligned to a word.
-const WORD: usize = 8;
 
 /// mimalloc 3's `mi_option_purge_delay`: the milliseconds until free memory returns to the system.
 const OPTION_PURGE_DELAY: c_int = 15;
@@ -50,6 +49,8 @@ const HUGE_PAGE_BYTES_MAX: u64 = 2 << 20;
 unsafe extern "C" {
     fn mi_collect(force: bool);
     #[cfg(test)]
+    fn mi_usable_size(block: *const c_void) -> usize;
+    #[cfg(test)]
     fn mi_option_get(option: c_int) -> c_long;
     fn mi_option_set_default(option: c_int, value: c_long);
 }
@@ -58,22 +59,36 @@ unsafe extern "C" {
 /// through a larger block (20 ns instead of 10 for 48 bytes).
 pub struct Allocator;
 
-/// Whether mimalloc's plain calls already give a block of this size the required alignment.
-const fn is_natural(size: usize, align: usize) -> bool {
-    align <= WORD || (align <= NATURAL_ALIGN && size >= NATURAL_ALIGN)
+/// The class of a block that threads may keep.
+#[inline]
+fn class_of(size: usize, align: usize) -> Option<SizeClass> {
+    SizeClass::of(size).filter(|_| align <= NATURAL_ALIGN)
+}
+
+/// The size to ask mimalloc's plain calls for. That is at least [`NATURAL_ALIGN`].
+#[inline]
+fn plain_size(size: usize) -> usize {
+    SizeClass::of(size).map_or(size, SizeClass::bytes)
 }
 
 // SAFETY: mimalloc returns either null or a block that is valid for `size` bytes until it is freed.
-// The block has the requested alignment: by the aligned calls or, if `is_natural`, by mimalloc's
-// default. Any of its calls can free or resize any of its blocks.
+// The block has the requested alignment: by the aligned calls, or by mimalloc's default. Any of its
+// calls can free or resize any of its blocks. A block with a class always has that class's size, so
+// it can serve any later allocation of the class.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         Counter::Allocations.count(1);
         let (size, align) = (layout.size(), layout.align());
+        if let Some(block) = class_of(size, align).and_then(SizeClass::take) {
+            return block;
+        }
         // SAFETY: these calls accept any size, and any alignment that is a power of two.
         let block = unsafe {
-            if is_natural(size, align) { mi_malloc(size) } else { mi_malloc_aligned(size, align) }
+            match align <= NATURAL_ALIGN {
+                true => mi_malloc(plain_size(size)),
+                false => mi_malloc_aligned(size, align),
+            }
         };
         block.cast()
     }
@@ -84,28 +99,49 @@ unsafe impl GlobalAlloc for Allocator {
         let (size, align) = (layout.size(), layout.align());
         // SAFETY: as above.
         let block = unsafe {
-            if is_natural(size, align) { mi_zalloc(size) } else { mi_zalloc_aligned(size, align) }
+            match align <= NATURAL_ALIGN {
+                true => mi_zalloc(plain_size(size)),
+                false => mi_zalloc_aligned(size, align),
+            }
         };
         block.cast()
     }
 
     #[inline]
-    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
-        // SAFETY: the caller guarantees that this allocator returned `block`.
-        unsafe { mi_free(block.cast::<c_void>()) }
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller guarantees that this allocator returned `block` for `layout`.
+        unsafe {
+            match class_of(layout.size(), layout.align()) {
+                Some(class) => class.keep(block),
+                None => mi_free(block.cast::<c_void>()),
+            }
+        }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let align = layout.align();
+        if let Some(class) = class_of(size, align) {
+            if plain_size(layout.size()) == class.bytes() {
+                return block;
+            }
+            if let Some(moved) = class.take() {
+                Counter::Allocations.count(1);
+                // SAFETY: both blocks have the copied size, and the caller gives up the old one.
+                unsafe {
+                    moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                return moved;
+            }
+        }
         Counter::Allocations.count(1);
-        let (block, align) = (block.cast::<c_void>(), layout.align());
         // SAFETY: the caller guarantees that this allocator returned `block`. The block either
         // stays in place with its alignment, or moves to one that is aligned like a new one.
         let block = unsafe {
-            if is_natural(size, align) {
-                mi_realloc(block, size)
-            } else {
-                mi_realloc_aligned(block, size, align)
+            match align <= NATURAL_ALIGN {
+                true => mi_realloc(block.cast(), plain_size(size)),
+                false => mi_realloc_aligned(block.cast(), size, align),
             }
         };
         block.cast()
@@ -148,13 +184,15 @@ fn disable_huge_pages() {
 }
 
 /// Returns memory that has been free for the purge delay. mimalloc checks for that only while it
-/// allocates, so an idle node would keep the memory of its last load. Cheap to call often.
+/// allocates, so an idle node would keep the memory of its last load. Cheap to call often. It also
+/// opens the thread's cache, which the thread must close before it ends.
 pub(crate) fn release_free_memory() {
     thread_local! {
-        static RELEASED: Cell<Instant> = Cell::new(Instant::now());
+        static RELEASED: Cell<Option<Instant>> = const { Cell::new(None) };
     }
-    if RELEASED.get().elapsed() >= RELEASE_INTERVAL {
-        RELEASED.set(Instant::now());
+    if RELEASED.get().is_none_or(|at| at.elapsed() >= RELEASE_INTERVAL) {
+        RELEASED.set(Some(Instant::now()));
+        thread_cache::reopen();
         // SAFETY: any thread may call this at any time.
         unsafe { mi_collect(false) };
     }
@@ -175,8 +213,11 @@ mod tests {
     /// or shrinks.
     #[test]
     fn blocks_are_aligned_and_keep_their_bytes() {
+        thread_cache::reopen();
         for align in (0..=12).map(|bits| 1_usize << bits) {
-            for size in (1..=260).chain([1_000, 1_024, 1_025, 1_500, 4_097, 70_001, 1 << 20]) {
+            for size in
+                (1..=260).chain([1_000, 1_024, 1_025, 1_500, 4_097, 16_385, 70_001, 1 << 20])
+            {
                 let layout = Layout::from_size_align(size, align).expect("a power of two");
                 for grown in [size * 3, size.div_ceil(2), 16] {
                     // SAFETY: sizes are not 0, blocks are used within them and freed once.
@@ -191,6 +232,8 @@ mod tests {
                             let moved = Allocator.realloc(block, layout, grown);
                             assert!(aligned(moved, align), "{grown} bytes to {align}");
                             assert_eq!(*moved.add(size.min(grown) - 1), 7);
+                            let least = class_of(grown, align).map_or(grown, SizeClass::bytes);
+                            assert!(mi_usable_size(moved.cast()) >= least, "{size} to {grown}");
                             let layout = Layout::from_size_align(grown, align).expect("as before");
                             Allocator.dealloc(moved, layout);
                         }

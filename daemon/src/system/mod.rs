@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`runtimes`] | the tokio runtimes |
 //! | [`allocator`] | the memory allocator |
+//! | `thread_cache` | each worker thread's recently freed blocks |
 //! | [`clock_and_random`] | the real clock and randomness |
 //! | [`program`] | restarting the process with `exec` |
 
@@ -11,3 +12,4 @@ pub mod allocator;
 pub mod clock_and_random;
 pub mod program;
 pub mod runtimes;
+mod thread_cache;

@@ -37,7 +37,8 @@ impl Runtimes {
             if workers.len() > 1 {
                 builder.worker_threads(*count).thread_name(format!("hf-runtime-{index}"));
             }
-            builder.on_thread_park(super::allocator::release_free_memory).enable_all().build()
+            builder.on_thread_park(super::allocator::release_free_memory);
+            builder.on_thread_stop(super::thread_cache::close).enable_all().build()
         };
         let mut others = workers.iter().enumerate().map(start).collect::<io::Result<Vec<_>>>()?;
         Ok(Self { first: others.remove(0), others })
