@@ -432,6 +432,8 @@ pub struct ScrubStatus {
     pub last: ::core::option::Option<ScrubPass>,
     #[prost(message, optional, tag = "8")]
     pub complete: ::core::option::Option<ScrubPass>,
+    #[prost(uint64, tag = "9")]
+    pub speed: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DriveRequest {

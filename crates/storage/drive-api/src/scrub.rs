@@ -158,6 +158,8 @@ pub struct ScrubStatus {
     pub paused: bool,
     /// The rate limit, in bytes per second.
     pub rate: u64,
+    /// How fast the drive has recently read for the scrub, in the unit of `rate`; 0 if unknown.
+    pub speed: u64,
     /// The pass in progress, or else the last one. Its `finished_at` is always 0.
     pub pass: ScrubPass,
     /// Live shards that the pass has not read yet.
@@ -171,10 +173,12 @@ pub struct ScrubStatus {
 }
 
 impl ScrubStatus {
-    /// The time that the rest of the pass takes at its rate. `None` if no pass is running.
+    /// The time that the rest of the pass takes at its rate, or at the drive's speed if that is
+    /// lower. `None` if no pass is running.
     #[must_use]
     pub fn seconds_left(&self) -> Option<u64> {
         let cost = self.owed.cost().saturating_add(self.runs_left);
-        (self.phase != ScrubPhase::Idle && !self.paused).then(|| cost / self.rate.max(1))
+        let rate = if self.speed == 0 { self.rate } else { self.rate.min(self.speed) };
+        (self.phase != ScrubPhase::Idle && !self.paused).then(|| cost / rate.max(1))
     }
 }

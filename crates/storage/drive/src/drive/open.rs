@@ -34,7 +34,7 @@ use crate::{
     requests::parked::Parked,
     state::{
         bounds::BallotBounds,
-        core::{Core, DeviceSpaceState},
+        core::{Core, DeviceSpaceState, ScrubSpeed},
         pins::Pins,
         promises::Promises,
         run_corruption,
@@ -251,6 +251,7 @@ fn recover(
         unsynced: Unsynced::default(),
         log_blocked_since: None,
         wants_scrub,
+        scrub_speed: ScrubSpeed::default(),
         previous,
         last_failure: None,
     })

@@ -74,6 +74,25 @@ impl DeviceSpaceState {
     }
 }
 
+/// The cost and the duration of the scrub's steps. Older steps count less and less.
+#[derive(Default)]
+pub(crate) struct ScrubSpeed {
+    cost: u64,
+    micros: u64,
+}
+
+impl ScrubSpeed {
+    pub(crate) const fn note(&mut self, cost: u64, micros: u64) {
+        self.cost = self.cost - self.cost / 16 + cost;
+        self.micros = self.micros - self.micros / 16 + micros;
+    }
+
+    /// 0 if unknown.
+    pub(crate) fn per_second(&self) -> u64 {
+        self.cost.saturating_mul(1_000_000).checked_div(self.micros).unwrap_or(0)
+    }
+}
+
 /// The state that all requests and background jobs of a drive share.
 pub(crate) struct Core {
     pub identity: Identity,
@@ -104,6 +123,7 @@ pub(crate) struct Core {
     /// Whether a scrub pass is needed to find lost shards, for example because a file with live
     /// shards was lost.
     pub wants_scrub: bool,
+    pub scrub_speed: ScrubSpeed,
     /// The time at which writes began to wait for a log segment. Each batch that is written
     /// meanwhile resets it to the current time. `None` if no write is waiting.
     pub log_blocked_since: Option<u64>,

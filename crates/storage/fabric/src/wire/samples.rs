@@ -411,7 +411,8 @@ pub fn results() -> Vec<DriveResult> {
         let owed = ShardCount { shards: 11, bytes: 12 };
         let (rate, runs_left, last, complete) = (13, 14, Some(pass), None);
         let paused = true;
-        let status = ScrubStatus { phase, paused, rate, pass, owed, runs_left, last, complete };
+        let status =
+            ScrubStatus { phase, paused, rate, speed: 15, pass, owed, runs_left, last, complete };
         all.push(Ok(DriveReply::Scrub(Box::new(status))));
     }
     all.extend(member_replies().into_iter().map(|reply| Ok(DriveReply::Member(reply))));

@@ -407,6 +407,7 @@ impl Scrub {
             }
         };
         self.pace.note(begun, cost, rate(core));
+        core.scrub_speed.note(cost, core.clock.monotonic_micros().saturating_sub(begun));
         self.not_before = begun + pause;
         self.has_progressed = true;
         self.is_dirty = true;
@@ -481,7 +482,7 @@ pub(crate) fn status(core: &Core) -> ScrubStatus {
         _ => true,
     });
     let status = book.status(left.map(|meta| meta.bytes).sum());
-    ScrubStatus { rate: rate(core), ..status }
+    ScrubStatus { rate: rate(core), speed: core.scrub_speed.per_second(), ..status }
 }
 
 /// The operation ID in the key of a shard location.

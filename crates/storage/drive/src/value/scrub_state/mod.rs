@@ -214,6 +214,7 @@ impl ScrubState {
             phase: self.phase,
             paused: self.paused,
             rate: self.rate,
+            speed: 0,
             pass: self.pass,
             owed: self.ledger.owed(),
             runs_left: if is_in_progress { runs_left } else { 0 },
