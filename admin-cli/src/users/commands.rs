@@ -58,8 +58,8 @@ pub(crate) enum UserCommand {
         /// User name.
         name: String,
     },
-    /// Give all users and access keys new secret keys after the cluster secret was lost. Names,
-    /// groups and policies are kept.
+    /// Give all users and access keys new secret keys after the cluster secret, or a page of the
+    /// users' log, was lost. All sessions end. Changes from a lost page on are undone.
     Reset {
         /// Do not ask for confirmation.
         #[arg(long)]

@@ -104,8 +104,12 @@ async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, C
         eprintln!("replaced: {} of {}", key.access_key.escape_debug(), key.user.escape_debug());
     }
     eprintln!(
-        "The secret keys of all {} users and access keys will be replaced, which cannot be undone. \
-         If you still have the previous cluster secret, set HOLDFAST_CLUSTER_SECRET_OLD instead.",
+        "The secret keys of all {} users and access keys will be replaced, and all sessions end. \
+         That cannot be undone.\n\
+         If the cluster secret has changed and you have the previous one, set \
+         HOLDFAST_CLUSTER_SECRET_OLD instead.\n\
+         If a page of the users' log was lost, the changes from that page on are undone: removed \
+         users and policies return, and newer ones are gone. Check `adminctl user list`.",
         replaced.len()
     );
     if !yes && !is_confirmed() {

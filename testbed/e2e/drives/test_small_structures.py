@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 
+import boto3
 import pytest
 from botocore.exceptions import ClientError
 from harness import BIN, client, free_port, run, until, wait_ready
@@ -223,7 +224,15 @@ def test_a_lost_page_of_the_users_log_gives_back_no_access(start, folder):
     """INV-USERS-2. The page has a user's removal."""
     store = Store(start, folder, drives=2)
     daemon = store.serve()
-    removed = store.client(store.ask("user", "add", "removed", "--policy", "readwrite"))
+    key = store.ask("user", "add", "removed", "--policy", "readwrite")
+    removed = store.client(key)
+    sts = boto3.Session(key["access_key"], key["secret_key"], region_name="us-east-1").client(
+        "sts", endpoint_url=store.url
+    )
+    issued = sts.assume_role(RoleArn="arn:aws:iam::000000000000:role/any", RoleSessionName="test")["Credentials"]
+    keys = (issued[name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken"))
+    session = boto3.Session(*keys, region_name="us-east-1").client("s3", endpoint_url=store.url)
+    session.list_buckets()
     store.adminctl("user", "remove", "removed")
     daemon.stop()
     for path in folder.glob("drive*/log/*.seg"):
@@ -241,5 +250,7 @@ def test_a_lost_page_of_the_users_log_gives_back_no_access(start, folder):
     assert [key["user"] for key in store.ask("user", "reset", "--yes")] == ["removed"]
     with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
         removed.list_buckets()
+    with pytest.raises(ClientError, match="InvalidToken"):
+        session.list_buckets()
     for name in ("ann", "bob"):
         store.client(store.ask("user", "add", name, "--policy", "readwrite")).list_buckets()

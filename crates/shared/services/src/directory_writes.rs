@@ -168,6 +168,7 @@ impl Users {
         version: OperationId,
         mut directory: Directory,
     ) -> Result<bool, StoreError> {
+        let has_old_key = change_log::has_old_key(&directory, self.keys().await?);
         // A closed log shows that the cluster has the level, even if this node has not seen it yet.
         if self.store.level() >= ClusterLevel::SCALE || change_log::is_closed(&directory) {
             change_log::restart(&mut directory, self.random.next_u128());
@@ -175,7 +176,17 @@ impl Users {
         if let Some(first) = change_log::open_slot(&directory) {
             self.log.create(first).await?;
         }
-        self.document.replace(self, version, &Arc::new(directory)).await
+        let directory = Arc::new(directory);
+        let is_stored = self.document.replace(self, version, &directory).await?;
+        if is_stored
+            && has_old_key
+            && let Err(error) = Box::pin(self.log.erase_before(&directory)).await
+        {
+            tracing::warn!(
+                "the users' log keeps secret keys under the old cluster secret: {error}"
+            );
+        }
+        Ok(is_stored)
     }
 
     /// The newest directory and, if its log is open, the slot whose content it has last applied.

@@ -79,6 +79,18 @@ impl LogSlots {
         Ok(())
     }
 
+    /// Removes the entries of the pages that `directory`, which is stored, has replaced.
+    pub(crate) async fn erase_before(&self, directory: &Directory) -> Result<(), StoreError> {
+        for number in 0..change_log::LOG_SLOTS {
+            let slot = self.read(number).await?;
+            let content = slot.content.as_deref().unwrap_or_default();
+            if let Some(erased) = change_log::erased(directory, content) {
+                self.replace(&slot, erased.into()).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// The name of a slot's document. It starts with the name of the directory's document, so that
     /// a backup treats it as a part of the directory.
     fn name_of(&self, slot: u64) -> String {

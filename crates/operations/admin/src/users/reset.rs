@@ -32,6 +32,8 @@ impl UserAdmin {
             secret
         });
         if is_confirmed {
+            // A lost page may have had revocations.
+            directory.end_all_sessions(self.clock.wall_micros());
             self.replay_guard.admit_request(request).await?;
             if !self.users.finish_replacement(version, None, directory.clone()).await? {
                 let message = "another request changed the users; check `adminctl user list`";

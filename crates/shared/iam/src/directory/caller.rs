@@ -3,13 +3,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::LazyLock,
 };
 
 use super::{
     Account, Directory, ExternalUser, Parent, SubjectPolicies, User, export_import::IMPORTED_CLAIM,
-    external::claim_values, policies_of_subject, sessions::Session,
+    external::claim_values, limits, policies_of_subject, records::SessionsSince, sessions::Session,
 };
 use crate::{ExplainedPolicy, Policy, Principal};
+
+/// The owner under which a revocation of all sessions is stored. No external user has this name.
+static EVERYONE: LazyLock<Parent> = LazyLock::new(|| Parent::Federated("*".into()));
 
 /// A user, access key or session that may currently sign requests.
 ///
@@ -335,6 +339,13 @@ impl Directory {
 
     /// The time before which the sessions of `parent` are revoked.
     pub(super) fn sessions_since(&self, parent: &Parent) -> u64 {
-        self.sessions_since.get(parent).map_or(0, |since| since.0)
+        let of = |parent| self.sessions_since.get(parent).map_or(0, |since| since.0);
+        of(parent).max(of(&EVERYONE))
+    }
+
+    /// Ends the sessions of all users, including external ones that the directory has no record of.
+    pub fn end_all_sessions(&mut self, now_micros: u64) {
+        let since = SessionsSince(now_micros + limits::CLOCK_SKEW_MICROS);
+        self.sessions_since.insert(EVERYONE.clone(), since);
     }
 }

@@ -25,12 +25,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Directory, DirectoryError,
-    log_position::{
-        CHANGES_MAGIC, ChangeLogPosition, DirectoryLog, DirectoryLogKind, LOG_SLOTS, PAGE_BYTES,
-    },
+    log_position::{CHANGES_MAGIC, ChangeLogPosition, DirectoryLog, DirectoryLogKind, PAGE_BYTES},
     sealing::{FillRandom, SealingKeys},
     sign_in_log, size_checks, stored,
 };
+
+pub use super::log_position::LOG_SLOTS;
 
 /// The content of a slot that has had no page yet. A slot is created before the log reaches it, so
 /// that a lost page is not mistaken for the end of the log.
@@ -149,6 +149,24 @@ pub fn restart(directory: &mut Directory, random: u128) {
     let at = ChangeLogPosition { checksum: random as u64, ..ChangeLogPosition::default() };
     let (id, page) = directory.log.map_or((random, 0), |it| (it.id, it.page.saturating_add(1)));
     directory.log = Some(DirectoryLog { id, page, kind: DirectoryLogKind::Changes(at) });
+}
+
+/// Whether the directory's log has secrets that another key than the current one encrypts.
+#[must_use]
+pub fn has_old_key(directory: &Directory, keys: &SealingKeys) -> bool {
+    position(directory).is_some_and(|(_, at)| at.key_id != keys.current.number)
+}
+
+/// `content` without its entries, if it is a page from before the log of `directory`. A reader that
+/// still needs the page fails, and reads the directory again.
+#[must_use]
+pub fn erased(directory: &Directory, content: &[u8]) -> Option<Vec<u8>> {
+    let (current, _) = position(directory)?;
+    let mut from = Reader::new(content.strip_prefix(&CHANGES_MAGIC)?);
+    let log = DirectoryLog::read_of_changes(&mut from, 0).ok()?;
+    let header = &content[..content.len() - from.remaining()];
+    // This is the start of an entry's length.
+    (log.id == current.id && log.page < current.page).then(|| [header, &[0xff]].concat())
 }
 
 /// Separates the directory from its log, for example before it is sent to another site. The applied

@@ -5,7 +5,7 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 use super::read_error::DirectoryError;
 
 /// The number of documents in the ring.
-pub(super) const LOG_SLOTS: u64 = 256;
+pub const LOG_SLOTS: u64 = 256;
 
 /// A page of this size is full. That is about 60 new users.
 pub(super) const PAGE_BYTES: usize = 8 << 10;

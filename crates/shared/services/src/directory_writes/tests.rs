@@ -284,3 +284,26 @@ async fn a_reset_keeps_the_logged_users_up_to_an_unreadable_page() {
     assert!(users.begin_replacement().await.unwrap().is_none());
     assert_eq!(left(users).await, "ann bob");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rotation_leaves_no_logged_secret_under_the_old_key() {
+    let clock = Arc::new(TokioClock::default());
+    let store = memory_store(clock.clone(), ClusterLevel::SCALE);
+    let before = node(&store, clock.clone(), "old", 1);
+    change(&before, put_user("ann", 1)).await;
+    change(&before, put_user("bob", 1)).await;
+    let has_bob = async || {
+        let (_, page) = stored(&store, "directory/log-00").await.unwrap();
+        page.windows(3).any(|it| it == b"bob")
+    };
+    assert!(has_bob().await);
+
+    let root = RootCredentials::new("admin", "a long secret");
+    let secrets = ClusterSecrets { current: Some("new".into()), old: Some("old".into()) };
+    let random = Arc::new(SeededRandom::new(2));
+    let rotated = Users::new(root, secrets, store.clone(), clock.clone(), random);
+    change(&rotated, put_user("eve", 1)).await;
+    assert!(!has_bob().await);
+    change(&rotated, put_user("gus", 1)).await;
+    assert_eq!(node(&store, clock, "new", 3).directory().await.unwrap().users().len(), 4);
+}
