@@ -94,6 +94,9 @@ pub(crate) struct PostedObject {
     /// The headers of the PUT, built from the fields. The headers of the POST itself are not
     /// signed, and grant no permissions.
     pub headers: HeaderMap,
+    /// The XML that the tags in `headers` were read from. Its unknown elements are yet to be
+    /// checked.
+    pub tagging: String,
     /// The body.
     pub file: PostedFile,
     /// The response to send once the object is stored.
@@ -150,6 +153,7 @@ impl PostForm {
             signed: signature.map(PolicySignature::signed),
             key: key.to_owned(),
             headers: put_headers::of(&fields)?,
+            tagging: fields.get("tagging").unwrap_or_default().to_owned(),
             file: PostedFile::new(body, sizes),
             answer: PostResponseSpec::new(&fields, bucket, key),
         })

@@ -15,6 +15,7 @@ use crate::{
     identity::{Caller, facts::SignatureFacts},
     post_form::{HELD_BYTES, PostForm, PostedObject, SignedForm},
     request::{address::Address, authentication::VerifiedRequest, validation},
+    xml::schema,
 };
 
 /// Headers that are copied from the form's request to the PUT. They are not signed, so none of them
@@ -61,7 +62,8 @@ impl GatewayService {
         };
         let posted = read.verify(secret.as_deref(), bucket, self.now())?;
         drop(unread);
-        let PostedObject { signed, key, headers, file, mut answer } = posted;
+        let PostedObject { signed, key, headers, tagging, file, mut answer } = posted;
+        schema::check(tagging.as_bytes()).map_err(s3_error)?;
         let named = Resource::of(bucket, &key);
         request_info.activity.concern(bucket, &key);
         let used = self.resolve_object(&named, &headers, (&caller, request_info)).await?;

@@ -18,6 +18,8 @@ const STRICT: &[&str] = &[
      Permission URI",
     // Only the empty configuration, which turns logging off, is accepted.
     "BucketLoggingStatus",
+    "CORSConfiguration AllowedHeader AllowedMethod AllowedOrigin CORSRule ExposeHeader ID \
+     MaxAgeSeconds",
     "Delete ETag Key LastModifiedTime Object Quiet Size VersionId",
     "LegalHold Status",
     // `ExpiryUpdatedAt` is where MinIO's archives record when the rules last changed.
@@ -33,28 +35,37 @@ const STRICT: &[&str] = &[
     "Retention Mode RetainUntilDate",
     "ServerSideEncryptionConfiguration ApplyServerSideEncryptionByDefault BucketKeyEnabled \
      KMSMasterKeyID Rule SSEAlgorithm",
+    "Tagging Key Tag TagSet Value",
 ];
 
 /// The other documents, in the same form. Their unknown elements may be harmless.
 const LENIENT: &[&str] = &[
     "CompleteMultipartUpload ChecksumCRC32 ChecksumCRC32C ChecksumCRC64NVME ChecksumSHA1 \
      ChecksumSHA256 ETag Part PartNumber",
-    "CORSConfiguration AllowedHeader AllowedMethod AllowedOrigin CORSRule ExposeHeader ID \
-     MaxAgeSeconds",
     // The operation refuses `Bucket` and `Location`, which describe directory buckets.
     "CreateBucketConfiguration Bucket DataRedundancy Key Location LocationConstraint Name Tag \
      Tags Type Value",
     "NotificationConfiguration CloudFunction CloudFunctionConfiguration Event Filter FilterRule \
      Id Name Queue QueueConfiguration S3Key Topic TopicConfiguration Value",
     "RequestPaymentConfiguration Payer",
-    "Tagging Key Tag TagSet Value",
     "VersioningConfiguration MfaDelete Status",
 ];
 
 /// Lenient documents that remove a setting when they are empty. If all known elements below the
 /// root are [`CONTAINER_ELEMENTS`], an unknown element is refused. Ignoring that element would
 /// leave the document empty, and so remove the setting.
-const CLEARING: &str = "NotificationConfiguration Tagging";
+const CLEARING: &str = "NotificationConfiguration";
+
+/// Elements of which Holdfast implements every child that S3 has, each with those children. Any
+/// other child is misspelled or misplaced, and not a missing feature.
+const COMPLETE: [(&str, &str); 6] = [
+    ("CORSConfiguration", "CORSRule"),
+    ("CORSRule", "AllowedHeader AllowedMethod AllowedOrigin ExposeHeader ID MaxAgeSeconds"),
+    ("Tag", "Key Value"),
+    ("TagSet", "Tag"),
+    ("Tagging", "TagSet"),
+    ("Tags", "Tag"),
+];
 
 /// Elements that select objects. Every child narrows the selection, so no unknown child is
 /// harmless.
@@ -168,14 +179,14 @@ pub(crate) fn check(xml: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
 fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<(), StoreError> {
     let mut reader = Reader::from_reader(xml);
     let mut schema: Option<&Schema> = None;
-    // For each open element, its content and whether it is a selector.
-    let mut open: Vec<(AllowedContent, bool)> = Vec::new();
+    // The open elements, as in `Schema::elements`.
+    let mut open: Vec<(&str, AllowedContent, bool)> = Vec::new();
     let mut has_value = false;
     let mut ignored: Option<String> = None;
     loop {
         let start = reader.buffer_position() as usize;
-        let (inside, in_selector) =
-            open.last().copied().unwrap_or((AllowedContent::Elements, false));
+        let root = (schema.map_or("", |it| it.root), AllowedContent::Elements, false);
+        let (parent, inside, in_selector) = open.last().copied().unwrap_or(root);
         let (element, is_open) = match reader.read_event() {
             Ok(Event::Start(element)) => (element, true),
             Ok(Event::Empty(element)) => (element, false),
@@ -208,9 +219,10 @@ fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<
             }
             continue;
         };
-        if let Some((_, content, selects)) = schema.elements.iter().find(|it| it.0 == name) {
-            open.extend(is_open.then_some((*content, *selects)));
-            has_value |= *content != AllowedContent::Elements;
+        check_child(parent, &name)?;
+        if let Some(known) = schema.elements.iter().find(|it| it.0 == name) {
+            open.extend(is_open.then_some(*known));
+            has_value |= known.1 != AllowedContent::Elements;
         } else if inside == AllowedContent::Elements && !in_selector && schema.is_harmless(&name) {
             if is_open {
                 skip_content(&mut reader, schema)?;
@@ -223,6 +235,17 @@ fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<
     }
     let clearing = schema.filter(|it| !has_value && lists(CLEARING, it.root));
     clearing.zip(ignored).map_or(Ok(()), |(schema, name)| Err(unknown(schema, &name)))
+}
+
+/// Refuses a child that one of the [`COMPLETE`] elements cannot have.
+fn check_child(parent: &str, name: &str) -> Result<(), StoreError> {
+    match COMPLETE.iter().find(|(complete, _)| *complete == parent) {
+        Some((_, children)) if !lists(children, name) => {
+            let children = children.replace(' ', ", ");
+            Err(malformed(&format!("{parent} has no element {name:?}; it takes only {children}")))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Reads to the end of an unknown element, all of whose descendants must be harmless too.
@@ -342,7 +365,7 @@ mod tests {
             ("<CompleteMultipartUpload><Part><PartNumber>1</PartNumber></Part>", true),
             ("<CompleteMultipartUpload><Part><PartNumber>1x</PartNumber></Part>", false),
             ("<Tagging><TagSet/></Tagging>", true),
-            ("<Tagging><TagSet><Tag><Key>k</Key><Hidden/></Tag></TagSet></Tagging>", true),
+            ("<Tagging><TagSet><Tag><Key>k</Key><Hidden/></Tag></TagSet></Tagging>", false),
             ("<Tagging><TagSet><Tag><Key>a<Hidden/>b</Key></Tag></TagSet></Tagging>", false),
             ("<Tagging><TagSet><Tag><Key>k</Key><value/></Tag></TagSet></Tagging>", false),
             ("<Tagging><TagSet><Label><Key>k</Key></Label></TagSet></Tagging>", false),

@@ -124,3 +124,16 @@ async fn scripts_see_what_the_rules_let_them_see() {
     let silent = from("GET", "/bkt/k", "https://a.example").send(&harness).await;
     assert_eq!((silent.status, allowed(&silent), silent.header("vary")), (200, "", ""));
 }
+
+/// A misspelled element used to be skipped, so the rule was stored without it.
+#[tokio::test]
+async fn a_misspelled_element_is_refused_by_name() {
+    let harness = Harness::with_bucket().await;
+    for (right, wrong) in [("ExposeHeader", "ExposedHeader"), ("MaxAgeSeconds", "MaxAge")] {
+        let call = Call::new("PUT", "/bkt?cors").body(RULES.replace(right, wrong));
+        let answer = call.send(&harness).await;
+        answer.refused(400, "MalformedXML");
+        assert!(answer.text().contains(wrong) && answer.text().contains(right), "{answer:?}");
+    }
+    get(&harness, "/bkt?cors").await.refused(404, "NoSuchCORSConfiguration");
+}

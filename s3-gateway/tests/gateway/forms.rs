@@ -229,3 +229,15 @@ async fn headers_beside_a_form_count() {
         assert_eq!(form.send(&harness).await.status, status, "{header:?}");
     }
 }
+
+/// The tags of a form are checked like those of PutObjectTagging.
+#[tokio::test]
+async fn a_misspelled_tag_element_is_refused() {
+    let harness = Harness::with_bucket().await;
+    let conditions = r#"{"bucket": "bkt"}, {"key": "k"}, ["starts-with", "$tagging", ""]"#;
+    let mut form = Form { conditions, fields: vec![("key", "k")], ..Form::new() };
+    form.say("tagging", "<Tagging><TagSet><Tagg/></TagSet></Tagging>");
+    form.send(&harness).await.refused(400, "MalformedXML");
+    form.say("tagging", "<Tagging><TagSet/></Tagging>");
+    form.send(&harness).await.ok();
+}

@@ -34,6 +34,30 @@ async fn buckets_have_tags() {
     get(&harness, "/bkt?tagging").await.refused(404, "NoSuchTagSet");
 }
 
+/// A misspelled or misplaced element used to be skipped, which stored fewer tags than were sent.
+#[tokio::test]
+async fn a_misspelled_element_is_refused_and_keeps_the_tags() {
+    let harness = Harness::with_bucket().await;
+    put(&harness, "/bkt/k", b"v").await.ok();
+    for path in ["/bkt", "/bkt/k"] {
+        let set =
+            |xml: String| Call::new("PUT", &format!("{path}?tagging")).body(xml).send(&harness);
+        set(xml(&[("old", "1")])).await.ok();
+        for (before, wrong) in [
+            ("</Tag>", "<Valeu>2</Valeu>"),
+            ("</TagSet>", "<Tags><Name>b</Name></Tags>"),
+            ("</TagSet>", "<Key>b</Key>"),
+            ("</Tagging>", "<TagsSet/>"),
+        ] {
+            let xml = xml(&[("a", "1")]).replace(before, &format!("{wrong}{before}"));
+            set(xml).await.refused(400, "MalformedXML");
+        }
+        assert_eq!(tags(&harness, path).await, "old=1");
+    }
+    let body = "<CreateBucketConfiguration><Tags><Tagg/></Tags></CreateBucketConfiguration>";
+    Call::new("PUT", "/new").body(body).send(&harness).await.refused(400, "MalformedXML");
+}
+
 /// Object tags can be set at upload or later, and are copied as in S3. Changing them leaves the
 /// ETag and modification time unchanged.
 #[tokio::test]
