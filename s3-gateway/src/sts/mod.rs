@@ -87,6 +87,10 @@ const PARAMETERS: [&str; 13] = [
     "WebIdentityToken",
 ];
 
+/// The prefixes of AssumeRole's session tags. Tags are accepted and have no effect, as in MinIO.
+/// That widens no session, because policies cannot test `aws:PrincipalTag`.
+const SESSION_TAGS: [&str; 2] = ["Tags.member.", "TransitiveTagKeys.member."];
+
 /// The maximum size of a form, enough for an identity provider's token and a policy.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
@@ -334,12 +338,15 @@ fn action_of(form: &[Pair<'_>]) -> S3Result<(&'static str, &'static str)> {
     // A presigned URL has `x-amz-*` parameters of its own.
     let is_signatures =
         |name: &str| name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
-    let is_taken = |name: &str| PARAMETERS.contains(&name) || is_signatures(name);
+    let is_tag = |name: &str| {
+        action == "AssumeRole" && SESSION_TAGS.iter().any(|prefix| name.starts_with(prefix))
+    };
+    let is_taken = |name: &str| PARAMETERS.contains(&name) || is_signatures(name) || is_tag(name);
     let mut others = form.iter().filter(|(name, value)| !value.is_empty() && !is_taken(name));
     match others.next() {
         None => Ok((action, granted)),
         Some((name, _)) => {
-            // The error names `Tags` for `Tags.member.1.Key`.
+            // The error names `PolicyArns` for `PolicyArns.member.1.arn`.
             let name = name.split('.').next().unwrap_or_default();
             Err(not_implemented(&format!("{action} with {name}")))
         }

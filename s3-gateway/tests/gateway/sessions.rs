@@ -47,14 +47,13 @@ async fn root_is_told_from_users() {
     assert!(refused.text().contains("the name is reserved for the root user"), "{refused:?}");
 }
 
-/// Unsupported actions, and unsupported parameters that would limit or tag a session, get an error
+/// Unsupported actions, and unsupported parameters that would limit or name a session, get an error
 /// that names them. Parameters without an effect are accepted.
 #[tokio::test]
 async fn parameters_that_are_not_there_are_refused_by_name() {
     let harness = Harness::new();
     for (asked, missing) in [
-        ("AssumeRole&Tags.member.1.Key=team&Tags.member.1.Value=red", "AssumeRole with Tags"),
-        ("AssumeRole&TransitiveTagKeys.member.1=team", "AssumeRole with TransitiveTagKeys"),
+        ("GetCallerIdentity&Tags.member.1.Key=team", "GetCallerIdentity with Tags"),
         ("AssumeRole&PolicyArns.member.1.arn=a", "AssumeRole with PolicyArns"),
         ("AssumeRole&SourceIdentity=ann", "AssumeRole with SourceIdentity"),
         ("GetSessionToken", "the STS action \"GetSessionToken\""),
@@ -65,7 +64,8 @@ async fn parameters_that_are_not_there_are_refused_by_name() {
         assert_eq!(message, format!("{missing} is not implemented"));
     }
     let role = "AssumeRole&RoleArn=arn&RoleSessionName=n&ExternalId=7&Policy=&DurationSeconds=900";
-    form(&format!("Action={role}")).send(&harness).await.ok();
+    let tags = "Tags.member.1.Key=team&Tags.member.1.Value=red&TransitiveTagKeys.member.1=team";
+    form(&format!("Action={role}&{tags}")).send(&harness).await.ok();
 }
 
 /// STS parameters may be in the query string, and scripts from any origin may read the responses,
