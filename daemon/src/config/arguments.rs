@@ -36,6 +36,7 @@ impl Cli {
         });
         let common = cli.common();
         minio_flags.extend(common.address.clone());
+        minio_flags.extend(common.console_address.clone());
         minio_flags.extend(common.certs_dir.iter().map(|dir| dir.display().to_string()));
         Ok(Self { minio_flags, ..cli })
     }
@@ -106,6 +107,27 @@ mod tests {
         let same = notes("--address=:9100 -S /certs", "http://n{1...4}/a  http://n{5...8}/a");
         assert_eq!(same, [""; 0]);
         assert_eq!(notes("--address :9200", "/other").len(), 2);
+    }
+
+    /// The reference's `MINIO_OPTS` with AIStor's flags, as a shell expands it and without being on
+    /// the command line. Only the flags without an effect cause a warning, and each only one.
+    #[test]
+    fn options_of_the_reference_warn_only_of_ignored_flags() {
+        let options = "--console-address=\":9001\" --ftp=\"address=:8021\" --ftp=\"a=1-2\" \
+                       --license /minio.license --object-naming=extended --api='S3'";
+        for expanded in [options, ""] {
+            let line = format!("minio server {expanded} /data");
+            let cli = Cli::of(line.split_whitespace().map(OsString::from)).expect(&line);
+            let variables = [("MINIO_OPTS".to_owned(), options.to_owned())];
+            let is_open = |setting: &str| cli.leaves_open(setting);
+            let read = |_: &str| Err(std::io::ErrorKind::NotFound.into());
+            let found = minio::Translated::of(variables.into(), &cli.minio_flags, is_open, read);
+            let found = found.expect("settings");
+            let console = cli.common().console_address.as_deref();
+            assert_eq!(console.or(found.get("HOLDFAST_CONSOLE_ADDRESS")), Some(":9001"));
+            let named = found.notes.iter().filter_map(|note| note.split([':', ' ']).next());
+            assert_eq!(Vec::from_iter(named), ["--ftp", "--license", "--object-naming", "--api"]);
+        }
     }
 
     /// The command lines of common Compose files, charts and units for MinIO are accepted, whatever

@@ -17,7 +17,7 @@ pub struct Cli {
     #[command(flatten)]
     pub server: ServerArgs,
     /// The arguments that `MINIO_OPTS` and `MINIO_VOLUMES` may repeat. MinIO-only flags and their
-    /// values come first, followed by the volumes, the address and the certificates directory.
+    /// values come first, followed by the volumes, the addresses and the certificates directory.
     #[arg(skip)]
     pub minio_flags: Vec<String>,
 }

@@ -122,6 +122,20 @@ def test_secrets_in_files(container):
     make_bucket(client(f"http://127.0.0.1:{port}", *KEYS), "uploads")
 
 
+def test_the_start_line_of_aistor(folder, start):
+    """`minio server $MINIO_OPTS` from a shell, which keeps the quotes that the reference puts in the variable."""
+    port = free_port()
+    options = f' --console-address="127.0.0.1:{free_port()}" --address="127.0.0.1:{port}" --ftp="address=:8021" '
+    options += "--license /minio.license --object-naming=extended --api='S3'"
+    env = {"MINIO_ROOT_USER": KEYS[0], "MINIO_ROOT_PASSWORD": KEYS[1], "MINIO_OPTS": options}
+    env |= {"MINIO_LICENSE": "/minio.license", "MINIO_OBJECT_NAMING": "extended"}
+    daemon = start("minio", "server", *options.split(), "--allow-root-disk", folder / "disk{1...4}", env=env)
+    wait_ready(daemon, port)
+    make_bucket(client(f"http://127.0.0.1:{port}", *KEYS), "uploads")
+    assert "--license: no effect, because Holdfast needs no license key" in daemon.output()
+    assert "in MINIO_OPTS: no effect" not in daemon.output()
+
+
 def test_a_unit_of_minio(folder, start):
     """`ExecStart=/usr/local/bin/minio server $MINIO_OPTS $MINIO_VOLUMES` with its file of variables, through a link
     named minio; the process reads the same file when only its name is given."""

@@ -1,11 +1,11 @@
-//! Handles MinIO's flags, both on the command line and in `MINIO_OPTS`, which MinIO's systemd unit
-//! adds to the command line.
+//! Handles the flags of MinIO and AIStor, both on the command line and in `MINIO_OPTS`, which their
+//! systemd unit adds to the command line.
 
 use std::ffi::OsString;
 
 use super::{
     Translated,
-    unused::{NO_LOG, NOTHING_ALIKE},
+    unused::{ANY_KEY, NO_LICENSE, NO_LOG, NOTHING_ALIKE},
 };
 
 /// The flags that MinIO and Holdfast share, each with its setting.
@@ -16,13 +16,15 @@ const SAME: [(&str, &str); 4] = [
     ("-S", "CERTS_DIR"),
 ];
 
+const QUOTES: [char; 2] = ['"', '\''];
+
 /// The flags for MinIO's legacy configuration directory, of which MinIO reads only `certs`.
 const SETTINGS_DIR: [&str; 2] = ["--config-dir", "-C"];
 
 /// The flags that have no effect here, in groups. Each group says whether its flags take a value,
 /// and why they have no effect. `--config` is left out so that it is refused on the command line.
 /// It must not be ignored, because the file that it points to lists the drives.
-const OTHERS: [(&[&str], bool, &str); 6] = [
+const OTHERS: [(&[&str], bool, &str); 9] = [
     (
         &["--quiet", "--json", "--anonymous"],
         false,
@@ -31,6 +33,9 @@ const OTHERS: [(&[&str], bool, &str); 6] = [
     (&["--log-dir", "--log-size", "--log-prefix"], true, NO_LOG),
     (&["--log-compress"], false, NO_LOG),
     (&["--memlimit"], true, "HOLDFAST_MEMORY sets the memory limit"),
+    (&["--license"], true, NO_LICENSE),
+    (&["--object-naming", "--object-name"], true, ANY_KEY),
+    (&["--api"], true, "Holdfast always serves the S3 API, and has no S3 Express mode"),
     (&["--compat", "--no-compat"], false, NOTHING_ALIKE),
     (
         &[
@@ -51,6 +56,9 @@ const OTHERS: [(&[&str], bool, &str); 6] = [
             "--max-idle-conns-per-host",
             "--send-buf-size",
             "--recv-buf-size",
+            "--read-buf-size",
+            "--write-buf-size",
+            "--lazy-access-time",
         ],
         true,
         NOTHING_ALIKE,
@@ -74,7 +82,7 @@ pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
         let Some(has_value) =
             other(flag).map(|(has_value, _)| has_value).or(is_dir.then_some(true))
         else {
-            ours.push(word);
+            ours.push(without_quotes(text).map_or(word, OsString::from));
             continue;
         };
         theirs.push(text.to_owned());
@@ -84,6 +92,14 @@ pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
     }
     *arguments = ours;
     theirs
+}
+
+/// Removes the quotes of `--address=":9000"`. MinIO's reference writes `MINIO_OPTS` like that, and
+/// a shell keeps the quotes when it expands the variable.
+fn without_quotes(word: &str) -> Option<String> {
+    let (flag, value) = word.split_once('=')?;
+    let value = QUOTES.iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote))?;
+    SAME.iter().any(|(same, _)| *same == flag).then(|| format!("{flag}={value}"))
 }
 
 impl Translated {
@@ -100,7 +116,7 @@ impl Translated {
         arrived: &[String],
         is_open: &impl Fn(&str) -> bool,
     ) -> Option<(String, String)> {
-        let mut words = words.map(|word| word.trim_matches(['"', '\'']));
+        let mut words = words.map(|word| word.trim_matches(QUOTES));
         let mut settings_dir = None;
         while let Some(word) = words.next() {
             let (flag, value) = match word.split_once('=') {
@@ -109,7 +125,7 @@ impl Translated {
             };
             let mut value = || {
                 let value = value.or_else(|| words.next()).unwrap_or_default();
-                value.trim_matches(['"', '\'']).to_owned()
+                value.trim_matches(QUOTES).to_owned()
             };
             if let Some((_, ours)) = SAME.iter().find(|(name, _)| *name == flag) {
                 self.take(ours, &format!("{flag}{place}"), value(), is_open);
@@ -120,8 +136,8 @@ impl Translated {
                 if has_value {
                     value();
                 }
-                // A unit passes `MINIO_OPTS` on the command line too, so warn only once.
-                if !self.notes.iter().any(|note| note.starts_with(&format!("{flag}: "))) {
+                // Flags can be repeated, and a unit passes `MINIO_OPTS` on the command line too.
+                if !self.notes.iter().any(|note| note.split([':', ' ']).next() == Some(flag)) {
                     self.notes.push(format!("{flag}{place}: no effect, because {why}"));
                 }
             } else if !arrived.iter().any(|known| known == word) {

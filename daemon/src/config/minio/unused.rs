@@ -1,7 +1,7 @@
 //! The MinIO settings that have no effect here, and the explanation for each.
 
 /// Name prefixes, each with the reason why such settings have no effect. The first match is used.
-const OTHERS: [(&str, &str); 36] = [
+const OTHERS: [(&str, &str); 38] = [
     ("CONSOLE", NOT_IN_CONSOLE),
     ("BROWSER", NOT_IN_CONSOLE),
     ("STORAGE_CLASS", "all objects of a pool have the same parity, which HOLDFAST_PARITY sets"),
@@ -48,6 +48,8 @@ const OTHERS: [(&str, &str); 36] = [
     ("API_SECURE_CIPHERS", "only secure TLS ciphers are offered"),
     ("API_ODIRECT", DRIVES_DECIDE),
     ("API_DISABLE_ODIRECT", DRIVES_DECIDE),
+    ("LICENSE", NO_LICENSE),
+    ("OBJECT_NAMING", ANY_KEY),
     ("UPDATE", "Holdfast does not update itself"),
 ];
 
@@ -56,6 +58,8 @@ pub(super) const NO_LOG: &str = "logs are written to standard output, not sent t
 const OWN_ENCRYPTION: &str =
     "encryption is configured with HOLDFAST_ENCRYPTION, and HOLDFAST_KMS_KEY or Vault";
 pub(super) const NOTHING_ALIKE: &str = "Holdfast has no equivalent";
+pub(super) const NO_LICENSE: &str = "Holdfast needs no license key";
+pub(super) const ANY_KEY: &str = "Holdfast always accepts every key that S3 allows";
 const AS_THEY_CAME: &str = "objects are stored without compression";
 const DRIVES_DECIDE: &str = "drives bypass the page cache wherever possible";
 const NO_UPKEEP: &str =
