@@ -117,6 +117,17 @@ def test_an_unreadable_list_of_pools_needs_the_operators_word(folder, step):
     assert step("finish", "--accept-unknown", "pools")["finished"]
 
 
+def test_extended_object_naming_is_refused(cluster, folder, step):
+    """Every key used to be imported with the mark that this mode appends to its directory."""
+    unpack("single", folder)
+    for metadata in sorted((folder / "old/d1").glob("[!.]*/**/xl.meta"), key=lambda path: -len(path.parts)):
+        if not metadata.parent.name.endswith("__XLDIR__"):
+            metadata.parent.rename(f"{metadata.parent}◊")
+    for name in ("plan", "run", "finish"):
+        assert "extended object naming" in step(name, code=1)["error"]
+    assert cluster.s3().list_buckets()["Buckets"] == []
+
+
 def test_damage_is_named_and_everything_else_is_imported(cluster, folder, step):
     expected = unpack("pools", folder)
 

@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::{
     MinioError, SYSTEM_BUCKET,
     msgpack::{bytes, document, field, items},
+    naming,
 };
 
 /// The drives of one MinIO deployment.
@@ -59,8 +60,8 @@ impl MinioDrives {
     ///
     /// # Errors
     /// If the drives are not of one deployment, a drive is given twice, or so many are missing that
-    /// keys could be lost without a trace. Also if a format is unsupported or `pool.bin` is
-    /// malformed.
+    /// keys could be lost without a trace. Also if a format or the object naming is unsupported, or
+    /// `pool.bin` is malformed.
     pub fn open(paths: &[PathBuf]) -> Result<Self, MinioError> {
         let mut warnings = Vec::new();
         let mut found = Vec::new();
@@ -109,6 +110,7 @@ impl MinioDrives {
             pool_doubt: None,
             sets: sets.into(),
         };
+        naming::check_keys(found.iter().map(|(path, _)| path.as_path()))?;
         drives.check_pools(pools.len())?;
         Ok(drives)
     }
@@ -158,6 +160,7 @@ fn read_format(drive: &Path) -> Result<MinioFormat, MinioError> {
         let why = format!("{} has MinIO's unsupported format {name:?}", drive.display());
         return Err(MinioError::Unsupported(why));
     }
+    naming::check_format(drive, &json)?;
     let parse = || {
         let format = MinioFormat {
             deployment_id: json["id"].as_str()?.to_owned(),

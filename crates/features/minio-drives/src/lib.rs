@@ -5,6 +5,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `layout` | which directories form which erasure sets |
+//! | `naming` | refusing drives whose directory names are not the keys |
 //! | `buckets`, `identities` | bucket settings and users, which MinIO stores as objects |
 //! | `walk` | the keys of a bucket, in order |
 //! | `versions` | the versions of a key on which enough drives agree |
@@ -18,6 +19,7 @@ mod fingerprint;
 mod identities;
 mod layout;
 mod msgpack;
+mod naming;
 mod s2;
 #[cfg(test)]
 mod tests;

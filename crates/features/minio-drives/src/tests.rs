@@ -121,6 +121,29 @@ fn drives_that_cannot_show_every_key_are_refused() {
     }
 }
 
+/// Extended naming is recognized by `format.json` or by the directories. A single key that looks
+/// like it is an ordinary key.
+#[test]
+fn extended_object_naming_is_refused() {
+    let recorded = RecordedDrives::unpack("single");
+    let is_refused = || recorded.open("d1").is_err_and(|it| it.to_string().contains("naming"));
+    let format = recorded.path("d1/.minio.sys/format.json");
+    let plain = fs::read_to_string(&format).unwrap();
+    fs::write(&format, plain.replacen('{', r#"{"naming":"extended","#, 1)).unwrap();
+    assert!(is_refused());
+    fs::write(&format, plain).unwrap();
+    for key in ["a◊", "a/b◊", "a__XLDIR__"] {
+        let directory = recorded.path("d1/unused").join(key);
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join("xl.meta"), "").unwrap();
+    }
+    recorded.open("d1").unwrap();
+    for bucket in ["plain", "history", "locked"] {
+        fs::remove_dir_all(recorded.path("d1").join(bucket)).unwrap();
+    }
+    assert!(is_refused());
+}
+
 #[test]
 fn corrupt_shards_are_reconstructed_until_too_few_are_left() {
     let recorded = RecordedDrives::unpack("pools");

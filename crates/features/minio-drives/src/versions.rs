@@ -14,11 +14,8 @@ use crate::{
     MinioBody, MinioDrives, MinioError, SYSTEM_BUCKET,
     body::{MinioParity, ShardFile, ShardFiles},
     layout::{MinioSet, is_absent},
-    xl_meta::{self, METADATA_FILE, XlIdentity, XlVersion, format_id},
+    xl_meta::{self, DIRECTORY_SUFFIX, METADATA_FILE, XlIdentity, XlVersion, format_id},
 };
-
-/// Stands for the slash at the end of a key.
-pub(crate) const DIRECTORY_SUFFIX: &str = "__XLDIR__";
 
 /// The size limit for the objects with MinIO's settings and users, which are read into memory.
 const SYSTEM_OBJECT_BYTES_MAX: u64 = 64 << 20;

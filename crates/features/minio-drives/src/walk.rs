@@ -15,8 +15,8 @@ use std::{
 use crate::{
     MinioDrives, MinioError, MinioKey,
     layout::{MinioSet, is_absent},
-    versions::{DIRECTORY_SUFFIX, read_key},
-    xl_meta::METADATA_FILE,
+    versions::read_key,
+    xl_meta::{DIRECTORY_SUFFIX, METADATA_FILE},
 };
 
 /// The most entries of one directory that are held in memory. A larger directory is scanned

@@ -12,6 +12,9 @@ use crate::{
 
 pub(crate) const METADATA_FILE: &str = "xl.meta";
 
+/// Stands for the slash at the end of a key.
+pub(crate) const DIRECTORY_SUFFIX: &str = "__XLDIR__";
+
 /// MinIO has used blocks of 1 MiB and of 10 MiB. One block is held in memory.
 const BLOCK_BYTES_MAX: u64 = 16 << 20;
 
