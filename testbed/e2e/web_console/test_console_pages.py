@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from event_targets import Webhook, set_rule
-from harness import client, shared, until
+from harness import client, free_port, shared, until, wait_ready
+from support.single_node import KEYS
 
 PAGES = {
     "buckets": {},
@@ -71,11 +72,14 @@ def test_a_webhook_is_added_gets_events_and_is_removed(tab, cluster):
     with Webhook() as webhook:
         add_target(tab, "webhook", {"Name": "added", "URL": webhook.url, "Bearer token": "sesame"})
         tab.submit("Add")
+        row = tab.page.get_by_role("row").filter(has_text="added:webhook")
+        expect(row).to_contain_text("Not tried yet")
         cluster.s3().create_bucket(Bucket="announced")
         set_rule(cluster.s3(), "announced", "added:webhook")
         cluster.s3(2).put_object(Bucket="announced", Key="a")
         webhook.expect({("s3:ObjectCreated:Put", "a")})
         assert webhook.authorization == "Bearer sesame"
+        expect(row.get_by_text("OK", exact=True)).to_be_visible(timeout=30_000)
 
         add_target(tab, "webhook", {"Name": "added", "URL": "http://127.0.0.1:1/elsewhere"})
         tab.click("Add")
@@ -83,7 +87,7 @@ def test_a_webhook_is_added_gets_events_and_is_removed(tab, cluster):
         tab.submit("Cancel")
         cluster.s3().put_bucket_notification_configuration(Bucket="announced", NotificationConfiguration={})
         until("the event is delivered", lambda: not any(it["waiting"] for it in cluster.ask("events", "status")))
-    tab.page.get_by_role("row").filter(has_text="added:webhook").get_by_role("button", name="Remove").click()
+    row.get_by_role("button", name="Remove").click()
     tab.submit("Remove")
     assert "added:webhook" not in [target["name"] for target in cluster.ask("events", "status")]
     cluster.s3().delete_object(Bucket="announced", Key="a")
@@ -169,6 +173,36 @@ def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):
     tab.click("Rewrap key ring")
     tab.submit("Rewrap")
     expect(tab.page.get_by_text("is wrapped by root key secret:")).to_be_visible()
+
+
+def test_a_missing_root_key_is_not_ok_even_before_the_first_key(tabs, start, folder):
+    port = free_port()
+    addresses = (f"--address=127.0.0.1:{port}", f"--console-address=127.0.0.1:{free_port()}")
+    daemon = start("server", *addresses, "--allow-root-disk", folder / "data", env=KEYS)
+    wait_ready(daemon, port)
+    tab = tabs(console_url(daemon.output())).sign_in(*KEYS.values())
+    tab.open("kms")
+    row = tab.page.get_by_role("row").filter(has_text="unprotected")
+    expect(row).to_contain_text(re.compile("set HOLDFAST_KMS_KEY.*Needs attention"))
+
+
+def test_an_administrator_chooses_the_id_and_secret_of_a_key(tab, cluster):
+    def fill(access_key, secret_key):
+        tab.click("Create access key")
+        tab.field("Access key").fill(access_key)
+        tab.field("Secret key").fill(secret_key)
+        tab.click("Create")
+
+    tab.open("keys")
+    fill("legacy-app", "its-old-secret")
+    tab.sees("It is not shown again")
+    tab.submit("Close")
+    for taken in ("legacy-app", root_keys(cluster)[0]):
+        fill(taken, "another-secret")
+        expect(tab.scope().get_by_role("alert")).to_contain_text(taken)
+        tab.submit("Cancel")
+    client(cluster.endpoints[2], "legacy-app", "its-old-secret").head_object(Bucket="docs", Key="table.csv")
+    cluster.adminctl("accesskey", "remove", "legacy-app")
 
 
 def test_users_groups_policies_and_keys(tab, tabs, cluster):

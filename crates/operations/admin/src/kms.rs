@@ -34,7 +34,8 @@ impl Admin {
         let view = |(node, reply): (String, Result<NodeKmsView, String>)| {
             reply.unwrap_or_else(|error| NodeKmsView { node, error, ..NodeKmsView::default() })
         };
-        let nodes: Vec<NodeKmsView> = replies.into_iter().map(view).collect();
+        let mut nodes: Vec<NodeKmsView> = replies.into_iter().map(view).collect();
+        nodes.iter_mut().for_each(warn_of_missing_root_key);
         let status = self.key_ring()?.status().await?;
         Ok(KmsView {
             unused_root_keys: unused_root_keys(&status, &nodes),
@@ -188,6 +189,17 @@ fn key_view(key: KeyStatus) -> KmsKeyView {
         created_at: key.created_micros / 1_000_000,
         rotated_at: key.rotated_micros / 1_000_000,
         error: key.failure.unwrap_or_default(),
+    }
+}
+
+/// A node warns of a missing root key only once there is a key ring, so that `adminctl status` is
+/// quiet in a cluster that does not encrypt. A user who asks about keys must learn of it earlier.
+fn warn_of_missing_root_key(node: &mut NodeKmsView) {
+    let is_unprotected = node.root_keys.first().is_some_and(|id| id == LocalRootKey::UNPROTECTED);
+    if is_unprotected && node.warnings.is_empty() {
+        let warning =
+            "encryption would protect nothing, because no root key is set; set HOLDFAST_KMS_KEY";
+        node.warnings.push(warning.to_owned());
     }
 }
 

@@ -335,6 +335,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         json(&views::policies(&*admin.users.directory().await?, request.parameter("name")));
     GET "accesskeys", Signed, Repeatable =>
         routes::users::access_keys(&admin.users, request).await?;
+    POST "accesskeys", Signed, Checked =>
+        routes::users::add_key(&admin.users, request, parsed(body, "InvalidArgument")?).await?;
     GET "own-buckets", Signed, Repeatable =>
         json(&reach::buckets(&admin.users, &request.permissions).await?);
     GET "own-prefixes", Signed, Repeatable =>

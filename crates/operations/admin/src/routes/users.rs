@@ -19,6 +19,7 @@ use holdfast_types::view::{
     CreatedKeyView, NewAccessKey, PolicyHolder, SecretText, UserAdminCommand,
 };
 use http::Response;
+use serde::Deserialize;
 
 use crate::{
     response::{self, json},
@@ -107,6 +108,34 @@ pub(crate) async fn access_keys(
     Ok(json(&views::access_keys(&directory, &keys)))
 }
 
+/// A new access key whose ID and secret the caller may choose. An empty one is generated.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ChosenAccessKey {
+    #[serde(flatten)]
+    key: NewAccessKey,
+    access_key: String,
+    secret_key: SecretText,
+}
+
+impl From<NewAccessKey> for ChosenAccessKey {
+    fn from(key: NewAccessKey) -> Self {
+        Self { key, ..Self::default() }
+    }
+}
+
+/// Creates an access key. This is not a [`UserAdminCommand`], because a node of an earlier release
+/// would ignore the chosen credentials there.
+pub(crate) async fn add_key(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    asked: ChosenAccessKey,
+) -> AdminResult<Response<AdminBody>> {
+    let (order, made) = new_key(users, request, asked).await?;
+    users.authorize_and_apply(request, order).await?;
+    Ok(json(&made))
+}
+
 pub(crate) async fn order(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -173,7 +202,7 @@ async fn order_of(
                 made,
             ));
         }
-        UserAdminCommand::AddAccessKey(key) => return new_key(users, request, key).await,
+        UserAdminCommand::AddAccessKey(key) => return new_key(users, request, key.into()).await,
         UserAdminCommand::EnableUser { user, is_enabled } => {
             let action = change_authorization::user_status_action(is_enabled);
             let user = resolve_user(users, request, &user, action).await?;
@@ -265,10 +294,12 @@ fn secret_of(users: &UserAdmin, user: &str, asked: SecretText) -> (Secret, Optio
 async fn new_key(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
-    asked: NewAccessKey,
+    ChosenAccessKey { key: asked, access_key, secret_key }: ChosenAccessKey,
 ) -> AdminResult<WithSecret> {
     let key = KeyRequest {
         user: asked.user,
+        access_key,
+        secret_key: secret_key.0,
         policy: Some(asked.policy).filter(|policy| !policy.is_empty()),
         name: asked.name,
         description: asked.description,

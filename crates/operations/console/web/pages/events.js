@@ -62,6 +62,15 @@ function remove(target) {
   openDialog("Remove target", warning, { label: "Remove", submit, isDangerous: true });
 }
 
+/**
+ * A target without an error need not work: it may be untried, and errors expire.
+ * @param {Target} target
+ */
+function state({ error, delivered, failed }) {
+  if (error || (failed && !delivered)) return badge("bad", "Failing");
+  return delivered ? badge("good", "OK") : badge("idle", "Not tried yet");
+}
+
 /** @param {Target} target @param {boolean} mayChange */
 function targetRow(target, mayChange) {
   const query = { target: target.name };
@@ -72,7 +81,7 @@ function targetRow(target, mayChange) {
       h("p", {}, muted(target.address)),
       target.error && h("p", {}, muted(sentence(target.error))),
     ],
-    target.error ? badge("bad", "Failing") : badge("good", "OK"),
+    state(target),
     number(target.waiting) + (target.has_more_waiting ? "+" : ""),
     target.waiting > 0 && duration(target.oldest_seconds),
     number(target.delivered),

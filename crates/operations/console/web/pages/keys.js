@@ -1,7 +1,7 @@
 // Access keys (service accounts). Users see their own; administrators see all.
 
-import { change, confirmChange, filteredTable, IAM, showSecret, stateBadge } from "../access.js";
-import { getJson, may, session } from "../api.js";
+import { confirmChange, filteredTable, IAM, showSecret, stateBadge } from "../access.js";
+import { command, getJson, may, session } from "../api.js";
 import { openDialog } from "../dialogs.js";
 import {
   badge,
@@ -61,6 +61,13 @@ export default async function render({ main, params, signal }) {
   function create() {
     const name = input();
     const user = input({ value: owner, placeholder: session.user });
+    const id = input({ minlength: 3, placeholder: "Generated" });
+    const secret = input({
+      type: "password",
+      autocomplete: "new-password",
+      minlength: 8,
+      placeholder: "Generated",
+    });
     const life = select(session.is_sso ? SSO_LIFETIMES : LIFETIMES);
     const editor = policyEditor(policyOf(READ_ONLY));
     const limits = h("div", { class: "stack", hidden: true }, editor.content);
@@ -69,19 +76,23 @@ export default async function render({ main, params, signal }) {
       const days = Number(life.value);
       const expires_at = days && Math.floor(Date.now() / 1000) + days * 86_400;
       const policy = restricts.checked ? editor.read() : "";
-      showSecret(
-        await change("add-access-key", {
-          user: user.value,
-          name: name.value,
-          description: "",
-          policy,
-          expires_at,
-        }),
-      );
+      const body = JSON.stringify({
+        user: user.value,
+        name: name.value,
+        access_key: id.value,
+        secret_key: secret.value,
+        policy,
+        expires_at,
+      });
+      showSecret(await command(`${IAM}accesskeys`, { body }));
     }
     const content = [
       field("Name", name, "What the key is for."),
-      allowed.create && field("User", user),
+      allowed.create && [
+        field("User", user),
+        field("Access key", id, "3 to 128 characters, or empty to generate one."),
+        field("Secret key", secret, "8 to 128 characters, or empty to generate one."),
+      ],
       field("Expires", life),
       choice("Restrict it to less than the user may do", restricts),
       limits,
