@@ -1,4 +1,4 @@
-//! `adminctl bucket`: the usage, quotas and leading-slash setting of buckets.
+//! `adminctl bucket`: creates buckets, and has their usage, quotas and leading-slash setting.
 
 use clap::Subcommand;
 use comfy_table::Cell;
@@ -16,6 +16,12 @@ const LEADING_SLASH_PATH: &str = "/_admin/v1/leading-slash";
 
 #[derive(Subcommand)]
 pub(crate) enum BucketSubcommand {
+    /// Create a bucket. An existing bucket of yours is left as it is.
+    Create {
+        /// Name of the bucket: 3 to 63 lower-case letters, digits, dots and hyphens.
+        #[arg(value_parser = parse_name)]
+        bucket: String,
+    },
     /// Show the objects, versions, delete markers, size and quota of each bucket.
     Usage {
         /// Show only this bucket.
@@ -56,6 +62,14 @@ pub(crate) enum QuotaCommand {
     },
 }
 
+/// The node checks the other rules. A slash would turn CreateBucket into the upload of an object.
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '.' | '-');
+    let is_valid = (3..=63).contains(&text.len()) && text.chars().all(is_allowed);
+    let rule = "a bucket name has 3 to 63 lower-case letters, digits, dots and hyphens";
+    is_valid.then(|| text.to_owned()).ok_or(rule)
+}
+
 fn parse_quota(text: &str) -> Result<u64, String> {
     match parse_bytes(text)? {
         0 => Err("a quota must be above 0; `adminctl bucket quota clear` removes one".to_owned()),
@@ -69,6 +83,10 @@ pub(crate) async fn run(
     json: bool,
 ) -> Result<String, ClientError> {
     let (bucket, size) = match command {
+        BucketSubcommand::Create { bucket } => {
+            client.put(&format!("/{bucket}")).await?;
+            return Ok(format!("bucket {bucket} is ready"));
+        }
         BucketSubcommand::Usage { bucket } => {
             let query: Vec<_> = bucket.iter().map(|bucket| ("bucket", bucket.as_str())).collect();
             let answer = client.get("/_admin/v1/usage", &query).await?;

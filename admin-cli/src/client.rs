@@ -189,6 +189,7 @@ fn fix_for_code(code: &str) -> &'static str {
         "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
             "check the bucket name and the object key"
         }
+        "BucketAlreadyExists" | "InvalidBucketName" => "choose another bucket name",
         "InvalidArgument" => "check the arguments; --help describes them",
         "XMinioAdminRemoteTargetNotFoundError" => "run `adminctl replicate list` to see them all",
         "InvalidRequest" | "InvalidDestination" => "fix that and run the command again",
@@ -275,6 +276,13 @@ impl Client {
         let asking = self.exchange(Method::GET, path, query, Bytes::new());
         let (status, body) = self.within_timeout(asking).await?;
         if status == StatusCode::OK { Ok(body) } else { Err(refusal(status, &body)) }
+    }
+
+    /// Sends a PUT request of the S3 API, without a body.
+    pub(crate) async fn put(&self, path: &str) -> Result<(), ClientError> {
+        let asking = self.exchange(Method::PUT, path, &[], Bytes::new());
+        let (status, body) = self.within_timeout(asking).await?;
+        if status == StatusCode::OK { Ok(()) } else { Err(refusal(status, &body)) }
     }
 
     /// Sends a GET request, and parses the response as JSON.

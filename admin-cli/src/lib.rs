@@ -10,7 +10,7 @@
 //! | `anonymous` | bucket policies for the image's `mc anonymous set` |
 //! | `apply` | buckets and users from a provisioning file |
 //! | `backup` | making sure that copies of the drives are consistent with each other |
-//! | `buckets` | the usage and quotas of buckets |
+//! | `buckets` | creating buckets, and their usage and quotas |
 //! | `cache` | warming the disk caches of gateways |
 //! | `client` | signing admin requests and sending them to a node |
 //! | `confirm` | the question before a command with lasting effects |
@@ -204,7 +204,7 @@ enum AdminCommand {
     /// Validates the whole file first, and deletes nothing without --prune. Needs the
     /// root credentials. See docs/provisioning.md for the format.
     Apply(apply::ApplyArgs),
-    /// Show how much each bucket contains, and set its quota and handling of keys.
+    /// Create buckets, show how much they contain, and set their quotas and handling of keys.
     #[command(subcommand)]
     Bucket(buckets::BucketSubcommand),
     /// Manage the webhook, Kafka and NATS targets of bucket notifications, and show their backlogs.
