@@ -19,7 +19,7 @@ use crate::{
     content::{NamedContent, piece_at},
     limits::{JOIN_DISTANCE_BYTES, SHARE_TIMEOUT},
     memory::CachedPiece,
-    upstream::UpstreamBody,
+    upstream::{UpstreamBody, UpstreamNodes},
 };
 
 /// The fetches in progress, and the requests that will probably become one.
@@ -126,11 +126,13 @@ impl SharedFetch {
     }
 
     /// Some bytes from `offset` on, as soon as they arrive. `None` if the fetch has passed them.
-    /// Every complete piece is added to `blocks`. Cancelling this call loses nothing.
+    /// Every complete piece is added to `blocks`. Cancelling this call loses nothing. With
+    /// `impatient`, a fetch that has stalled fails.
     pub(crate) async fn read(
         &self,
         blocks: &PieceStore,
         offset: u64,
+        impatient: Option<&UpstreamNodes>,
     ) -> Result<Option<Bytes>, String> {
         if let Some(arrived) = self.copy_arrived(offset) {
             return Ok(Some(arrived));
@@ -142,7 +144,11 @@ impl SharedFetch {
             }
             if source.rest.is_empty() {
                 let fail = |_: &String| *self.current.lock() = ArrivingPiece::at(self.range.end);
-                source.rest = source.body.next_chunk().await.inspect_err(fail)?;
+                let chunk = match impatient {
+                    Some(nodes) => nodes.unless_stalled(&mut source.body).await,
+                    None => source.body.next_chunk().await,
+                };
+                source.rest = chunk.inspect_err(fail)?;
             }
             let added = self.append(blocks, &mut source.rest);
             if offset < added.range().end {

@@ -39,6 +39,9 @@ pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for the response to an equal request, in order to share its body.
 pub(crate) const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A fetch is started again if no node has sent a byte for this long.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A reader gives up after this many fetches in a row that bring it no byte.
 pub(crate) const REFETCHES_MAX: u32 = 3;
 

@@ -148,7 +148,9 @@ impl ResponseReader {
         loop {
             if let Some(fetch) = self.read.fetch.as_ref().filter(|it| it.will_bring(rest.start)) {
                 claim = None;
-                match fetch.read(&sources.blocks, rest.start).await {
+                // A second stall means that the store is slow, not the connection.
+                let impatient = (!has_waited).then_some(&sources.upstream);
+                match fetch.read(&sources.blocks, rest.start, impatient).await {
                     Ok(Some(bytes)) => return Ok(bytes),
                     Ok(None) => {}
                     Err(why) => failure = why,

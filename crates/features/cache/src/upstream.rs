@@ -24,6 +24,7 @@ use tokio::{sync::Notify, task::JoinSet, time::timeout};
 use crate::{
     content::digest,
     error::ProxyError,
+    limits::STALL_TIMEOUT,
     request::{ForwardedRequest, remove_hop_by_hop},
 };
 
@@ -166,6 +167,22 @@ impl UpstreamNodes {
             refusals.push(response);
         }
         refusals.pop().ok_or(ProxyError::Unreachable(failure))
+    }
+
+    /// The next bytes of `body`, or an error once all nodes have been silent for a while. After
+    /// losses on a saturated link, TCP can leave a connection idle for half a minute, and a new one
+    /// is quicker. While other bytes arrive, a new one would only add to the losses.
+    pub(crate) async fn unless_stalled(&self, body: &mut UpstreamBody) -> Result<Bytes, String> {
+        let received = || self.nodes.iter().map(|it| it.received_bytes.load(Relaxed)).sum::<u64>();
+        let mut chunk = pin!(body.next_chunk());
+        loop {
+            let before = received();
+            match timeout(STALL_TIMEOUT, &mut chunk).await {
+                Ok(chunk) => return chunk,
+                Err(_) if received() == before => return Err("the response has stalled".to_owned()),
+                Err(_) => {}
+            }
+        }
     }
 
     /// Notes that a request has failed, and returns the text for the client. All nodes are checked,

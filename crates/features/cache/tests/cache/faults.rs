@@ -77,6 +77,17 @@ async fn readers_of_a_fetch_that_breaks_share_the_next_one() {
     }
 }
 
+#[tokio::test]
+async fn a_fetch_that_stalls_on_a_healthy_node_is_started_again() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(4, 3 * MIB);
+    rig.store.put("/b/k", &model);
+    rig.store.state.lock().stall_after = Some(30);
+    let reading = Reply::read(rig.cache.open(signed("ann", "/b/k", &[])).await);
+    let reply = tokio::time::timeout(std::time::Duration::from_secs(30), reading).await;
+    assert!(reply.unwrap().unwrap().body == model);
+}
+
 /// A response never continues with the bytes of another version.
 #[tokio::test]
 async fn a_fetch_that_breaks_after_an_overwrite_aborts_the_response() {

@@ -58,6 +58,8 @@ pub struct State {
     pub body_bytes: usize,
     /// The next body breaks after this many chunks.
     pub cut_after: Option<usize>,
+    /// The next body pauses for good after this many chunks.
+    pub stall_after: Option<usize>,
     /// These nodes accept requests, and never respond.
     pub frozen: BTreeSet<SocketAddr>,
     /// The nodes that run, but refuse all requests.
@@ -244,6 +246,7 @@ impl Store {
         let mut state = self.state.lock();
         state.body_bytes += bytes.len();
         let cut_after = state.cut_after.take();
+        let stall_after = state.stall_after.take();
         let flows = self.flows.clone();
         let chunks = stream::iter(0..bytes.len().div_ceil(CHUNK_BYTES)).then(move |number| {
             let start = number * CHUNK_BYTES;
@@ -251,6 +254,9 @@ impl Store {
             let mut flows = flows.subscribe();
             async move {
                 flows.wait_for(|flows| *flows || number == 0).await.unwrap();
+                if stall_after == Some(number) {
+                    std::future::pending::<()>().await;
+                }
                 if cut_after == Some(number) {
                     // Lets the server send what it has.
                     tokio::task::yield_now().await;
