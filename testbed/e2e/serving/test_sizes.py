@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import ctypes
 import os
 import random
 import re
@@ -17,6 +18,7 @@ from support.processes import status_field
 from support.single_node import KEYS
 from support.slow_clients import slow_uploads
 
+PR_SET_THP_DISABLE = 41
 HUGE_PAGE_SIZE = Path("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size")
 
 
@@ -123,6 +125,8 @@ def test_a_node_uses_huge_pages_only_if_they_are_small(start, folder, monkeypatc
     if is_enabled and os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 4 << 30:
         pytest.skip("a small node uses no huge pages")
     monkeypatch.delenv("MIMALLOC_ALLOW_THP", raising=False)
+    # A library with mimalloc may have turned them off for this process, and so for its children.
+    assert ctypes.CDLL(None).prctl(PR_SET_THP_DISABLE, 0, 0, 0, 0) == 0
     (folder / "size").write_text(f"{mebibytes << 20}\n")
     mount = f'mount --bind size {HUGE_PAGE_SIZE} && exec "$@"'
     before = ("unshare", "--mount", "--propagation=private", "sh", "-c", mount, "sh")

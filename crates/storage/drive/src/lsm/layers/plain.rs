@@ -95,13 +95,17 @@ impl<'a> PlainScan<'a> {
         let mut registers = Vec::with_capacity(self.wanted);
         let mut basis = 0;
         for held in merged.take(self.wanted) {
-            registers.push(match held {
+            let (key, value) = match held {
                 EitherOrBoth::Right(item) => item,
                 EitherOrBoth::Left((key, entry)) | EitherOrBoth::Both((key, entry), _) => {
                     basis = entry.basis.max(basis);
                     (key, PlainValue::Decoded(entry.value.as_ref()?))
                 }
-            });
+            };
+            if self.prefixes.is_some_and(|prefixes| prefixes.end_of(key).is_some()) {
+                return None;
+            }
+            registers.push((key, value));
         }
         let is_complete = registers.len() == self.wanted || is_base_whole;
         // Check the values in a separate short loop, so that their cache misses overlap.
@@ -111,10 +115,6 @@ impl<'a> PlainScan<'a> {
             }
             PlainValue::Digested(_) => true,
         });
-        let is_rolled_up = |prefixes: &CommonPrefixes| {
-            registers.iter().any(|(key, _)| prefixes.end_of(key).is_some())
-        };
-        let is_usable = is_complete && all_plain && !self.prefixes.is_some_and(is_rolled_up);
-        is_usable.then_some(PlainPage { registers, basis })
+        (is_complete && all_plain).then_some(PlainPage { registers, basis })
     }
 }
