@@ -224,21 +224,18 @@ fn the_time_left_follows_a_drive_that_is_slower_than_the_rate() {
     rig.drive.begin_checkpoint();
     run_jobs(&mut rig.drive);
     rig.scrub(ScrubOrder::Rate(RATE_MAX));
-    rig.scrub(ScrubOrder::Start);
+    rig.only(DriveRequest::Scrub(ScrubOrder::Start)).unwrap().unwrap();
     rig.pass_a_tick();
-    let mut announced = None;
-    let mut seconds: u64 = 0;
-    while rig.drive.scrub_status().pass.read.shards < 3_000 {
-        if rig.drive.scrub_status().pass.read.shards >= 1_500 {
-            announced = announced.or(rig.drive.scrub_status().seconds_left());
-            seconds += 1;
-        }
+    let read = |rig: &Rig| rig.drive.scrub_status().pass.read.shards;
+    // Each step takes a second, and has 128 shards.
+    while read(&rig) < 1_500 {
         rig.drive.take_load_jobs().into_iter().for_each(|load| rig.drive.on_loaded(load.run()));
         let job = rig.drive.urgent_job_for_log();
         rig.clock.advance_micros(1_000_000);
         job.into_iter().for_each(|job| rig.drive.job_done(job.run()));
     }
-    assert!(announced.unwrap().abs_diff(seconds) <= seconds / 2, "{announced:?}, not {seconds}");
+    let announced = rig.drive.scrub_status().seconds_left().unwrap();
+    assert!(announced.abs_diff((3_000 - read(&rig)) / 128) <= 2, "{announced} s");
 }
 
 /// A paused pass reads nothing, stays paused after a restart, and completes once it is resumed.
