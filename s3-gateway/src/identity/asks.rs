@@ -75,6 +75,11 @@ impl RequiredAction {
         self.action.starts_with("s3:PutObject") || self.action.starts_with("s3:DeleteObject")
     }
 
+    /// Whether the action sets the ACL of an object's current version, or of a new object.
+    pub(crate) fn sets_object_acl(&self) -> bool {
+        self.action == "s3:PutObjectAcl"
+    }
+
     /// Whether the action only reads an object, which the object's own ACL may allow.
     pub(crate) fn reads_object(&self) -> bool {
         matches!(self.action, "s3:GetObject" | "s3:GetObjectVersion")

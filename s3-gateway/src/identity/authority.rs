@@ -10,6 +10,7 @@ pub(crate) mod authorship;
 mod expected_owner;
 mod found;
 mod last_allowed;
+mod minio_rules;
 
 use std::{cell::Cell, fmt, sync::Arc};
 
@@ -168,7 +169,7 @@ impl RequestAuthorizer {
     }
 
     /// Replaces a "not found" error with `AccessDenied` if the caller may not list the bucket (S3
-    /// API, GetObject, "Permissions").
+    /// API, GetObject, "Permissions"), unless MinIO's rules apply.
     pub(crate) async fn absent(&self, error: StoreError) -> StoreError {
         let is_absent = matches!(error, StoreError::NoSuchKey { .. } | StoreError::NoSuchVersion);
         let Some(asked) = self.asked.first().filter(|_| is_absent && !self.caller.is_root()) else {
@@ -179,7 +180,11 @@ impl RequestAuthorizer {
             Ok(settings) => settings,
             Err(error) => return error,
         };
-        match self.may(&list, &settings).await {
+        let may_know = match self.reveals_absence(asked, &settings).await {
+            Ok(false) => self.may(&list, &settings).await,
+            revealed => revealed,
+        };
+        match may_know {
             Ok(true) => error,
             Ok(false) => self.refusal(
                 "permission to list the bucket is required to learn whether an object exists",
@@ -208,6 +213,10 @@ impl RequestAuthorizer {
             let listing = self.decide(&list, settings, None).await?;
             if listing.is_allowed() {
                 self.tell(&list, true, &listing.why);
+                return Err(absence);
+            }
+            if verdict.is_allowed() && self.reveals_absence(asked, settings).await? {
+                self.tell(asked, true, &verdict.why);
                 return Err(absence);
             }
             // The caller may not list, so the read is refused. If the verdict already refuses the
@@ -486,9 +495,8 @@ impl RequestAuthorizer {
         let bucket = rules.policy.as_ref();
         let bucket = bucket.map(|policy| ExplainedPolicy { name: "the bucket's policy", policy });
         let policies = Policies { identity, limits, bucket };
-        let PolicyDecision { effect, by } =
+        let PolicyDecision { effect, by, is_by_minio_rules } =
             holdfast_iam::decide_within(&ask, &policies, &self.facts.budget);
-        let wants_tags = wants.get();
         let why = DecisionReason::of(effect, by, identity);
         // With RestrictPublicBuckets, a public policy grants nothing outside the owner's account.
         let is_restricted = rules.is_policy_public
@@ -496,7 +504,7 @@ impl RequestAuthorizer {
             && ![Principal::Root, Principal::User(owner)].contains(&principal)
             && (is_anonymous || matches!(why, DecisionReason::BucketPolicy(_)));
         if effect == Effect::Allowed && !is_restricted {
-            return AccessVerdict { effect, why, wants_tags };
+            return AccessVerdict { effect, why, wants_tags: wants.get(), is_by_minio_rules };
         }
         // An ACL cannot allow what the policy of an access key or session leaves out.
         let is_limited = effect == Effect::Unmentioned && matches!(why, DecisionReason::Policy(_));
@@ -522,16 +530,15 @@ impl RequestAuthorizer {
             }
             None => (effect, why),
         };
-        AccessVerdict { effect, why, wants_tags }
+        let is_by_minio_rules = is_by_minio_rules && effect == Effect::Denied;
+        AccessVerdict { effect, why, wants_tags: wants.get(), is_by_minio_rules }
     }
 
     /// Whether `asked` sets the ACL of an object as part of uploading it to a publicly writable
     /// bucket. The uploader may choose that ACL.
     fn is_acl_of_public_upload(&self, asked: &RequiredAction, acl: Acl) -> bool {
         let uploads = |one: &RequiredAction| one.action == "s3:PutObject" && one.key == asked.key;
-        acl == Acl::PublicReadWrite
-            && asked.action == "s3:PutObjectAcl"
-            && self.asked.iter().any(uploads)
+        acl == Acl::PublicReadWrite && asked.sets_object_acl() && self.asked.iter().any(uploads)
     }
 
     /// The effective public access block, from the bucket's setting and the cluster's.

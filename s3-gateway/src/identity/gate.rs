@@ -55,7 +55,9 @@ impl Authorizer {
         query: &[Pair<'_>],
         witness: &DecisionRecorder,
     ) -> S3Result<()> {
-        if query.iter().any(|(name, _)| name.starts_with("response-")) {
+        let reads_object =
+            resource.key().is_some() && (method == Method::GET || method == Method::HEAD);
+        if reads_object && query.iter().any(|(name, _)| name.starts_with("response-")) {
             let message =
                 "Request specific response headers cannot be used for anonymous GET requests.";
             return Err(invalid("InvalidRequest", message));
@@ -67,9 +69,11 @@ impl Authorizer {
             let rules = self.rules.of(settings);
             rules.policy.is_some() || rules.acl.is_public()
         };
-        let known = self.store.known_settings(bucket).await.map_err(s3_error)?;
-        let reads_object =
-            resource.key().is_some() && (method == Method::GET || method == Method::HEAD);
+        let may_create_bucket = method == Method::PUT && resource.key().is_none();
+        let known = self.store.known_settings(bucket).await.map_err(|error| match error {
+            StoreError::NoSuchBucket { .. } if may_create_bucket => unsigned(witness),
+            error => s3_error(error),
+        })?;
         // A request that is refused here never reaches a drive that could report newer settings, so
         // they are fetched before refusing.
         let may_be_public = reads_object

@@ -8,11 +8,14 @@ use holdfast_iam::{Effect, ExplainedPolicy, Reason};
 use crate::identity::{Caller, asks::RequiredAction, rules::Acl};
 
 /// The outcome of one authorization decision.
+#[derive(Clone)]
 pub(crate) struct AccessVerdict {
     pub(crate) effect: Effect,
     pub(crate) why: DecisionReason,
     /// Whether a policy tested the object's tags, which had not been read yet.
     pub(super) wants_tags: bool,
+    /// See [`holdfast_iam::PolicyDecision::is_by_minio_rules`].
+    pub(super) is_by_minio_rules: bool,
 }
 
 /// The reason for a decision. It is displayed as a sentence.
@@ -64,7 +67,7 @@ impl fmt::Display for DecisionReason {
 
 impl AccessVerdict {
     pub(super) const fn new(effect: Effect, why: DecisionReason) -> Self {
-        Self { effect, why, wants_tags: false }
+        Self { effect, why, wants_tags: false, is_by_minio_rules: false }
     }
 
     pub(crate) fn is_allowed(&self) -> bool {
@@ -74,9 +77,10 @@ impl AccessVerdict {
     /// Combines two decisions that must both allow a request.
     pub(super) fn stricter(self, other: Self) -> Self {
         let wants_tags = self.wants_tags || other.wants_tags;
+        let is_by_minio_rules = self.is_by_minio_rules && other.is_by_minio_rules;
         let rank = |it: &Self| (it.effect == Effect::Denied, !it.is_allowed(), !it.is_open());
         let stricter = if rank(&other) > rank(&self) { other } else { self };
-        Self { wants_tags, ..stricter }
+        Self { wants_tags, is_by_minio_rules, ..stricter }
     }
 
     /// Whether the action is allowed only by the bucket's policy or ACL.

@@ -100,7 +100,8 @@ async fn asked_for(
 }
 
 /// The ACL that a request's headers give a new object. [`super::authorization_hook`] checks later
-/// whether the bucket accepts it.
+/// whether the bucket accepts it. Only a public ACL differs from the default, and it is stored only
+/// if the request is authorized for it.
 pub(crate) async fn of_new(gateway: &Gateway, bucket: &str, headers: &HeaderMap) -> S3Result<Acl> {
     let is_asked = headers.keys().any(|name| {
         let name = name.as_str();
@@ -111,5 +112,6 @@ pub(crate) async fn of_new(gateway: &Gateway, bucket: &str, headers: &HeaderMap)
     }
     let owner = gateway.owner_of(bucket).await?.id.unwrap_or_default();
     let named = NamedAcl::of_headers(headers, &owner).map_err(s3_error)?;
+    let named = named.filter(|_| gateway.authority.may_store_acl());
     Ok(named.map_or(Acl::Private, |named| named.acl))
 }

@@ -56,7 +56,7 @@ use holdfast_engine_api::{
     settings::Versioning,
 };
 use holdfast_services::{Services, destinations::DestinationRegistry, events::Notifier};
-use http::{Extensions, HeaderName, HeaderValue};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -168,19 +168,21 @@ impl Gateway {
     pub(crate) fn with_implied_headers(&self, said: &[(&'static str, &str)]) -> Self {
         let RequestAuthorizer { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
+        let mut implied = HeaderMap::new();
         for &(name, value) in said {
             headers.remove(name);
             let value = HeaderValue::from_bytes(value.as_bytes()).ok();
-            headers.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
+            implied.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
         }
         let mut asked = asked.clone();
         if let Some(RequiredAction { action: "s3:PutObject", bucket, key, .. }) =
             asked.first().cloned()
         {
-            let more = asks::of_new_object(&headers, &bucket, &key);
+            let more = asks::of_new_object(&implied, &bucket, &key);
             let more: Vec<RequiredAction> = more.filter(|one| !asked.contains(one)).collect();
             asked.extend(more);
         }
+        headers.extend(implied);
         let facts = Arc::new(facts.with_headers(headers));
         let (authorizer, caller) = (authorizer.clone(), caller.clone());
         let authority = RequestAuthorizer::new(authorizer, caller, asked, facts, witness.clone());

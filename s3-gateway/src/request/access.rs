@@ -68,6 +68,19 @@ impl S3Access for AccessCheck {
             asked.push(asks::RequiredAction::new("s3:PutBucketTagging", bucket, ""));
         }
         let (authorizer, witness) = (self.authorizer.clone(), request.activity.witness());
+        let sets_acl = asked.iter().any(asks::RequiredAction::sets_object_acl);
+        if sets_acl && asked[0].action == "s3:PutObject" {
+            // This authorizer is not kept, because it caches decisions, and the handler may still
+            // add facts about a multipart upload.
+            let trial = RequestAuthorizer::new(
+                authorizer.clone(),
+                caller.clone(),
+                asked,
+                facts.clone(),
+                request.activity.witness(),
+            );
+            asked = Box::pin(trial.without_ignored_acl()).await;
+        }
         let authority = Arc::new(RequestAuthorizer::new(authorizer, caller, asked, facts, witness));
         if operation == "CreateBucket" {
             check_new_bucket(&authority).await?;

@@ -3,7 +3,8 @@
 //!
 //! s3s routes a request by the names that it knows. For example, it does not know annotations, so
 //! it routes `PUT /bucket/key?annotation` to PutObject, and the annotation would replace the
-//! object. This check runs after routing, and before the operation begins.
+//! object. This check runs after routing, and before the operation begins. It never sees the
+//! names that [`crate::request::ignored`] has removed.
 //!
 //! | request | has | response |
 //! |---|---|---|
@@ -97,7 +98,8 @@ const EVERYWHERE: &[&str] = &[
     "x-minio-deployment-id",
 ];
 
-const ACL: &[&str] = &[
+/// The headers for the ACL of an object or bucket.
+pub(super) const ACL: &[&str] = &[
     "x-amz-acl",
     "x-amz-grant-full-control",
     "x-amz-grant-read",
@@ -106,8 +108,11 @@ const ACL: &[&str] = &[
     "x-amz-grant-write-acp",
 ];
 
-/// The headers for a new object's lock and encryption, and `x-amz-version-id`, which is ignored.
-const OBJECT: &[&str] = &[
+/// The headers for the settings of a new bucket.
+pub(super) const BUCKET: &[&str] = &["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"];
+
+/// The headers for a new object's lock and encryption.
+pub(super) const OBJECT: &[&str] = &[
     "x-amz-object-lock-legal-hold",
     "x-amz-object-lock-mode",
     "x-amz-object-lock-retain-until-date",
@@ -117,12 +122,10 @@ const OBJECT: &[&str] = &[
     "x-amz-server-side-encryption-customer-algorithm",
     "x-amz-server-side-encryption-customer-key",
     "x-amz-server-side-encryption-customer-key-md5",
-    // The Java SDK 1.x sends the headers of a HEAD response back as an object's metadata.
-    "x-amz-version-id",
 ];
 
 /// The source of a copy.
-const SOURCE: &[&str] = &[
+pub(super) const SOURCE: &[&str] = &[
     "x-amz-copy-source",
     "x-amz-copy-source-if-match",
     "x-amz-copy-source-if-modified-since",
@@ -140,9 +143,11 @@ type HeaderTable = [(&'static [&'static str], &'static [&'static str])];
 const OF_WRITES: &HeaderTable = &[
     (OBJECT, UPLOADS),
     (ACL, UPLOADS),
+    // The Java SDK 1.x sends the headers of a HEAD response back as an object's metadata.
+    (&["x-amz-version-id"], UPLOADS),
     (&["x-amz-mp-object-size"], &["CompleteMultipartUpload"]),
     (ACL, &["CreateBucket", "PutBucketAcl", "PutObjectAcl"]),
-    (&["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"], &["CreateBucket"]),
+    (BUCKET, &["CreateBucket"]),
 ];
 
 /// The headers that ordinary writes accept in addition to [`OF_WRITES`]. An operation's handler may
@@ -193,7 +198,7 @@ const OF_REPLICAS: &HeaderTable = &[
     (&["x-amz-copy-source"], &["CopyObject"]),
     (OBJECT, &["DeleteObject"]),
     (ACL, &["DeleteObject"]),
-    (&[replica::DELETE_MARKER], &["DeleteObject"]),
+    (&[replica::DELETE_MARKER, "x-amz-version-id"], &["DeleteObject"]),
     (&[replica::CHECK], &["DeleteObject", "PutObject"]),
     (&[replica::SINGLE_PART], &["CompleteMultipartUpload"]),
 ];

@@ -22,10 +22,9 @@ use crate::{
         address::{Address, AddressingStyle},
         allow_list::{is_s3_header, is_subresource_of_write},
         authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
+        ignored,
     },
 };
-
-const STORAGE_CLASS: &str = "x-amz-storage-class";
 
 /// Headers that proxies and browsers may add after signing, and that cannot change the operation.
 /// The payload is compared with its hash whether or not the hash is signed.
@@ -41,6 +40,13 @@ const MOVED: [&str; 7] = [
     "content-length",
     "content-md5",
     "content-type",
+];
+
+/// Headers with values that MinIO accepts in any letter case, each with the spelling of S3.
+const KEYWORDS: [(&str, &[&str]); 3] = [
+    ("x-amz-bucket-object-lock-enabled", &["true", "false"]),
+    ("x-amz-bypass-governance-retention", &["true", "false"]),
+    ("x-amz-server-side-encryption", &["AES256", "aws:kms"]),
 ];
 
 /// Validates the headers and query of an authenticated request, and turns the headers that a
@@ -62,6 +68,7 @@ pub(crate) fn check(
     }
     refuse_unrouted(query)?;
     move_query_to_headers(parts, query)?;
+    ignored::remove(parts, &address.resource, query);
     if parts.method.is_safe() && address.resource.key().is_some() && !address.resource.is_admin() {
         // Neither `Signature` nor `events` means anything for an object. s3s would try to verify a
         // `Signature` that a CDN has added.
@@ -76,11 +83,24 @@ pub(crate) fn check(
     if address.resource == Resource::Service {
         refuse_no_service(&parts.method, address, query)?;
     }
-    // The JavaScript SDK sends an empty value for a storage class that is set to "".
-    if parts.headers.get(STORAGE_CLASS).is_some_and(HeaderValue::is_empty) {
-        parts.headers.remove(STORAGE_CLASS);
+    respell_keywords(&mut parts.headers);
+    // The creation of a multipart upload has decided its storage class.
+    let is_of_upload = value(query, "uploadId").is_some();
+    let headers = parts.headers.iter();
+    refuse_unsupported(
+        headers.filter(|(name, _)| !(is_of_upload && *name == "x-amz-storage-class")),
+    )
+}
+
+/// Gives the values in [`KEYWORDS`] their usual spelling, which policies then see too.
+fn respell_keywords(headers: &mut HeaderMap) {
+    for (name, value) in headers {
+        let Some((_, words)) = KEYWORDS.iter().find(|(known, _)| name == *known) else { continue };
+        let is_meant = |word: &&&str| word.as_bytes().eq_ignore_ascii_case(value.as_bytes());
+        if let Some(word) = words.iter().find(is_meant) {
+            *value = HeaderValue::from_static(word);
+        }
     }
-    refuse_unsupported(&parts.headers)
 }
 
 /// Whether the body is the data of an object or part. Other bodies are XML, which is read before
@@ -142,17 +162,9 @@ fn refuse_unrouted(query: &[Pair<'_>]) -> S3Result<()> {
 /// Refuses every request without a bucket except ListBuckets, the only operation on the service.
 /// Such a request probably had its bucket in a host whose domain is not configured.
 fn refuse_no_service(method: &Method, address: &Address, query: &[Pair<'_>]) -> S3Result<()> {
-    const OF_LISTS: [&str; 7] = [
-        "delimiter",
-        "encoding-type",
-        "list-type",
-        "marker",
-        "max-keys",
-        "start-after",
-        "versions",
-    ];
+    // Other parameters of listings are ignored, because s3cmd and WinSCP send them for ListBuckets.
     let is_for_a_bucket = |(name, value): &Pair<'_>| {
-        (name == "x-id" && value != "ListBuckets") || OF_LISTS.contains(&name.as_ref())
+        (name == "x-id" && value != "ListBuckets") || name == "list-type" || name == "versions"
     };
     if *method == Method::GET && !query.iter().any(is_for_a_bucket) {
         return Ok(());
@@ -230,7 +242,9 @@ fn is_meant(name: &str) -> bool {
     !of_signature.contains(&name) && !name.starts_with("x-amz-sdk-")
 }
 
-fn refuse_unsupported(headers: &HeaderMap) -> S3Result<()> {
+fn refuse_unsupported<'h>(
+    headers: impl Iterator<Item = (&'h HeaderName, &'h HeaderValue)>,
+) -> S3Result<()> {
     for (name, value) in headers {
         let Some(rest) = name.as_str().strip_prefix("x-amz-") else { continue };
         if let Some(refusal) = unsupported(rest, value.to_str().unwrap_or_default()) {

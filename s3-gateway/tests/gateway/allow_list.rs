@@ -199,6 +199,21 @@ async fn the_conditions_of_a_new_upload_hold_at_its_completion() {
     create("if-none-match", "*").send(&mixed).await.refused(501, "NotImplemented");
 }
 
+/// A delete succeeds with the headers of an upload, and they do not satisfy a policy's condition.
+/// Regression test: ClickHouse sends them with every request, and never freed any space.
+#[tokio::test]
+async fn deletes_ignore_the_headers_of_uploads() {
+    let harness = Harness::with_bucket().await;
+    let statement = r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::bkt/*",
+        "Condition": {"StringEquals": {"s3:x-amz-acl": "private"}}}"#;
+    harness.user("anna", statement).await;
+    let with_acl = |method| Call::new(method, "/bkt/k").header("x-amz-acl", "private");
+    with_acl("PUT").by("anna").send(&harness).await.ok();
+    with_acl("DELETE").by("anna").send(&harness).await.refused(403, "AccessDenied");
+    with_acl("DELETE").send(&harness).await.ok();
+    get(&harness, "/bkt/k").await.refused(404, "NoSuchKey");
+}
+
 /// A header that an operation ignores does not satisfy the condition of a policy.
 #[tokio::test]
 async fn ignored_tags_grant_nothing() {

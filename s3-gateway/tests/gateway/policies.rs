@@ -261,7 +261,7 @@ async fn anonymous_clients_read_and_change_no_settings() {
         anonymous("DELETE", path).await.refused(403, "AccessDenied");
     }
     anonymous("GET", "/").await.refused(403, "AccessDenied");
-    anonymous("PUT", "/new").await.refused(404, "NoSuchBucket");
+    anonymous("PUT", "/new").await.refused(403, "AccessDenied");
 }
 
 /// An anonymous read of a version needs `s3:GetObjectVersion`, and `s3:GetObject` is not enough (S3

@@ -1,8 +1,8 @@
 """Small machines that are asked for much, and small drives that behave as large ones."""
 
 import concurrent.futures
-import json
 import ctypes
+import json
 import os
 import random
 import re

@@ -52,6 +52,9 @@ pub struct PolicyDecision {
     /// The policy that decided. `None` if root needed no Allow, if the action is unknown, or if no
     /// identity or bucket policy allows the request. A limit that lacks an Allow is named here.
     pub by: Option<Reason>,
+    /// Whether policies with MinIO's rules are enough to allow the request, or are the only ones
+    /// that deny it.
+    pub is_by_minio_rules: bool,
 }
 
 /// Whether a request is allowed, denied explicitly or denied implicitly.
@@ -100,18 +103,18 @@ pub fn decide_within(
 ) -> PolicyDecision {
     let meter = budget.meter();
     let decision = evaluate(ask, policies, &meter)
-        .unwrap_or_else(|by| PolicyDecision { effect: Effect::Denied, by: Some(by) });
+        .unwrap_or_else(|by| PolicyDecision::new(Effect::Denied, Some(by), false));
     budget.charge(&meter);
     decision
 }
 
-/// Returns `Err` with the reason if a Deny matches or the budget is exceeded.
+/// Returns `Err` with the reason if the budget is exceeded.
 fn evaluate(
     ask: &PermissionQuery<'_>,
     policies: &Policies<'_>,
     meter: &StepMeter,
 ) -> Result<PolicyDecision, Reason> {
-    let unmentioned = |by| Ok(PolicyDecision { effect: Effect::Unmentioned, by });
+    let unmentioned = |by| Ok(PolicyDecision::new(Effect::Unmentioned, by, false));
     let Some(mut query) = ResolvedQuery::new(ask, meter) else { return unmentioned(None) };
     let is_root = ask.principal == Principal::Root;
     let identity = if is_root { &[] } else { policies.identity };
@@ -127,9 +130,9 @@ fn evaluate(
         Ok(statement.map(|statement| Reason::new(named, Some(statement), kind)))
     };
     let all = identity.iter().chain(policies.limits).chain(bucket);
-    for named in all.clone() {
+    for named in dialect_first(all.clone(), Dialect::Aws) {
         if let Some(reason) = find(named, &query, true)? {
-            return Err(reason);
+            return Ok(PolicyDecision::new(Effect::Denied, Some(reason), is_minio(named)));
         }
     }
     for limit in policies.limits {
@@ -141,22 +144,47 @@ fn evaluate(
     // Deny of that action does not. A user with both policies could therefore get around the Deny
     // by naming a version. So if an AWS policy denies the general action, the request needs an
     // Allow of the specific action, such as `s3:GetObjectVersion`.
-    if identity.iter().any(|named| named.policy.dialect() == Dialect::Minio)
+    if identity.iter().any(is_minio)
         && let Some(general) = query.with_minio_action()
     {
         for named in all.filter(|named| named.policy.dialect() == Dialect::Aws) {
             query.needs_own_action |= find(named, &general, true)?.is_some();
         }
     }
-    for named in identity.iter().chain(bucket) {
+    let are_limits_minio = policies.limits.iter().all(is_minio);
+    for named in dialect_first(identity.iter().chain(bucket), Dialect::Minio) {
         if let Some(reason) = find(named, &query, false)? {
-            return Ok(PolicyDecision { effect: Effect::Allowed, by: Some(reason) });
+            let is_by_minio_rules = is_minio(named) && are_limits_minio;
+            return Ok(PolicyDecision::new(Effect::Allowed, Some(reason), is_by_minio_rules));
         }
     }
     if is_root {
-        Ok(PolicyDecision { effect: Effect::Allowed, by: None })
+        Ok(PolicyDecision::new(
+            Effect::Allowed,
+            None,
+            are_limits_minio && !policies.limits.is_empty(),
+        ))
     } else {
         unmentioned(None)
+    }
+}
+
+fn is_minio(named: &ExplainedPolicy<'_>) -> bool {
+    named.policy.dialect() == Dialect::Minio
+}
+
+/// Orders the policies so that [`PolicyDecision::is_by_minio_rules`] follows from the first match.
+fn dialect_first<'a, 'p: 'a>(
+    policies: impl Iterator<Item = &'a ExplainedPolicy<'p>> + Clone,
+    dialect: Dialect,
+) -> impl Iterator<Item = &'a ExplainedPolicy<'p>> {
+    let first = policies.clone().filter(move |named| named.policy.dialect() == dialect);
+    first.chain(policies.filter(move |named| named.policy.dialect() != dialect))
+}
+
+impl PolicyDecision {
+    const fn new(effect: Effect, by: Option<Reason>, is_by_minio_rules: bool) -> Self {
+        Self { effect, by, is_by_minio_rules }
     }
 }
 
@@ -221,7 +249,7 @@ mod tests {
         let principal = Principal::User("alice");
         let ask = PermissionQuery { principal, action: "s3:GetObject", resource, facts: &Nothing };
         let meter = StepMeter::unlimited();
-        (evaluate(&ask, &policies, &meter).expect("nothing denies it"), meter.used())
+        (evaluate(&ask, &policies, &meter).expect("the meter has no limit"), meter.used())
     }
 
     /// Realistic policies take few steps: ten of typical size, and one of the maximum size that is

@@ -48,7 +48,8 @@ pub(crate) fn specific_action(ask: &PermissionQuery<'_>) -> Option<&'static Acti
 
 /// MinIO's rule for a request; `None` if MinIO authorizes the request as AWS does.
 pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> {
-    let is_upload = matches!(operation, "PutObject" | "CompleteMultipartUpload");
+    let is_upload = writes_object(operation) && operation != "CopyObject";
+    let is_part = matches!(operation, "UploadPart" | "UploadPartCopy");
     let (deciding, own_name_allows) = match action.name.as_str() {
         "s3:GetObjectVersion" => ("s3:GetObject", true),
         "s3:DeleteObjectVersion" => ("s3:DeleteObject", true),
@@ -60,9 +61,16 @@ pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> 
         "s3:PutBucketCORS" if operation == "DeleteBucketCors" => ("s3:DeleteBucketCors", false),
         // MinIO requires no extra permission for the tags or the `If-Match` header of a write, or
         // for copying an object's tags.
-        "s3:PutObjectTagging" if writes_object(operation) => ("s3:PutObject", true),
+        "s3:PutObjectTagging" if is_part || writes_object(operation) => ("s3:PutObject", true),
         "s3:GetObjectTagging" if operation == "CopyObject" => ("s3:GetObject", true),
         "s3:GetObject" if is_upload => ("s3:PutObject", true),
+        // An ACL or a lock has no effect on a part, and a bypass has none on any upload.
+        "s3:PutObjectAcl" | "s3:PutObjectLegalHold" | "s3:PutObjectRetention" if is_part => {
+            ("s3:PutObject", true)
+        }
+        "s3:BypassGovernanceRetention" if is_part || writes_object(operation) => {
+            ("s3:PutObject", true)
+        }
         // MinIO has no actions for these. The `Put` actions can make a bucket public, so a user who
         // may not set the bucket's policy must not get them through a wildcard.
         "s3:PutBucketAcl"

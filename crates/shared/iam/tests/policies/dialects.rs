@@ -63,6 +63,9 @@ const REQUESTS: &str = "
     s3:PutObjectTagging b/k                 | Allow s3:PutObject b/*               | no  | no
     s3:GetObject b/k CopyObject             | Allow s3:PutObject b/*               | no  | no
     s3:PutObjectAcl b/k PutObject           | Allow s3:PutObject b/*               | no  | no
+    s3:PutObjectAcl b/k UploadPart          | Allow s3:PutObject b/*               | no  | yes
+    s3:BypassGovernanceRetention b/k PutObject    | Allow s3:PutObject b/*         | no  | yes
+    s3:BypassGovernanceRetention b/k DeleteObject | Allow s3:PutObject b/*         | no  | no
     s3:PutObjectAcl b/dir/k                 | Allow s3:* b/dir/*                   | yes | no
     s3:PutObjectAcl b/dir/k                 | Allow s3:PutObjectAcl b/dir/*        | yes | yes
     s3:PutObjectAcl b/dir/k                 | Deny s3:* b/dir/*                    | no  | no

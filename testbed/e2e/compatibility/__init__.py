@@ -1,0 +1,1 @@
+"""Compares Holdfast with MinIO itself, after an import from that MinIO."""

@@ -1,0 +1,101 @@
+"""What works on MinIO works in a Holdfast that has imported it. Both stores get the same generated requests, and must
+agree on the status, the error code and what is stored afterwards, unless a row of `differences.py` says why not.
+
+DIFFERENCES_SEED and DIFFERENCES_SAMPLES select other requests, or more."""
+
+import os
+import re
+import shutil
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+from harness import ROOT, client
+from minio_server import MC, MINIO
+
+from compatibility.cases import generate, run_all
+from compatibility.differences import DIFFERENCES, OPERATIONAL_TOPICS, explain
+from compatibility.operations import xml
+from compatibility.stores import PASSWORD, Connection, Request, both_stores, policy
+
+SEED = int(os.environ.get("DIFFERENCES_SEED", "1"))
+SAMPLES = int(os.environ.get("DIFFERENCES_SAMPLES", "3000"))
+PUBLIC = {"x-amz-acl": "public-read"}
+
+
+@pytest.fixture(scope="module")
+def stores():
+    if not (MINIO and MC):
+        pytest.skip("needs MinIO and mc")
+    # Thousands of small writes would spend most of their time waiting for a disk.
+    memory = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 << 30 else None
+    with TemporaryDirectory(dir=memory) as directory, both_stores(Path(directory)) as both:
+        yield both
+
+
+@pytest.fixture
+def holdfast(stores):
+    with closing(Connection(stores[1])) as connection:
+        yield connection
+
+
+def test_every_difference_from_minio_has_a_reason(stores):
+    cases = generate(SEED, SAMPLES)
+    with ThreadPoolExecutor() as pool:
+        outcomes = list(pool.map(lambda store: run_all(store, cases), stores))
+    found = defaultdict(list)
+    for case, minio, holdfast in zip(cases, *outcomes, strict=True):
+        if minio != holdfast:
+            found[explain(case, minio, holdfast)].append(f"{case}: MinIO {minio}, Holdfast {holdfast}")
+    if unexplained := found[None]:
+        pytest.fail("\n".join([f"{len(unexplained)} differences with seed {SEED}:", *sorted(set(unexplained))]), False)
+    unused = [row.explanation for row in DIFFERENCES if row.case is not None and not found[row]]
+    assert not unused, "these differences no longer occur, so remove their rows"
+
+
+def test_the_manual_lists_the_differences_of_the_table():
+    section = (ROOT / "docs/minio.md").read_text().split("## Differences from MinIO")[1].split("\n## ")[0]
+    first_cells = re.findall(r"^\| (.+?) \|", section, re.MULTILINE)[1:]
+    topics = {re.sub(r"\[(.+?)\]\(.+?\)", r"\1", cell) for cell in first_cells}
+    assert topics == {row.topic for row in DIFFERENCES} | OPERATIONAL_TOPICS
+
+
+def test_an_ignored_acl_stays_without_effect_when_the_bucket_honours_acls(holdfast):
+    """A user who may not set ACLs never publishes an object, not even later."""
+
+    def status(method, path, caller="root", **more):
+        return holdfast.send(Request(method, path, **more), caller).status
+
+    block = {"query": {"publicAccessBlock": ""}}
+    assert status("PUT", "/plain/by-app", "app", headers=PUBLIC) == 200
+    assert status("PUT", "/plain/by-root", headers=PUBLIC) == 200
+    assert status("DELETE", "/plain", **block) == 204
+    try:
+        assert [status("GET", path, "anonymous") for path in ("/plain/by-app", "/plain/by-root")] == [403, 200]
+        assert status("PUT", "/plain/by-app", "app", headers=PUBLIC) == 403
+    finally:
+        status("PUT", "/plain", body=xml("PublicAccessBlockConfiguration/IgnorePublicAcls", "true"), **block)
+
+
+def test_policies_with_aws_rules_gain_nothing(stores, holdfast):
+    """What the imported user `app` may do, a bucket policy with AWS's rules neither grants nor fails to deny."""
+    store = stores[1]
+    root = client(store.url, *store.root_keys, ca=store.ca)
+
+    def statuses(caller):
+        requests = [Request("GET", "/listed/missing"), Request("PUT", "/listed/dir/a", headers=PUBLIC, body="old")]
+        return [holdfast.send(request, caller).status for request in requests]
+
+    assert statuses("app") == [404, 200]
+    resources = {"Resource": ["arn:aws:s3:::listed", "arn:aws:s3:::listed/*"]}
+    allow = {"Principal": {"AWS": "diagnostics"}, "Action": ["s3:GetObject", "s3:PutObject"]}
+    deny = {"Effect": "Deny", "Principal": {"AWS": "app"}, "Action": ["s3:ListBucket", "s3:PutObjectAcl"]}
+    root.put_bucket_policy(Bucket="listed", Policy=policy(allow | resources, deny | resources))
+    try:
+        client(store.url, "diagnostics", PASSWORD, ca=store.ca).head_object(Bucket="listed", Key="z")
+        assert statuses("diagnostics") == statuses("app") == [403, 403]
+    finally:
+        root.delete_bucket_policy(Bucket="listed")
