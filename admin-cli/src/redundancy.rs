@@ -5,7 +5,7 @@ use holdfast_types::view::{RedundancyState, SetView};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::tables::{failures, format_timestamp, number, table};
+use crate::tables::{format_timestamp, number, table};
 
 /// How many more drives or nodes can fail while every stored version stays readable. The counts are
 /// `None` if they are unknown, or if a set already has too few drives for reads.
@@ -33,13 +33,21 @@ impl SurvivedFailures {
     }
 
     pub(crate) fn text(&self) -> String {
-        let known = failures(self.drives, self.nodes);
-        match self.drives {
-            None if self.has_stopped => "too few drives are online for some reads".to_owned(),
-            None => "the failures that it survives are unknown".to_owned(),
-            Some(1..) if self.is_estimate => format!("survives {known} (estimated)"),
-            Some(_) => format!("survives {known}"),
-        }
+        let Some(drives) = self.drives else {
+            return match self.has_stopped {
+                true => "too few drives are online for some reads".to_owned(),
+                false => "the failures that the data survives are unknown".to_owned(),
+            };
+        };
+        let count = |n: u32, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
+        let parts = match (drives, self.nodes) {
+            (0, _) => return "right now, objects become unreadable if any drive fails".to_owned(),
+            (_, None) => count(drives, "drive"),
+            (_, Some(0)) => format!("{}, but no whole node,", count(drives, "drive")),
+            (_, Some(nodes)) => format!("{} or {}", count(drives, "drive"), count(nodes, "node")),
+        };
+        let estimate = if self.is_estimate { " (estimated)" } else { "" };
+        format!("right now, {parts} can fail and all objects stay readable{estimate}")
     }
 }
 
@@ -60,8 +68,17 @@ pub(crate) fn to_json(sets: &[SetView]) -> Value {
     })
 }
 
+/// Like [`summary`], but leaves out the details of a check that has found nothing.
+pub(crate) fn brief(sets: &[SetView]) -> String {
+    let clean = worst(sets).filter(|set| set.redundancy.state == RedundancyState::Full);
+    match clean.and_then(|set| set.redundancy.last.as_ref()) {
+        Some(last) => format!("full redundancy, checked at {}", format_timestamp(last.finished_at)),
+        None => summary(sets),
+    }
+}
+
 /// One line about the worst set.
-pub(crate) fn summary(sets: &[SetView]) -> String {
+fn summary(sets: &[SetView]) -> String {
     let Some(SetView { set, redundancy, .. }) = worst(sets) else { return "unknown".to_owned() };
     let mut line = match redundancy.state {
         RedundancyState::Full => "full redundancy".to_owned(),

@@ -7,7 +7,7 @@ use holdfast_diagnosis::{SiteStatusView, find_unconfirmed_revocations};
 use holdfast_preflight::text::printable;
 use holdfast_types::{
     amount::parse_bytes,
-    view::{ClusterRole, ClusterView, NewStandby, SiteView},
+    view::{ClusterRole, NewStandby, SiteView},
 };
 
 use crate::{
@@ -264,15 +264,6 @@ async fn wait_until_standby(
     }
     let role = view.site.role.description();
     Err(ClientError::PartlyDone(format!("another command intervened, and this cluster is {role}")))
-}
-
-/// The site status, if the cluster is one of a primary and standby pair. Returns `None` for a
-/// cluster that lacks a write quorum or runs an older release.
-pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<SiteView> {
-    if cluster.sets.iter().any(|set| set.write_failures_left.is_none()) {
-        return None;
-    }
-    client.view::<SiteView>(STATUS_PATH).await.ok().filter(|view| view.role != ClusterRole::None)
 }
 
 /// Prints a warning if the other site has not yet confirmed a change that revokes access. Prints

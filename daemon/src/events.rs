@@ -8,7 +8,10 @@ use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_replication::site::SITE_WORKER;
 use holdfast_services::Services;
-use holdfast_types::{seam::Clock, view::EventTargetView};
+use holdfast_types::{
+    seam::Clock,
+    view::{EventTargetView, NodeWarning, WarningKind, WorkerCause},
+};
 use parking_lot::Mutex;
 
 /// The name of the worker that counts the backlog of events. The node that runs this worker also
@@ -71,7 +74,7 @@ impl EventMonitor {
     }
 
     /// The problems of notifications and of the worker for a standby site, each with its fix.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<NodeWarning> {
         let failing = self.targets().into_iter().filter(|view| !view.error.is_empty());
         let failing = failing.map(|EventTargetView { name, error, .. }| {
             format!(
@@ -89,8 +92,19 @@ impl EventMonitor {
                  {fix}. `adminctl events drop {name}` discards them"
             )
         });
-        let site = self.services.workers.current_error(SITE_WORKER);
-        failing.chain(late).chain(site).collect()
+        let events = failing.chain(late).map(|text| NodeWarning::new(WarningKind::Events, text));
+        events.chain(self.site_warning()).collect()
+    }
+
+    fn site_warning(&self) -> Option<NodeWarning> {
+        let mut workers = self.services.workers.views().into_iter();
+        let worker = workers.find(|it| it.name == SITE_WORKER && it.failing_seconds.is_some())?;
+        let kind = match worker.cause {
+            Some(WorkerCause::Demoted) => WarningKind::Demoted,
+            Some(WorkerCause::TwoPrimaries) => WarningKind::TwoPrimaries,
+            _ => WarningKind::Site,
+        };
+        Some(NodeWarning::new(kind, worker.last_error))
     }
 }
 

@@ -19,6 +19,19 @@ groups:
             All nodes are down or still starting, or Prometheus cannot scrape them. Check the nodes'
             logs, and the error on Prometheus's targets page.
 
+      # This rule covers every problem that needs a person. The rules below add thresholds and name
+      # the parts, so some faults raise both. Abandoned uploads matter only above their threshold.
+      - alert: HoldfastProblem
+        expr: >-
+          max by (job, code, severity)
+          (holdfast_problems{severity!="risk",remedy!="automatic",code!="uploads-abandoned"}) > 0
+        for: 10m
+        annotations:
+          summary: 'The cluster has the problem {{ $labels.code }}'
+          description: >-
+            `adminctl status problems` shows its cause and its fix, and the troubleshooting page
+            explains the code.
+
       - alert: HoldfastWritesStopped
         expr: min by (job, pool, set) (holdfast_set_write_failures_left) < 0
         for: 1m

@@ -2,20 +2,23 @@
 //! be stopped safely.
 
 mod request;
+mod stop;
 mod versions;
 mod workers;
 
 use clap::Subcommand;
 use futures::TryFutureExt as _;
-use holdfast_diagnosis::{self as problems, BackgroundReports, Problem, ReportError, fullest};
+use holdfast_diagnosis::{
+    self as problems, BackgroundReports, Diagnosis, Problem, ReportError, fullest,
+};
 use holdfast_types::{
     ClusterLevel, ErrorCause,
     amount::show_bytes,
-    node_url::is_named,
-    view::{self, ClusterView, NodeConditionView, SizesView},
+    view::{self, ClusterView, NodeConditionView},
 };
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
+use self::stop::StopCheck;
 use crate::{
     client::{Client, ClientError, documents},
     level, redundancy, replicate, site,
@@ -67,27 +70,6 @@ struct CapacityReport {
     fullest_percent: u64,
 }
 
-/// Whether a node may stop.
-#[derive(Serialize)]
-struct StopCheck {
-    node: String,
-    may_stop: bool,
-    /// The sets that would lose their write quorum.
-    stopped_sets: Vec<u32>,
-    pending_repairs: Vec<DriveBacklog>,
-    /// The sets with versions that lack shards and would become unreadable.
-    reduced_sets: Vec<u32>,
-}
-
-/// The pending repairs of another node's drive.
-#[derive(Serialize, Deserialize)]
-struct DriveBacklog {
-    drive: String,
-    repairs: u64,
-    /// Whether their number has stopped falling.
-    stalled: bool,
-}
-
 /// Runs an `adminctl status` command. Returns the output, and false if `status stop` finds that the
 /// node must not stop.
 pub(crate) async fn run(
@@ -95,67 +77,61 @@ pub(crate) async fn run(
     asked: &StatusArgs,
     json: bool,
 ) -> Result<(String, bool), ClientError> {
-    if let Some(StatusSubcommand::Request { id }) = &asked.question {
-        return request::explain(client, id.as_deref(), json).await.map(|text| (text, true));
-    }
-    let cluster: ClusterView = client.view("/_admin/v1/cluster").await.map_err(explain)?;
-    match &asked.question {
+    let text = match &asked.question {
+        None => summarize(client, json).await?,
+        Some(StatusSubcommand::Request { id }) => {
+            request::explain(client, id.as_deref(), json).await?
+        }
         Some(StatusSubcommand::Capacity) => {
-            let capacity = capacity(&cluster);
-            print(json, &capacity, || capacity.text()).map(|text| (text, true))
+            let capacity = capacity(&read_cluster(client).await?);
+            print(json, &capacity, || capacity.text())?
         }
         Some(StatusSubcommand::Problems) => {
-            let (nodes, work) = tokio::join!(conditions(client), background(client, &cluster));
-            let found = problems::find(&cluster, &nodes?, &work);
-            print(json, &found, || problems::text(&found)).map(|text| (text, true))
+            let found = diagnose(client).await?.problems;
+            print(json, &found, || problems::text(&found))?
         }
         Some(StatusSubcommand::Workers) => {
             let nodes = conditions(client).await?;
-            let text = print(json, &workers::to_json(&nodes), || workers::text(&nodes))?;
-            Ok((text, true))
+            print(json, &workers::to_json(&nodes), || workers::text(&nodes))?
         }
         Some(StatusSubcommand::Stop { node }) => {
-            let stop = stop(client, &cluster, node.as_deref()).await?;
-            let text = print(json, &stop, || stop.text())?;
-            Ok((text, stop.may_stop))
+            let stop = stop::check(client, &read_cluster(client).await?, node.as_deref()).await?;
+            return Ok((print(json, &stop, || stop.text())?, stop.may_stop));
         }
-        _ => {
-            let asked = tokio::try_join!(stop(client, &cluster, None), conditions(client));
-            let (stop, conditions) = asked?;
-            let work = background(client, &cluster).await;
-            let capacity = capacity(&cluster);
-            let problems = problems::find(&cluster, &conditions, &work);
-            let level = cluster.level;
-            let destinations: Vec<_> = conditions.iter().flat_map(|it| &it.destinations).collect();
-            let site = site::if_paired(client, &cluster).await;
-            let survives = redundancy::SurvivedFailures::of(&cluster.sets);
-            let all = serde_json::json!({
-                "capacity": capacity, "problems": problems, "stop": stop, "level": level,
-                "destinations": destinations, "site": site, "survives": survives,
-                "pools": cluster.pools,
-                "redundancy": redundancy::to_json(&cluster.sets),
-                "versions": versions::to_json(&conditions),
-            });
-            let mut text = overview(&capacity, &problems, &stop, &cluster);
-            let measured = redundancy::summary(&cluster.sets);
-            text += &format!("\nshards    {}; {measured}", survives.text());
-            text.extend(cluster.pools.iter().filter_map(describe_parity));
-            text += &format!("\nversion   {}", versions::summary(&conditions));
-            for problem in problems::find_backup(&conditions).chunks(1) {
-                text += &format!("\nbackup    {}", problems::text(problem));
-            }
-            if let Some(summary) = replicate::tables::summary(&destinations) {
-                text += &format!("\nreplicas  {summary}");
-            }
-            if let Some(site) = &site {
-                text += &format!("\nsite      this cluster is {}", site::summary(site));
-                for stopped in site::stopped_destinations(site) {
-                    text += &format!("\nstopped   {stopped}");
-                }
-            }
-            print(json, &all, || text).map(|text| (text, true))
+    };
+    Ok((text, true))
+}
+
+async fn summarize(client: &Client, json: bool) -> Result<String, ClientError> {
+    let Diagnosis { problems, cluster, nodes, site } = diagnose(client).await?;
+    let stop = stop::check(client, &cluster, None).await?;
+    let capacity = capacity(&cluster);
+    let destinations: Vec<_> = nodes.iter().flat_map(|it| &it.destinations).collect();
+    let survives = redundancy::SurvivedFailures::of(&cluster.sets);
+    let all = serde_json::json!({
+        "capacity": capacity, "problems": problems, "stop": stop, "level": cluster.level,
+        "destinations": destinations, "site": site, "survives": survives,
+        "pools": cluster.pools,
+        "redundancy": redundancy::to_json(&cluster.sets),
+        "versions": versions::to_json(&nodes),
+    });
+    let mut text = overview(&capacity, &problems, &stop, &cluster);
+    text += &format!("\nsafety    {}; {}", survives.text(), redundancy::brief(&cluster.sets));
+    text.extend(cluster.pools.iter().filter_map(describe_parity));
+    text += &format!("\nversion   {}", versions::summary(&nodes));
+    for problem in problems::find_backup(&nodes) {
+        text += &format!("\nbackup    {}", problem.sentence());
+    }
+    if let Some(summary) = replicate::tables::summary(&destinations) {
+        text += &format!("\nreplicas  {summary}");
+    }
+    if let Some(site) = &site {
+        text += &format!("\nsite      this cluster is {}", site::summary(site));
+        for stopped in site::stopped_destinations(site) {
+            text += &format!("\nstopped   {stopped}");
         }
     }
+    print(json, &all, || text)
 }
 
 /// The line with a pool's parity; `None` if the node runs an older release, which does not report
@@ -165,7 +141,8 @@ fn describe_parity(pool: &view::PoolView) -> Option<String> {
     let view::PoolTolerance { data_shards, parity, .. } = tolerance;
     let index = pool.index;
     Some(format!(
-        "\nparity    pool {index}: {data_shards} + {parity}; when healthy, it {tolerance}"
+        "\nparity    pool {index} splits objects into {data_shards} data + {parity} parity shards; \
+         when healthy, it {tolerance}"
     ))
 }
 
@@ -190,10 +167,10 @@ fn overview(
 ) -> String {
     let worst = match problems {
         [] => "none".to_owned(),
-        [only] => only.what.clone(),
+        [only] => only.title(),
         [worst, ..] => {
             let count = problems.len();
-            format!("{count}, `adminctl status problems` lists them; the worst: {}", worst.what)
+            format!("{count}, `adminctl status problems` lists them; the worst: {}", worst.title())
         }
     };
     let has_outage = problems::has_outage(cluster);
@@ -201,26 +178,57 @@ fn overview(
         true => format!("{} must not stop until writes work again", stop.node),
         false => stop.text(),
     };
+    let online = describe_online(cluster);
+    let capacity = capacity.text();
+    let mut text =
+        format!("problems  {worst}\nonline    {online}\ncapacity  {capacity}\nrestart   {stop}");
     // A node that could not read the stored level reports the lowest level.
-    let level = match has_outage && cluster.level < ClusterLevel::NEWEST {
-        true => "unknown without a quorum".to_owned(),
-        false => level::summary(cluster.level),
+    if cluster.level < ClusterLevel::NEWEST && !has_outage {
+        text += &format!("\nupgrade   the cluster is at level {}", level::summary(cluster.level));
+    }
+    text
+}
+
+fn describe_online(cluster: &ClusterView) -> String {
+    let share = |online: usize, all: usize, noun: &str| {
+        format!("{online} of {all} {noun}{}", if all == 1 { "" } else { "s" })
     };
-    format!("capacity  {}\nproblems  {worst}\nstop      {stop}\nlevel     {level}", capacity.text())
+    let nodes = || cluster.nodes.iter().filter(|node| node.drives > 0);
+    let serving = cluster.drives.iter().filter(|drive| drive.state.serves()).count();
+    let nodes = share(nodes().filter(|node| node.answers).count(), nodes().count(), "node");
+    format!("{nodes}, {}", share(serving, cluster.drives.len(), "drive"))
 }
 
 /// Requests the condition of every node.
 async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientError> {
-    documents(&client.get("/_admin/v1/nodes", &[]).await?)
+    documents(&client.get("/_admin/v1/nodes", &[]).await.map_err(explain)?)
 }
 
-async fn background(client: &Client, cluster: &ClusterView) -> BackgroundReports {
+async fn read_cluster(client: &Client) -> Result<ClusterView, ClientError> {
+    client.view("/_admin/v1/cluster").await.map_err(explain)
+}
+
+async fn diagnose(client: &Client) -> Result<Diagnosis, ClientError> {
+    match client.view("/_admin/v1/problems").await {
+        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
+            diagnose_older_node(client).await
+        }
+        diagnosis => diagnosis.map_err(explain),
+    }
+}
+
+/// Finds the problems here, because a node of release 0.4 serves only the reports.
+async fn diagnose_older_node(client: &Client) -> Result<Diagnosis, ClientError> {
     let failed = |error: ClientError| {
         let message = error.to_string();
         let code = if let ClientError::Refused { code, .. } = error { code } else { String::new() };
         ReportError { code, message }
     };
-    BackgroundReports::read(cluster, |path| client.get(path, &[]).map_err(failed)).await
+    let cluster = read_cluster(client).await?;
+    let background =
+        BackgroundReports::read(&cluster, |path| client.get(path, &[]).map_err(failed));
+    let (nodes, background) = tokio::join!(conditions(client), background);
+    Ok(Diagnosis::new(cluster, nodes?, background))
 }
 
 fn capacity(cluster: &ClusterView) -> CapacityReport {
@@ -257,79 +265,6 @@ impl CapacityReport {
     }
 }
 
-async fn stop(
-    client: &Client,
-    cluster: &ClusterView,
-    named: Option<&str>,
-) -> Result<StopCheck, ClientError> {
-    let node = match named {
-        Some(named) => find(cluster, named)?,
-        None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
-    };
-    let stopped_sets = cluster.stopped_sets(false, Some(&node));
-    let pending_repairs = match client.get("/_admin/v1/repairs", &[("node", &node)]).await {
-        // A node of an older release lacks this route.
-        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
-        reply => serde_json::from_slice(&reply?)?,
-    };
-    Ok(StopCheck::new(node, stopped_sets, pending_repairs).with_redundancy(cluster))
-}
-
-/// Finds a node's URL, given that URL or its host. The port is needed if several nodes share the
-/// host.
-fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
-    let named = named.trim_end_matches('/');
-    let mut found = cluster.nodes.iter().filter(|node| is_named(&node.node, named));
-    match (found.next(), found.next()) {
-        (Some(node), None) => Ok(node.node.clone()),
-        (None, _) => Err(ClientError::InvalidArguments(format!(
-            "there is no node {named}: `adminctl cluster info` lists the nodes"
-        ))),
-        _ => Err(ClientError::InvalidArguments(format!(
-            "several nodes run on {named}; add the port"
-        ))),
-    }
-}
-
-impl StopCheck {
-    fn new(node: String, stopped_sets: Vec<u32>, pending_repairs: Vec<DriveBacklog>) -> Self {
-        let may_stop = stopped_sets.is_empty() && pending_repairs.iter().all(|it| it.stalled);
-        Self { node, may_stop, stopped_sets, pending_repairs, reduced_sets: Vec::new() }
-    }
-
-    fn with_redundancy(self, cluster: &ClusterView) -> Self {
-        let reduced_sets = cluster.sets_that_need(&self.node);
-        Self { may_stop: self.may_stop && reduced_sets.is_empty(), reduced_sets, ..self }
-    }
-
-    fn text(&self) -> String {
-        let node = &self.node;
-        let backlogs =
-            self.pending_repairs.iter().map(|it| format!("{} on {}", it.repairs, it.drive));
-        let backlogs = backlogs.collect::<Vec<_>>().join(", ");
-        if self.may_stop && backlogs.is_empty() {
-            return format!("{node} may stop now");
-        }
-        if self.may_stop {
-            return format!(
-                "{node} may stop now, but the number of pending repairs is not falling \
-                 ({backlogs}); see `adminctl heal status`"
-            );
-        }
-        if let ([], [set, ..]) = (&self.stopped_sets[..], &self.reduced_sets[..]) {
-            return format!(
-                "{node} must not stop now: objects in set {set} lack shards and would become \
-                 unreadable; see `adminctl status problems`"
-            );
-        }
-        if self.stopped_sets.is_empty() {
-            return format!("{node} must not stop now: waiting for repairs ({backlogs})");
-        }
-        let sets = self.stopped_sets.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
-        format!("{node} must not stop now: writes to set {sets} would stop")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_types::{
@@ -340,7 +275,7 @@ mod tests {
     use super::*;
 
     /// Two nodes with one drive each. The drives form one set, which survives one drive failure.
-    fn cluster() -> ClusterView {
+    pub(super) fn cluster() -> ClusterView {
         let node = |n: u32| NodeView { node: format!("http://n{n}:9000"), ..NodeView::default() };
         let drive = |n: u64| {
             let drive = serde_json::json!({
@@ -352,30 +287,6 @@ mod tests {
         let set = SetView { drives: 2, write_failures_left: Some(1), ..SetView::default() };
         let (nodes, drives) = (vec![node(1), node(2)], vec![drive(1), drive(2)]);
         ClusterView { nodes, drives, sets: vec![set], ..ClusterView::default() }
-    }
-
-    #[test]
-    fn the_stop_check_names_the_repairs_that_it_waits_for() {
-        for (stalled, start) in [(false, "n2 must not stop now"), (true, "n2 may stop now, but")] {
-            let backlog = DriveBacklog { drive: "n1/d".to_owned(), repairs: 7, stalled };
-            let stop = StopCheck::new("n2".to_owned(), Vec::new(), vec![backlog]);
-            assert_eq!(stop.may_stop, stalled);
-            assert!(stop.text().starts_with(start) && stop.text().contains("(7 on n1/d)"));
-        }
-    }
-
-    #[test]
-    fn reduced_redundancy_is_a_problem_and_keeps_the_needed_nodes_running() {
-        let mut cluster = cluster();
-        cluster.sets[0].redundancy.state = view::RedundancyState::Reduced;
-        cluster.sets[0].redundancy.needed_nodes = vec!["n2".to_owned()];
-        let check = |node: &str| {
-            StopCheck::new(node.to_owned(), Vec::new(), Vec::new()).with_redundancy(&cluster)
-        };
-        assert!(check("n1").may_stop && !check("n2").may_stop);
-        assert!(check("n2").text().contains("objects in set 0 lack shards"));
-        let found = problems::find(&cluster, &[], &BackgroundReports::default());
-        assert!(found[0].what.starts_with("set 0 has reduced redundancy"));
     }
 
     /// Goal: each result is correct and fits a line. Method: a cluster with known values, and one
@@ -391,16 +302,13 @@ mod tests {
         let mut shared = cluster.clone();
         shared.drives.iter_mut().for_each(|drive| (drive.used_bytes, drive.free_bytes) = (0, 0));
         assert_eq!(capacity(&shared).percent, 100, "the files of others have taken all");
-        assert_eq!(find(&cluster, "n2").expect("known"), "http://n2:9000");
-        let nobody = find(&cluster, "n3").expect_err("it is not there");
-        assert!(nobody.to_string().contains("`adminctl cluster info` lists the nodes"));
-        assert!(!nobody.cure().contains("drive list"), "{}", nobody.cure());
-        assert!(cluster.stopped_sets(false, Some("http://n2:9000")).is_empty());
-        cluster.sets[0].write_failures_left = Some(0);
-        let stopped_sets = cluster.stopped_sets(false, Some("http://n2:9000"));
-        let stop = StopCheck::new("n2".to_owned(), stopped_sets, Vec::new());
+        let stop = StopCheck::new("n2".to_owned(), vec![0], Vec::new());
+        cluster.nodes.iter_mut().for_each(|node| node.drives = 1);
+        cluster.nodes[0].answers = true;
+        cluster.drives[1].state = DriveState::Offline;
         let text = overview(&full, &[], &stop, &cluster);
-        assert_eq!(text.lines().count(), 4);
+        assert!(text.starts_with("problems  none\nonline    1 of 2 nodes, 1 of 2 drives\n"), "{text}");
+        assert_eq!(text.lines().count(), 5);
         assert!(text.ends_with("upgraded, run `adminctl level raise`"), "{text}");
         assert!(text.contains("n2 must not stop now: writes to set 0 would stop"), "{text}");
         cluster.sets[0].write_failures_left = None;

@@ -12,7 +12,7 @@
 //! the cluster's drives, the other nodes' metrics, the bucket list, the status of a move between
 //! pools, and the key ring. Each wait is limited, usually to [`TIMEOUT`]. MinIO's cluster and
 //! bucket pages also query the usage of the buckets ([`holdfast_services::usage`]). Abandoned
-//! uploads are counted in the background.
+//! uploads and the cluster's problems are counted in the background.
 
 mod access;
 pub(crate) mod cache;
@@ -24,6 +24,7 @@ mod exposition;
 mod hub;
 mod minio;
 mod pools;
+mod problems;
 mod process;
 mod read_cache;
 mod redundancy;
@@ -54,7 +55,10 @@ use crate::{
     events::{BACKLOG_WORKER, EventMonitor},
 };
 
-use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessStats};
+use self::{
+    access::MetricsAccess, exposition::MetricFamily, problems::RecentProblems,
+    process::ProcessStats,
+};
 
 /// How long a scrape waits for a source. Prometheus allows ten seconds for the whole scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -194,6 +198,7 @@ pub struct Metrics {
     cache_agent: Option<Arc<CacheAgent>>,
     access: MetricsAccess,
     scrapes: Semaphore,
+    problems: RecentProblems,
 }
 
 impl Metrics {
@@ -210,7 +215,7 @@ impl Metrics {
     ) -> Self {
         let access = MetricsAccess::new(reader, names_buckets, gateway.clone());
         let scrapes = Semaphore::new(SCRAPES_MAX);
-        Self { sources, admin, cache_agent, access, scrapes }
+        Self { sources, admin, cache_agent, access, scrapes, problems: RecentProblems::default() }
     }
 
     /// Responds to a request for a page.
@@ -246,16 +251,18 @@ impl Metrics {
 
     async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
-        let (measured, view, uploads, keys, pools) = tokio::join!(
+        let (measured, view, uploads, keys, pools, problems) = tokio::join!(
             sources.measure(),
             self.admin.health.view(),
             upkeep::of_uploads(sources),
             upkeep::of_keys(sources),
-            pools::families(sources)
+            pools::families(sources),
+            self.problems()
         );
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
         all.extend(upkeep::of_capacity(view.as_deref()));
         all.extend(redundancy::families(view.as_deref()));
+        all.push(problems);
         all.extend(uploads);
         all.extend(keys);
         all.extend(pools);
@@ -273,6 +280,19 @@ impl Metrics {
         let memory_bytes = sources.sizes.current().machine.memory_bytes;
         all.extend(process::families(&measured.process, sources.began_at, memory_bytes));
         all
+    }
+
+    /// The cluster's problems, if this node is the one that counts for the cluster.
+    async fn problems(&self) -> MetricFamily {
+        if !self.sources.services.workers.is_active(BACKLOG_WORKER) {
+            return problems::empty_family();
+        }
+        let admin = self.admin.clone();
+        let search = Box::pin(async move {
+            let found = admin.problems().await.unwrap_or_default();
+            found.iter().map(|problem| problem.labels().map(str::to_owned)).collect()
+        });
+        self.problems.family(search, TIMEOUT).await
     }
 }
 

@@ -15,7 +15,10 @@ use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::S
 use holdfast_types::{
     node_url::authority_of,
     seam::Clock,
-    view::{AcceptNodeCommand, BackupView, LogView, NodeConditionView, ReplicationPause},
+    view::{
+        AcceptNodeCommand, BackupView, LogView, NodeConditionView, NodeWarning, ReplicationPause,
+        WarningKind,
+    },
 };
 use tokio::time::MissedTickBehavior;
 
@@ -74,9 +77,7 @@ impl NodeParts {
         let has_failed = |status: u16| status >= 500 && status != 501;
         let failed = remembered.iter().filter(|request| has_failed(request.status)).count();
         let sources = self.sources.clone();
-        let layout = sources.engine.membership.current_layout();
-        let mut volume_warnings = volume_warnings(&self.pools, &layout);
-        volume_warnings.extend(admin.unfinished_acceptance());
+        let mut warnings = self.warnings();
         let commit = self.commit.to_owned();
         one(async move {
             let abandoned = async { sources.abandoned_counter()?.look().await };
@@ -85,7 +86,8 @@ impl NodeParts {
             let (abandoned_uploads, quarantine, ring, backup) =
                 tokio::join!(abandoned, admin.quarantine(), ring, backup);
             let (backup, replication_pause) = backup.unwrap_or_default();
-            Ok(NodeConditionView {
+            warnings.extend(ring.iter().flat_map(keys::warnings));
+            let view = NodeConditionView {
                 node,
                 release: RELEASE.to_owned(),
                 commit,
@@ -94,22 +96,29 @@ impl NodeParts {
                 sizes,
                 workers: sources.services.workers.views(),
                 failed_requests: failed as u64,
-                certificate_warnings: sources
-                    .certs
-                    .iter()
-                    .flat_map(|certs| certs.warnings())
-                    .collect(),
-                key_warnings: ring.as_ref().map(keys::warnings).unwrap_or_default(),
                 lacks_key: ring.is_some_and(|ring| ring.missing.is_some()),
-                event_warnings: sources.events.warnings(),
-                volume_warnings,
                 abandoned_uploads,
                 destinations: sources.destinations.measured(),
                 backup,
                 replication_pause,
-                error: String::new(),
-            })
+                ..NodeConditionView::default()
+            };
+            Ok(view.with_warnings(warnings))
         })
+    }
+
+    /// The warnings that the node knows without reading the store.
+    fn warnings(&self) -> Vec<NodeWarning> {
+        let of_kind = |kind| move |text: String| NodeWarning::new(kind, text);
+        let layout = self.sources.engine.membership.current_layout();
+        let certificates = self.sources.certs.iter().flat_map(|certs| certs.warnings());
+        let volumes = volume_warnings(&self.pools, &layout).into_iter();
+        let accept = self.admin.unfinished_acceptance();
+        let mut warnings = self.sources.events.warnings();
+        warnings.extend(certificates.map(of_kind(WarningKind::Certificate)));
+        warnings.extend(volumes.map(of_kind(WarningKind::Volumes)));
+        warnings.extend(accept.map(of_kind(WarningKind::UnfinishedAccept)));
+        warnings
     }
 
     /// Reloads the notification targets, and reports their counters.

@@ -81,7 +81,7 @@ def test_status_claims_no_more_than_the_unhealed_objects_survive(broken):
         return broken.ask("status")["survives"]
 
     until("it should count the missing shards", lambda: survives() == {"drives": 1, "nodes": 1, "is_estimate": False})
-    until("the status should say so", lambda: "survives 1 drive, 1 node" in broken.adminctl("status").stdout)
+    until("the status should say so", lambda: "1 drive or 1 node can fail" in broken.adminctl("status").stdout)
     until("it should be a problem", lambda: "drives lack shards" in broken.adminctl("status", "problems").stdout)
     compare(broken, "full")
     until("the sets should recover", lambda: "2 drives, 2 nodes" in broken.adminctl("set", "list").stdout)

@@ -75,6 +75,24 @@ def test_one_node_down_raises_only_the_node_alert(check, job):
     check(series, query, {'{alertname="HoldfastNodeDown",instance="n2"}': 1})
 
 
+def test_each_problem_that_needs_a_person_raises_one_alert_with_its_code(check):
+    series = {}
+    for instance, code, severity, remedy, values in (
+        # The count passes to another node, which must not restart the alert's wait.
+        ("n1", "two-primaries", "warning", "command", "1x24 stale"),
+        ("n2", "two-primaries", "warning", "command", "_x24 1x6"),
+        ("n2", "revocation-unconfirmed", "warning", "external", ALWAYS),
+        ("n2", "write-lost", "critical", "command", ALWAYS),
+        ("n2", "drive-rebuilding", "warning", "automatic", ALWAYS),
+        ("n2", "setup-risk", "risk", "external", ALWAYS),
+    ):
+        labels = f'job="holdfast",instance="{instance}",code="{code}",severity="{severity}",remedy="{remedy}"'
+        series[f"holdfast_problems{{{labels}}}"] = values
+    query = 'count by (code, severity) (ALERTS{alertname="HoldfastProblem",alertstate="firing"})'
+    expected = {"two-primaries": "warning", "revocation-unconfirmed": "warning", "write-lost": "critical"}
+    check(series, query, {f'{{code="{code}",severity="{severity}"}}': 1 for code, severity in expected.items()})
+
+
 def test_the_dashboard_counts_only_holdfast_nodes(check):
     panels = json.loads((ROOT / "packaging/grafana/holdfast.json").read_text())["panels"]
     [panel] = [panel for panel in panels if panel["title"] == "Nodes ready"]

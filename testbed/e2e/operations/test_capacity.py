@@ -95,7 +95,7 @@ def test_objects_beside_a_full_drive_get_more_parity_until_it_has_space(node):
     body = os.urandom(2 * MIB)
     assert node.put("k", body) and shape() == (1, 2)
     # The number is unknown if the drives take more than half a second to list their repair records.
-    node.until("status should count the parity", lambda: "survives 1 drive, 0 nodes" in node.adminctl("status"))
+    node.until("status should count the parity", lambda: "1 drive, but no whole node" in node.adminctl("status"))
     other.unlink()
     node.until("the object should be re-encoded", lambda: shape() == (2, 3))
     assert node.get("k") == body

@@ -67,6 +67,7 @@ def test_a_promotion_is_taken_back_with_the_commands_that_status_names(sites):
         put(a, "later")
     wait_role(a, "demoted")
     keep_here = until("status should offer the choice", lambda: problem_with(a, "stays the primary"))
+    assert keep_here["code"] == "two-primaries"
     with sites.partition():
         assert "revocations are unknown" in a.adminctl("site", "promote", "--dry-run").stdout
     undone = a.adminctl(*keep_here["remedy"]["alternative"][1:]).stderr

@@ -208,17 +208,19 @@ class GrowingStore:
         }
         with_bucket = ("leading-slash", "import/versions", "replication/writers", "own-prefixes", "get-bucket-quota")
         queries |= {path: {"bucket": "data"} for path in (*with_bucket, "usage", "list-remote-targets")}
+        with_conditions = ("nodes", "problems")
         for method, prefix, path in sorted(served_routes()):
-            if method == "GET" and path not in UNSENT_ROUTES and path != "nodes":
+            if method == "GET" and path not in UNSENT_ROUTES and path not in with_conditions:
                 count = partial(self.count_admin, method, prefix + path, None, **queries.get(path, {}))
                 yield Probe("Admin", f"GET {path}", count, prefix)
-        yield Probe("Admin", "GET nodes", self.count_conditions)
+        for path in with_conditions:
+            yield Probe("Admin", f"GET {path}", partial(self.count_conditions, path))
         yield from self.changing_admin_probes()
 
-    def count_conditions(self) -> Counter[str]:
+    def count_conditions(self, path: str) -> Counter[str]:
         """The node reuses its count of abandoned uploads for 20 times as long as the count took."""
         began = time.monotonic()
-        counts = self.count_admin("GET", "/_admin/v1/nodes")
+        counts = self.count_admin("GET", f"/_admin/v1/{path}")
         time.sleep(21 * (time.monotonic() - began))
         return counts
 

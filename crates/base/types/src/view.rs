@@ -13,10 +13,12 @@ mod counters;
 mod destinations;
 mod events;
 mod filter;
+mod hardware;
 mod import;
 mod jobs;
 mod kms;
 mod level;
+mod links;
 mod node_query;
 mod outage;
 mod pools;
@@ -26,11 +28,13 @@ mod reencoding;
 mod requests;
 mod site;
 mod sizes;
+mod space;
 mod speed;
 mod times;
 mod tolerance;
 mod usage;
 mod users;
+mod warning;
 mod workers;
 
 use serde::{Deserialize, Serialize};
@@ -47,12 +51,14 @@ pub use self::{
     destinations::{DestinationView, FailingKeyView},
     events::EventTargetView,
     filter::{RequestFilter, is_status},
+    hardware::*,
     import::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
     jobs::{JobProgress, JobState, JobView, JobsView},
     kms::{
         InactiveKeyView, KeyUsageView, KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe,
     },
     level::LevelView,
+    links::*,
     node_query::NodeQuery,
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessCommand, ProcessView},
@@ -61,6 +67,7 @@ pub use self::{
     requests::{DecidedPart, RefusalSummary, RequestStreamNotice, RequestView},
     site::{ClusterRole, NewStandby, SiteView},
     sizes::{DriveSizesView, SizesView},
+    space::*,
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, SpeedTestLimits},
     times::RequestTimes,
     tolerance::PoolTolerance,
@@ -69,7 +76,8 @@ pub use self::{
         AccessKeyView, CreatedKeyView, DecisionQuery, DecisionView, GroupView, ImportedView,
         NewAccessKey, PolicyHolder, PolicyView, SecretText, UserAdminCommand, UserView,
     },
-    workers::NodeWorkerView,
+    warning::{NodeWarning, WarningKind},
+    workers::{NodeWorkerView, WorkerCause},
 };
 use crate::{
     drive::{DriveCause, DriveIo, DriveState},
@@ -94,6 +102,8 @@ pub struct ClusterView {
     pub sets: Vec<SetView>,
     /// Every drive of every node.
     pub drives: Vec<DriveView>,
+    /// The links between nodes that do not work.
+    pub broken_links: Vec<BrokenLink>,
     /// Warnings about shared failure domains, such as drives on one disk or pools on one host, and
     /// about settings that differ between nodes.
     pub warnings: Vec<String>,
@@ -177,8 +187,12 @@ pub struct SetView {
     pub cure: String,
     /// Whether that fix is `adminctl set recover`.
     pub can_recover: bool,
+    /// The IDs of the drives that this command would give up; empty from older releases.
+    pub dead_drives: Vec<String>,
     /// The results of the comparison of its drives.
     pub redundancy: RedundancyView,
+    /// The use of its space.
+    pub space: SetSpaceView,
 }
 
 /// A drive.

@@ -18,6 +18,7 @@
 //! | `minio` | `/minio/admin/v3/...` |
 //! | `operations` | [`Admin`], which both APIs call |
 //! | `cluster` | [`AdminView`] and [`AdminAction`]: drives, healing and scrubs |
+//! | `problems` | the cluster's problems, from the reports of all nodes |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
 //! | `kms_rewrap` | the bucket job that rewraps object keys |
@@ -51,6 +52,7 @@ mod kms_usage;
 mod leading_slash;
 mod minio;
 mod operations;
+mod problems;
 pub mod provision;
 mod quota;
 mod replay_guard;

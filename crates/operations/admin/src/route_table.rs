@@ -33,7 +33,7 @@ use crate::{
         pools::PoolCall,
         refusals::{self, refuse},
     },
-    provision, quota,
+    problems, provision, quota,
     replication::{self, blocking::unblock},
     response::{ResponseForm, json, typed},
     route::{
@@ -80,6 +80,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "ticket", Signed, Repeatable =>
         json(&TicketView { ticket: admin.replay_guard.ticket(request.permissions.caller())? });
     GET "cluster", Action("admin:ServerInfo"), Repeatable => json(&admin.cluster().await?);
+    GET "problems", Action("admin:ServerInfo"), Repeatable =>
+        json(&problems::diagnose(admin, Some(request)).await?);
     GET "drives", Action("admin:ServerInfo"), Repeatable => json(&admin.cluster().await?.drives);
     GET "sizes", Action("admin:ServerInfo"), Repeatable => json(&(admin.sizes)());
     GET "level", Action("admin:ServerInfo"), Repeatable => json(&admin.level()?.view().await?);

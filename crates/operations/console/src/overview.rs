@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use futures::TryFutureExt as _;
-use holdfast_diagnosis::{BackgroundReports, ReportError};
+use holdfast_diagnosis::Diagnosis;
 use holdfast_types::view::{ClusterView, NodeConditionView};
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -17,21 +16,17 @@ use crate::{
 };
 
 /// Responds to `api/overview`. The traffic history needs no permission check of its own: its
-/// counters need `admin:ServerInfo`, and so do the first two admin requests made here.
+/// counters need `admin:ServerInfo`, and so does the admin request made here.
 pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> ConsoleResult {
-    let get = |path| client.fetch(StoreRequest::new(Method::GET, path, &[]), Bytes::new());
-    let (cluster, nodes) = tokio::try_join!(get("/_admin/v1/cluster"), get("/_admin/v1/nodes"))?;
-    let cluster: ClusterView = parse(&cluster)?;
-    let lines = nodes.lines().filter(|line| !line.is_empty());
-    let nodes = lines.map(parse).collect::<ConsoleResult<Vec<NodeConditionView>>>()?;
-    let failed = |error: ConsoleError| ReportError { code: error.code, message: error.message };
-    let work = BackgroundReports::read(&cluster, |path| get(path).map_err(failed)).await;
+    let request = StoreRequest::new(Method::GET, "/_admin/v1/problems", &[]);
+    let Diagnosis { problems, cluster, nodes, .. } =
+        parse(&client.fetch(request, Bytes::new()).await?)?;
     let releases = nodes.iter().map(|node| &node.release).filter(|release| !release.is_empty());
     Ok(json_response(&json!({
         "cluster": cluster,
         "releases": releases.collect::<BTreeSet<_>>(),
         "builds": nodes.iter().filter_map(NodeConditionView::build).collect::<BTreeSet<_>>(),
-        "problems": holdfast_diagnosis::find(&cluster, &nodes, &work),
+        "problems": problems,
         "history": history.to_json(),
     })))
 }

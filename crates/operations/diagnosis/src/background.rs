@@ -9,7 +9,11 @@ use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubVie
 use serde::de::DeserializeOwned;
 
 use crate::{
-    Area, CacheView, DestinationWaitView, Fix, Problem, Severity, SiteStatusView, problem,
+    CacheView, DestinationWaitView, SiteStatusView,
+    cluster::lacks_quorum,
+    codes::{GRANTS_REMAIN, JOBS_PAUSED, MOVE_BLOCKED, MOVE_PAUSED, SCRUB_PAUSED, STATE_UNKNOWN},
+    fix::Fix,
+    problem::{Problem, problem, risk},
 };
 
 /// The reports on the background work that belongs to the whole cluster. Each is an error if it
@@ -59,13 +63,19 @@ pub struct ReportError {
 }
 
 impl BackgroundReports {
-    /// Gets each report from `get`, which takes a path of the admin API. No report is requested
-    /// during an outage, because an outage blocks background work anyway.
+    /// Whether it is worth reading the reports. Without a quorum, background work is blocked anyway.
+    #[must_use]
+    pub fn are_readable(cluster: &ClusterView) -> bool {
+        !lacks_quorum(cluster)
+    }
+
+    /// Gets each report from `get`, which takes a path of the admin API. This is for a node of an
+    /// older release, which does not serve the problems itself.
     pub async fn read<B: AsRef<[u8]>, F: Future<Output = Result<B, ReportError>>>(
         cluster: &ClusterView,
         get: impl Fn(&'static str) -> F,
     ) -> Self {
-        if crate::has_outage(cluster) {
+        if !Self::are_readable(cluster) {
             return Self::default();
         }
         let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub) = futures::join!(
@@ -82,15 +92,24 @@ impl BackgroundReports {
     }
 }
 
-/// A report counts as empty if the caller may not read it, or the node does not implement it. The
-/// status of the nodes' workers still shows blocked work in that case.
+impl ReportError {
+    /// A report counts as empty if the caller may not read it, or the node does not implement it.
+    /// The status of the nodes' workers still shows blocked work in that case.
+    ///
+    /// # Errors
+    /// The message of any other error.
+    pub fn into_report<T: Default>(self) -> Result<T, String> {
+        let is_absent = matches!(&*self.code, "AccessDenied" | "NotImplemented");
+        is_absent.then(T::default).ok_or(self.message)
+    }
+}
+
 fn parse<T: DeserializeOwned + Default>(
     response: Result<impl AsRef<[u8]>, ReportError>,
 ) -> Result<T, String> {
     match response {
         Ok(body) => serde_json::from_slice(body.as_ref()).map_err(|error| error.to_string()),
-        Err(error) if matches!(&*error.code, "AccessDenied" | "NotImplemented") => Ok(T::default()),
-        Err(error) => Err(error.message),
+        Err(error) => error.into_report(),
     }
 }
 
@@ -110,7 +129,8 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {
             let what = format!("the state of the {name} is unknown ({error})");
-            vec![problem(Area::Other, what, Fix::hardware("check the nodes and their drives"))]
+            let fix = Fix::hardware("check the nodes and their drives");
+            vec![problem(STATE_UNKNOWN, what, fix).grouped()]
         })
     };
     found.into_iter().flat_map(or_unknown).collect()
@@ -127,8 +147,7 @@ fn omitted_grants(grants: &[String]) -> Vec<Problem> {
         "withdraw them with `adminctl apply --prune`, or keep them with `adminctl apply \
          --keep-omitted`",
     );
-    let found = Problem { severity: Severity::Risk, ..problem(Area::Other, what, fix) };
-    Vec::from_iter((!grants.is_empty()).then_some(found))
+    Vec::from_iter((!grants.is_empty()).then(|| risk(GRANTS_REMAIN, what, fix)))
 }
 
 fn held_move(cluster: &ClusterView, view: &PoolsView) -> Vec<Problem> {
@@ -138,11 +157,11 @@ fn held_move(cluster: &ClusterView, view: &PoolsView) -> Vec<Problem> {
     }
     let name = format!("`pool {}`", view.command);
     if view.progress.paused {
-        found.push(problem(Area::Other, format!("{name} is paused"), Fix::command("pool resume")));
+        found.push(problem(MOVE_PAUSED, format!("{name} is paused"), Fix::command("pool resume")));
     }
     if let Some(first) = view.obstacles.first() {
         let what = format!("{name} is held up ({first})");
-        found.push(problem(Area::Other, what, fix_for_move(cluster, view)));
+        found.push(problem(MOVE_BLOCKED, what, fix_for_move(cluster, view)));
     }
     found
 }
@@ -181,8 +200,7 @@ fn fix_for_move(cluster: &ClusterView, view: &PoolsView) -> Fix {
 fn paused_scrub(view: &ScrubView) -> Vec<Problem> {
     let count = view.drives.iter().filter(|drive| drive.state == "paused").count();
     let what = format!("the scrub is paused on {count} drives, so corruption is not found");
-    let paused = problem(Area::Repair, what, Fix::command("scrub resume"));
-    Vec::from_iter((count > 0).then_some(Problem { severity: Severity::Risk, ..paused }))
+    Vec::from_iter((count > 0).then(|| risk(SCRUB_PAUSED, what, Fix::command("scrub resume"))))
 }
 
 fn paused_jobs(view: &JobsView) -> Vec<Problem> {
@@ -191,7 +209,7 @@ fn paused_jobs(view: &JobsView) -> Vec<Problem> {
     let paused = kinds.into_iter().filter(|kind| view.paces.get(*kind) == Some(&0));
     let report = |kind| {
         let fix = Fix::command(&format!("jobs pace {kind} 50"));
-        problem(Area::Other, format!("{kind} jobs are paused"), fix)
+        problem(JOBS_PAUSED, format!("{kind} jobs are paused"), fix)
     };
     paused.map(report).collect()
 }

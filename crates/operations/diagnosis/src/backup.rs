@@ -3,7 +3,11 @@
 
 use holdfast_types::view::{BackupView, NodeConditionView, ReplicationPause};
 
-use crate::{Area, Fix, Problem, Severity, problem};
+use crate::{
+    codes::{BACKUP_UNFINISHED, REPLICATION_PAUSED},
+    fix::Fix,
+    problem::{Problem, problem, risk},
+};
 
 const ENDS: &str = "`adminctl backup finish` ends it";
 
@@ -12,7 +16,7 @@ const ENDS: &str = "`adminctl backup finish` ends it";
 pub fn find_backup(nodes: &[NodeConditionView]) -> Vec<Problem> {
     let pause = nodes.iter().find_map(|node| node.replication_pause);
     let backup = nodes.iter().find_map(|node| node.backup.as_ref()).map(|it| unfinished(it, pause));
-    let paused = pause.map(|it| problem(Area::Replication, it.cause(), fix_for_pause(it)));
+    let paused = pause.map(|it| problem(REPLICATION_PAUSED, it.cause(), fix_for_pause(it)));
     backup.into_iter().chain(paused).collect()
 }
 
@@ -38,12 +42,12 @@ fn unfinished(backup: &BackupView, pause: Option<ReplicationPause>) -> Problem {
     };
     if let Some(seconds) = backup.hold_seconds_left {
         let what = format!("a backup holds all writes for up to {seconds} s more");
-        return problem(Area::Other, what, cure);
+        return problem(BACKUP_UNFINISHED, what, cure);
     }
     if !backup.refusal.is_empty() {
         let what = format!("an unfinished backup will not be accepted, because {}", backup.refusal);
-        return problem(Area::Other, what, cure);
+        return problem(BACKUP_UNFINISHED, what, cure);
     }
     let what = "a backup is in progress, and pauses moves and re-encoding";
-    Problem { severity: Severity::Risk, ..problem(Area::Other, what, cure) }
+    risk(BACKUP_UNFINISHED, what, cure)
 }

@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use holdfast_types::amount::show_bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Area, Fix, Problem, problem};
+use crate::{
+    codes::{CACHE_FAILING, PIN_INCOMPLETE},
+    fix::Fix,
+    problem::{Problem, problem},
+};
 
 /// A cache fault is reported after this long. Shorter faults are usual while a gateway replaces its
 /// predecessor.
@@ -105,7 +109,7 @@ pub(crate) fn find(view: &CacheView) -> Vec<Problem> {
     };
     let faults = view.gateways.iter().filter(is_faulty).map(|gateway| {
         let what = format!("machine {}: {}", gateway.name, gateway.fault);
-        problem(Area::Caches, what, Fix::hardware("meanwhile, it reads from the nodes"))
+        problem(CACHE_FAILING, what, Fix::hardware("meanwhile, it reads from the nodes"))
     });
     let pins = view.requests.iter().filter(|request| request.pinned);
     faults.chain(pins.filter_map(|pin| incomplete_pin(view, &pin.target))).collect()
@@ -132,7 +136,7 @@ fn incomplete_pin(view: &CacheView, target: &str) -> Option<Problem> {
     };
     let what =
         format!("the pin {target} is incomplete on machine {}{others} ({why})", gateway.name);
-    Some(problem(Area::Caches, what, fix))
+    Some(problem(PIN_INCOMPLETE, what, fix))
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 //! The simulator tests the remedies by following them as an operator would. An object's key is
 //! always a single argument of a command.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The kind of action that fixes a problem.
-#[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RemedyKind {
     /// An `adminctl` command.
@@ -17,19 +17,31 @@ pub(crate) enum RemedyKind {
     /// Someone has to repair or add a disk, a node or a link, or free up space.
     Hardware,
     /// Someone has to act on a setting, a certificate, an S3 client or another server.
+    #[serde(other)]
     External,
 }
 
+impl RemedyKind {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Command => "command",
+            Self::Automatic => "automatic",
+            Self::Hardware => "hardware",
+            Self::External => "external",
+        }
+    }
+}
+
 /// How a problem ends.
-#[derive(Serialize, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, PartialEq, Eq, Debug)]
 pub(crate) struct Remedy {
     pub(crate) kind: RemedyKind,
     /// The program and its arguments. For kinds other than `Command`, this command is the last
     /// resort, to be run only if the cause cannot be repaired.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) command: Vec<String>,
     /// Another command that ends the problem, if the operator has to choose between two outcomes.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     alternative: Vec<String>,
     /// Whether the command gives up data, so that a person should decide.
     loses_data: bool,

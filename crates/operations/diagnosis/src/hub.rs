@@ -4,7 +4,11 @@
 
 use holdfast_hub_format::HubStatus;
 
-use crate::{Area, Fix, Problem, problem};
+use crate::{
+    codes::{HUB_FULL, HUB_TAG_STALE},
+    fix::Fix,
+    problem::{Problem, problem},
+};
 
 /// A stale tag is reported after this long, or at once if its update was refused. Shorter outages
 /// and rate limits of the upstream hub are usual, and clients get the stored commit meanwhile.
@@ -29,11 +33,11 @@ pub(crate) fn find(status: &HubStatus) -> Vec<Problem> {
             }
         };
         let fix = Fix::external(explanation).or_run("hub tag").with_operands(&[&name, &tag.tag]);
-        found.push(problem(Area::Other, what, fix));
+        found.push(problem(HUB_TAG_STALE, what, fix));
     }
     if let Some(fetch) = status.fetches.iter().find(|fetch| fetch.lacks_space) {
         let what = format!("the hub {}", fetch.error);
-        found.push(problem(Area::Other, what, Fix::external("")));
+        found.push(problem(HUB_FULL, what, Fix::external("")));
     }
     found
 }

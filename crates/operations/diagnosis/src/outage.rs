@@ -5,41 +5,28 @@ use holdfast_types::{
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView},
 };
 
-use crate::{Area, Fix, Problem, critical, fix_for_drive, is_unreachable, problem};
-
-/// The most items in a list of nodes or sets. In a list that had to be shortened, the last item is
-/// the number of omitted names.
-const NAMES_MAX: usize = 4;
-
-/// Whether a message reports that a request found no quorum. It matches the text, because warnings
-/// have no field for their cause.
-pub(crate) fn is_quorum_error(message: &str) -> bool {
-    message.contains(" lacks drives: need ")
-}
+use crate::{
+    cluster::{drives_of, is_full, is_unreachable},
+    codes::{MISSING_DRIVE_SYMPTOMS, NO_QUORUM, NODE_UNREACHABLE, OUTAGE_SYMPTOMS},
+    drives::fix_for_drive,
+    fix::Fix,
+    problem::{Problem, critical, join, name_sets, problem},
+    space,
+};
 
 /// The one problem that every page of the console shows: an outage, or else unreachable nodes.
 #[must_use]
 pub fn headline(cluster: &ClusterView) -> Option<Problem> {
-    find(cluster).or_else(|| {
-        let cause = unreachable(down_nodes(cluster))?;
-        Some(problem(
-            Area::Drives,
-            format!("{cause}; reads and writes continue"),
-            Fix::hardware(""),
-        ))
+    find(cluster).or_else(|| space::find_full(cluster)).or_else(|| {
+        let what = format!("{}; reads and writes continue", unreachable(down_nodes(cluster))?);
+        Some(problem(NODE_UNREACHABLE, what, Fix::hardware("")))
     })
 }
 
-/// Whether any set cannot accept writes.
-#[must_use]
-pub fn has_outage(cluster: &ClusterView) -> bool {
-    cluster.sets.iter().any(|set| set.write_failures_left.is_none())
-}
-
-/// One problem for all sets that cannot accept writes.
+/// One problem for all sets that have too few working drives to accept writes.
 pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
-    let sets: Vec<&SetView> =
-        cluster.sets.iter().filter(|set| set.write_failures_left.is_none()).collect();
+    let has_stopped = |set: &&SetView| set.write_failures_left.is_none() && !is_full(cluster, set);
+    let sets: Vec<&SetView> = cluster.sets.iter().filter(has_stopped).collect();
     if sets.is_empty() {
         return None;
     }
@@ -79,38 +66,58 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     let fix = match with_cause(DriveCause::Operator).or(with_cause(DriveCause::LostWrites)) {
         Some(drive) if offline > 0 || on_down_nodes.is_empty() => fix_for_drive(cluster, drive),
         _ if !on_down_nodes.is_empty() => Fix::hardware(""),
-        _ => fix_for_set(sets[0]),
+        _ => fix_for_set(cluster, sets[0]),
     };
     let what = format!("{}{because}{}", effect(&sets), join(causes));
-    Some(critical(Area::Drives, what, fix.explained(explanation)))
+    let mut found = critical(NO_QUORUM, what, fix.explained(explanation))
+        .on_sets(sets.iter().map(|set| set.set))
+        .on_nodes(on_down_nodes.iter().map(|drive| &drive.node))
+        .explaining(OUTAGE_SYMPTOMS);
+    // While the advice is about drives that were taken offline, each node keeps its own.
+    if offline == 0 {
+        found = found.explaining(&[NODE_UNREACHABLE]);
+    }
+    Some(others.into_iter().fold(found, Problem::on_drive))
 }
 
-/// The fix for a set that cannot accept writes although its nodes are reachable. The command of
-/// last resort is taken from the advice that the node wrote for the set. That is safe because the
-/// command's arguments are only numbers and IDs.
-fn fix_for_set(set: &SetView) -> Fix {
-    let SetView { pool, set: index, cure, .. } = set;
-    if let Some((_, arguments)) = cure.split_once("adminctl set recover ") {
-        Fix::hardware("").or_run(&format!("set recover {arguments}")).losing_data()
-    } else if cure.contains("adminctl pool abandon") {
-        Fix::hardware("").or_run(&format!("pool abandon {pool} --set {index}")).losing_data()
-    } else if cure.ends_with("writes resume automatically") {
+/// The fix for a set that cannot accept writes although its nodes are reachable.
+fn fix_for_set(cluster: &ClusterView, set: &SetView) -> Fix {
+    let SetView { pool, set: index, dead_drives, .. } = set;
+    let gone = drives_of(cluster, *index).filter(|drive| !drive.state.serves()).count() as u32;
+    let repair = Fix::hardware("");
+    if set.drives.saturating_sub(gone) < set.quorum().read().into() {
+        repair.or_run(&format!("pool abandon {pool} --set {index}")).losing_data()
+    } else if !dead_drives.is_empty() {
+        let dead = dead_drives.join(" ");
+        repair.or_run(&format!("set recover {index} --dead {dead}")).losing_data()
+    } else if set.drives_serving == set.drives && !drives_of(cluster, *index).any(lacks_space) {
         Fix::automatic("")
     } else {
-        Fix::hardware("")
+        repair
     }
+}
+
+const fn lacks_space(drive: &DriveView) -> bool {
+    drive.free_bytes == 0 && drive.capacity_bytes > 0
 }
 
 /// A problem for each unreachable node that has drives.
 pub(crate) fn nodes(cluster: &ClusterView) -> impl Iterator<Item = Problem> {
     down_nodes(cluster).map(|node| {
-        let fix = "check the log on that node (`journalctl -u holdfast`); restart the node, or \
-                   move its drives to other nodes";
+        let fix = "check the log on that node (`journalctl -u holdfast`), and restart it. If the \
+                   machine is lost, start another with the same host name and settings, and with \
+                   the old disks or blank ones; or replace its pool with `adminctl pool add` and \
+                   `adminctl pool decommission`";
         let cause = match plain_cause(&node.detail).as_str() {
             "" => String::new(),
             cause => format!(" ({cause})"),
         };
-        problem(Area::Drives, format!("{} is unreachable{cause}", node.node), Fix::hardware(fix))
+        let what = format!("{} is unreachable{cause}", node.node);
+        let drives = cluster.drives.iter().filter(|drive| drive.node == node.node);
+        problem(NODE_UNREACHABLE, what, Fix::hardware(fix))
+            .on_nodes([&node.node])
+            .on_sets(drives.map(|drive| drive.set))
+            .explaining(MISSING_DRIVE_SYMPTOMS)
     })
 }
 
@@ -126,10 +133,7 @@ fn down_nodes(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
 }
 
 fn effect(stopped: &[&SetView]) -> String {
-    let name = |sets: &[&SetView]| {
-        let noun = if sets.len() == 1 { "set" } else { "sets" };
-        format!("{noun} {}", join(sets.iter().map(|set| set.set.to_string()).collect()))
-    };
+    let name = |sets: &[&SetView]| name_sets(&Vec::from_iter(sets.iter().map(|set| set.set)));
     let unreadable: Vec<&SetView> =
         stopped.iter().copied().filter(|set| set.read_failures_left.is_none()).collect();
     let reads = match unreadable.len() {
@@ -157,19 +161,12 @@ fn count_drives(count: usize, singular: &str, plural: &str) -> Option<String> {
     }
 }
 
-/// Joins names as `a, b and c`. A long list ends with the number of omitted names.
-fn join(mut names: Vec<String>) -> String {
-    if names.len() > NAMES_MAX {
-        let others = names.split_off(NAMES_MAX - 1).len();
-        names.push(format!("{others} more"));
-    }
-    let last = names.pop().unwrap_or_default();
-    if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) }
-}
-
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{DriveState, view::NodeConditionView};
+    use holdfast_types::{
+        DriveState,
+        view::{NodeConditionView, NodeWarning, WarningKind},
+    };
 
     use super::*;
     use crate::{fix::RemedyKind, tests::drive};
@@ -201,8 +198,9 @@ mod tests {
             ],
             ..ClusterView::default()
         };
-        let key_warnings = vec!["set 0 lacks drives: need 2, have 1: transport error".to_owned()];
-        let node = NodeConditionView { key_warnings, ..NodeConditionView::default() };
+        let error = "set 0 lacks drives: need 2, have 1: transport error";
+        let warnings = vec![NodeWarning::new(WarningKind::Site, error)];
+        let node = NodeConditionView::default().with_warnings(warnings);
         let found = crate::tests::find(&cluster, &[node]);
         assert_eq!(
             found[0].what,
@@ -215,13 +213,28 @@ mod tests {
 
     #[test]
     fn a_full_set_needs_hardware_even_while_it_is_rebuilt() {
-        let kind = |cure: &str| {
-            let set = SetView { drives_rebuilding: 1, cure: cure.to_owned(), ..SetView::default() };
-            fix_for_set(&set).into_advice("").1.kind
+        let kind = |free_bytes| {
+            let rebuilt = drive("http://a", DriveState::Rebuilding, "");
+            let drives = vec![DriveView { capacity_bytes: 10, free_bytes, ..rebuilt }; 4];
+            let sets = vec![SetView { drives: 4, drives_serving: 4, ..SetView::default() }];
+            find(&ClusterView { sets, drives, ..ClusterView::default() }).unwrap().remedy.kind
         };
-        assert_eq!(kind("drives are full: free up space"), RemedyKind::Hardware);
-        let rebuilding = "a drive is being rebuilt; writes resume automatically";
-        assert_eq!(kind(rebuilding), RemedyKind::Automatic);
+        assert_eq!(kind(0), RemedyKind::Hardware);
+        assert_eq!(kind(5), RemedyKind::Automatic);
+    }
+
+    #[test]
+    fn the_last_resort_depends_on_the_number_of_dead_drives() {
+        let command = |dead: u32| {
+            let drives = vec![drive("http://a", DriveState::Faulty, ""); dead as usize];
+            let dead_drives = vec!["x".to_owned(), "y".to_owned()];
+            let set =
+                SetView { drives: 4, drives_serving: 4 - dead, dead_drives, ..Default::default() };
+            let cluster = ClusterView { sets: vec![set], drives, ..ClusterView::default() };
+            find(&cluster).unwrap().remedy.command.join(" ")
+        };
+        assert_eq!(command(2), "adminctl set recover 0 --dead x y");
+        assert_eq!(command(3), "adminctl pool abandon 0 --set 0");
     }
 
     #[test]

@@ -5,9 +5,17 @@ use holdfast_types::{
     view::{ComparisonView, RedundancyState, SetView},
 };
 
-use crate::{Area, Fix, Problem, critical, problem};
+use crate::{
+    codes::{HEAL_FAILING, OBJECTS_UNREADABLE, SHARDS_CORRUPT, SHARDS_LACK_SPACE, SHARDS_MISSING},
+    fix::Fix,
+    problem::{Problem, critical, problem},
+};
 
 pub(crate) fn find(set: &SetView) -> Option<Problem> {
+    Some(describe(set)?.on_sets([set.set]).grouped())
+}
+
+fn describe(set: &SetView) -> Option<Problem> {
     let SetView { set, redundancy, .. } = set;
     if redundancy.state != RedundancyState::Reduced && redundancy.unhealed_drives.is_empty() {
         return None;
@@ -20,7 +28,7 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
         let what = format!("set {set} has {} versions with too few shards", pass.unrecoverable);
         let fix = "`adminctl quarantine list` lists them; upload them again or delete them, and \
                    then run `adminctl heal start`";
-        return Some(critical(Area::Repair, what, Fix::external(fix).or_run("heal start")));
+        return Some(critical(OBJECTS_UNREADABLE, what, Fix::external(fix).or_run("heal start")));
     }
     let what = format!("set {set} has reduced redundancy");
     if !redundancy.suspect_drives.is_empty() {
@@ -28,7 +36,7 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
         let fix = "a scrub finds and heals the others; see `adminctl scrub status`, and speed it \
                    up with `adminctl scrub rate` or continue it with `adminctl scrub resume`";
         return Some(problem(
-            Area::Repair,
+            SHARDS_CORRUPT,
             format!("{what}: corrupt shards on {drives}"),
             Fix::automatic(fix),
         ));
@@ -37,11 +45,11 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
         let what = format!("{what}: no space for shards on {}", redundancy.full_drives.join(", "));
         let fix = "free up space there, or add capacity with `adminctl pool add`; the missing \
                    shards are then healed automatically";
-        return Some(problem(Area::Repair, what, Fix::hardware(fix)));
+        return Some(problem(SHARDS_LACK_SPACE, what, Fix::hardware(fix)));
     }
     Some(match passes().find(|pass| pass.degraded > 0) {
         Some(ComparisonView { degraded, spare_shards, error, .. }) => problem(
-            Area::Repair,
+            HEAL_FAILING,
             format!(
                 "{what} (versions not healed: {degraded}, fewest spare shards: {spare_shards})"
             ),
@@ -49,7 +57,7 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
                 .explained(format!("the last failure was {error}; fix its cause first")),
         ),
         None => problem(
-            Area::Repair,
+            SHARDS_MISSING,
             format!("{what} because drives lack shards"),
             Fix::automatic(
                 "they are being restored, and `adminctl heal status` shows the progress",

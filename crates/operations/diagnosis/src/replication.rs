@@ -4,7 +4,12 @@
 use holdfast_types::view::DestinationView;
 use serde::{Deserialize, Serialize};
 
-use crate::{Area, Fix, Problem, Severity, problem};
+use crate::{
+    Reports,
+    codes::{DESTINATION_FULL, EXPIRY_HELD, REPLICATION_BEHIND},
+    fix::Fix,
+    problem::{Problem, Severity, problem},
+};
 
 /// The longest lag that is not reported. Lags up to this are usual after a restart or a large
 /// upload.
@@ -70,18 +75,24 @@ pub struct HeldVersionView {
     pub is_queued: bool,
 }
 
+pub(crate) fn find_all(Reports { nodes, background, .. }: &Reports<'_>) -> Vec<Problem> {
+    let waits = background.replication.as_deref().unwrap_or_default();
+    let destinations = nodes.iter().flat_map(|node| &node.destinations);
+    destinations.filter_map(|view| find(view, waits)).collect()
+}
+
 /// The worst problem of a destination.
-pub(crate) fn find(view: &DestinationView, waits: &[DestinationWaitView]) -> Option<Problem> {
+fn find(view: &DestinationView, waits: &[DestinationWaitView]) -> Option<Problem> {
     let DestinationView { bucket, url, error, waiting, unknown_reason, .. } = view;
     let source = if bucket.is_empty() { "all buckets" } else { bucket };
     let wait = waits.iter().find(|wait| wait.id == view.id);
     let fix = wait.and_then(fix_for_cause);
     let left_out = wait.map_or("", |it| it.left_out.as_str());
+    let is_full = wait.is_some_and(|it| it.cause == Some(DestinationWaitCause::Full));
+    let code = if is_full { DESTINATION_FULL } else { REPLICATION_BEHIND };
     let mut severity = Severity::Warning;
     let what = match (view.failing_keys.first(), view.lag_seconds) {
-        _ if wait.is_some_and(|it| it.cause == Some(DestinationWaitCause::Full)) => {
-            "fails, because the destination is full".to_owned()
-        }
+        _ if is_full => "fails, because the destination is full".to_owned(),
         _ if !error.is_empty() => format!("fails ({error})"),
         (Some(failing), _) => format!("fails for key {} ({})", failing.key, failing.error),
         (_, Some(lag)) if lag > LAG_SECONDS_MAX => {
@@ -104,7 +115,7 @@ pub(crate) fn find(view: &DestinationView, waits: &[DestinationWaitView]) -> Opt
         blocking => Fix::external(format!("{details}; {blocking}")),
     });
     let what = format!("the replication of {source} to {url} {what}");
-    Some(Problem { severity, ..problem(Area::Replication, what, fix) })
+    Some(Problem { severity, ..problem(code, what, fix) })
 }
 
 /// The problem of the expired versions that lifecycle rules keep for a destination.
@@ -141,7 +152,7 @@ pub(crate) fn find_held(wait: &DestinationWaitView) -> Option<Problem> {
         "lifecycle rules keep expired versions such as {path}, because {} may lack them{why}",
         wait.url
     );
-    Some(problem(Area::Replication, what, fix))
+    Some(problem(EXPIRY_HELD, what, fix))
 }
 
 fn fix_for_cause(wait: &DestinationWaitView) -> Option<Fix> {

@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use holdfast_types::view::NodeConditionView;
 
-use crate::{Area, Fix, Problem, critical};
+use crate::{
+    codes::WRITE_LOST,
+    fix::Fix,
+    problem::{Problem, critical},
+};
 
 /// The most keys that get a problem of their own.
 const NAMED_MAX: usize = 20;
@@ -18,13 +22,13 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
         let name = format!("{bucket}/{}", key.escape_debug());
         let what = format!("{name} has lost a write that may have been acknowledged");
         let fix = Fix::command("quarantine restore").with_operands(&[bucket, key]).losing_data();
-        critical(Area::Repair, what, fix.explained("upload it again if you need that write"))
+        critical(WRITE_LOST, what, fix.explained("upload it again if you need that write"))
     };
     let mut found: Vec<_> = keys.iter().take(NAMED_MAX).map(describe).collect();
     if keys.len() > NAMED_MAX {
         let what = format!("{} more keys may have lost a write", keys.len() - NAMED_MAX);
         found.push(critical(
-            Area::Repair,
+            WRITE_LOST,
             what,
             Fix::external("`adminctl quarantine list` lists them"),
         ));
@@ -48,7 +52,7 @@ mod tests {
             ..QuarantineRow::default()
         });
         let found = crate::tests::find(&ClusterView::default(), &[node.clone(), node]);
-        let found: Vec<_> = found.iter().filter(|problem| problem.area == Area::Repair).collect();
+        let found: Vec<_> = found.iter().filter(|problem| problem.has_code(WRITE_LOST)).collect();
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].what.starts_with("data/report has lost a write"), "{found:?}");
         assert!(found[0].cure.contains("`adminctl quarantine restore data report`"), "{found:?}");

@@ -6,7 +6,11 @@
 use holdfast_types::view::{ClusterRole, SiteView};
 use serde::{Deserialize, Serialize};
 
-use crate::{Area, Fix, Problem, problem};
+use crate::{
+    codes::{REVOCATION_UNCONFIRMED, TWO_PRIMARIES},
+    fix::Fix,
+    problem::{Problem, problem},
+};
 
 /// The response of the admin routes below `/_admin/v1/site`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -50,7 +54,7 @@ fn find_two_primaries(view: &SiteStatusView) -> Option<Problem> {
     let fix = "restore the link, and run `adminctl site rejoin` there. To keep that site's state \
                instead, run `adminctl site promote --force` there, and `adminctl site rejoin` \
                here. If it is lost, run `adminctl site remove` here";
-    view.is_unconfirmed.then(|| problem(Area::Replication, what, Fix::external(fix)))
+    view.is_unconfirmed.then(|| problem(TWO_PRIMARIES, what, Fix::external(fix)))
 }
 
 /// The problem of the revocations that may not be in effect at the other site.
@@ -82,5 +86,5 @@ pub fn find_unconfirmed_revocations(view: &SiteStatusView) -> Option<Problem> {
              until then you can run `adminctl user disable` or `accesskey disable` there",
         ),
     };
-    Some(problem(Area::Replication, what, fix))
+    Some(problem(REVOCATION_UNCONFIRMED, what, fix))
 }

@@ -2,9 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::view::{NodeConditionView, NodeWorkerView};
+use holdfast_types::{
+    ClusterLevel,
+    view::{NodeConditionView, NodeWorkerView, WorkerCause},
+};
 
-use crate::{Area, Fix, Problem, Severity, problem};
+use crate::{
+    codes::{WORK_HELD_UP, WORKER_FAILING, WORKER_LACKS_DRIVES, WORKER_PANICKED},
+    fix::Fix,
+    problem::{Area, Problem, Severity, problem},
+};
 
 /// A failing worker is reported after this long. Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
@@ -42,23 +49,33 @@ fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<
     let seconds_min = if name == "ldap" { 0 } else { FAILING_SECONDS_MIN };
     let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
-    let fix = "fix that cause; `adminctl status workers` shows it on all nodes";
-    // Two failures are already reported elsewhere. The `site` worker's error is also among the
-    // node's warnings, where older releases look for it. A disk cache's fault is in `CacheView`.
-    let is_listed =
-        (name == "site" && node.event_warnings.contains(last_error)) || name == "disk-cache";
-    (!is_listed).then(|| problem(Area::Other, what, Fix::external(fix)))
+    let fix = Fix::external("fix that cause; `adminctl status workers` shows it on all nodes");
+    // Two failures are reported elsewhere. The `site` worker's error is among the node's warnings,
+    // and a disk cache's fault is in `CacheView`.
+    if name == "site" || name == "disk-cache" {
+        return None;
+    }
+    let found = match worker.cause {
+        Some(WorkerCause::LacksDrives) => problem(WORKER_LACKS_DRIVES, what, fix).grouped(),
+        _ => problem(WORKER_FAILING, what, fix),
+    };
+    Some(found.on_nodes([&node.node]))
 }
 
 fn past_panic(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Problem> {
     let what = format!("{}: worker {} was restarted after a panic", node.node, worker.name);
     let fix = "report this bug with the node's log; restarting the node clears this warning";
-    (worker.panics > 0).then(|| problem(Area::Other, what, Fix::external(fix)))
+    (worker.panics > 0)
+        .then(|| problem(WORKER_PANICKED, what, Fix::external(fix)).on_nodes([&node.node]))
 }
 
 /// One problem for all work that has been held up for long. `others` are the problems found so far,
 /// which are the usual cause of such a wait.
-pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> Option<Problem> {
+pub(crate) fn find_held_up(
+    level: ClusterLevel,
+    nodes: &[NodeConditionView],
+    others: &[Problem],
+) -> Option<Problem> {
     let workers = nodes.iter().flat_map(|node| node.workers.iter().map(move |it| (node, it)));
     let held_up = workers.filter(|(_, it)| it.waiting_seconds >= Some(WAITING_SECONDS_MIN));
     let names: BTreeSet<&str> = held_up.clone().map(|(_, it)| it.name.as_str()).collect();
@@ -71,17 +88,18 @@ pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> O
         longest.waiting_seconds? / 60,
         longest.waiting_for
     );
-    let fix = if longest.waiting_for.ends_with("`adminctl level raise`") {
+    let fix = if others.iter().any(can_hold_up_work) {
+        Fix::automatic("fix the other problems first")
+    } else if level < ClusterLevel::RECOVERY {
+        // Below this level, moves and re-encoding cannot finish some of their work.
         Fix::command("level raise")
-    } else if !others.iter().any(can_hold_up_work) {
+    } else {
         Fix::external(
             "`adminctl status workers` shows each wait; if none names a cause that you can fix, \
              restart the node and report this with a support bundle",
         )
-    } else {
-        Fix::automatic("fix the other problems first")
     };
-    Some(problem(Area::Repair, what, fix))
+    Some(problem(WORK_HELD_UP, what, fix))
 }
 
 /// Whether a problem may be the reason why background work waits. That applies to failures of
@@ -102,7 +120,10 @@ mod tests {
     use holdfast_types::view::{ClusterView, SetView};
 
     use super::*;
-    use crate::fix::RemedyKind;
+    use crate::{
+        codes::{CERTIFICATE, DRIVE_DOWN},
+        fix::RemedyKind,
+    };
 
     #[test]
     fn a_long_wait_is_a_problem_that_ends_by_itself_only_if_another_explains_it() {
@@ -115,19 +136,24 @@ mod tests {
             };
             NodeConditionView { node: "n".to_owned(), workers: vec![worker], ..Default::default() }
         };
-        assert_eq!(find_held_up(&[node("healer", WAITING_SECONDS_MIN - 1)], &[]), None);
+        assert_eq!(
+            find_held_up(ClusterLevel::NEWEST, &[node("healer", WAITING_SECONDS_MIN - 1)], &[]),
+            None
+        );
         let nodes = [node("healer", 300), node("mover", 600), node("purger", 5)];
-        let alone = find_held_up(&nodes, &[]).unwrap();
+        let alone = find_held_up(ClusterLevel::NEWEST, &nodes, &[]).unwrap();
         assert!(
             alone.what.ends_with("(healer, mover); mover on n has waited for 10 minutes: no space")
         );
         assert_eq!(alone.remedy.kind, RemedyKind::External);
-        let kind_beside = |area| {
-            let other = problem(area, "", Fix::external(""));
-            find_held_up(&nodes, &[other]).unwrap().remedy.kind
+        let kind_beside = |code| {
+            let other = problem(code, "", Fix::external(""));
+            find_held_up(ClusterLevel::NEWEST, &nodes, &[other]).unwrap().remedy.kind
         };
-        assert_eq!(kind_beside(Area::Drives), RemedyKind::Automatic);
-        assert_eq!(kind_beside(Area::Other), RemedyKind::External);
+        assert_eq!(kind_beside(DRIVE_DOWN), RemedyKind::Automatic);
+        assert_eq!(kind_beside(CERTIFICATE), RemedyKind::External);
+        let at_low_level = find_held_up(ClusterLevel::POOLS, &nodes, &[]).unwrap();
+        assert_eq!(at_low_level.remedy.command, ["adminctl", "level", "raise"]);
     }
 
     #[test]

@@ -79,12 +79,14 @@ pub struct Capacity {
     pub used_bytes: u64,
     /// Raw free bytes, including those that the larger drives of a set can never use.
     pub free_bytes: u64,
-    /// `usable_used_bytes` plus `usable_free_bytes`.
+    /// The sum of `usable_used_bytes`, `usable_free_bytes` and `usable_reserved_bytes`.
     pub usable_bytes: u64,
     /// Approximate size of the stored objects and parts.
     pub usable_used_bytes: u64,
     /// Bytes of objects that still fit before the first drive is full.
     pub usable_free_bytes: u64,
+    /// Free bytes that clients cannot use until re-encoding or a move has finished.
+    pub usable_reserved_bytes: u64,
 }
 
 impl Capacity {
@@ -102,13 +104,21 @@ fn percent(used: u64, room: u64, capacity: u64) -> u64 {
 }
 
 impl ClusterView {
-    /// The space of the whole cluster.
+    /// The space of the whole cluster. Its free space is what clients can write now.
     #[must_use]
     pub fn capacity(&self) -> Capacity {
-        self.capacity_of(|_| true)
+        let sum = self.capacity_of(|_| true);
+        let weights: f64 = self.sets.iter().map(|set| self.weight_of(set)).sum();
+        let weighted = self.sets.iter().filter(|set| self.weight_of(set) > 0.0);
+        let limits = weighted.filter_map(|set| {
+            Some((set.space.writable_bytes? as f64 * (weights / self.weight_of(set))) as u64)
+        });
+        let usable_free_bytes = limits.fold(sum.usable_free_bytes, u64::min);
+        let usable_reserved_bytes = sum.usable_free_bytes - usable_free_bytes;
+        Capacity { usable_free_bytes, usable_reserved_bytes, ..sum }
     }
 
-    /// The space of the sets that a filter chooses.
+    /// The space of the sets that a filter chooses. Their reserves count as free.
     ///
     /// Every object has a shard on each drive of its set, so the drive with the least space limits
     /// the set. Keys are hashed to sets by weight, so the set that fills first limits the others.
@@ -251,6 +261,15 @@ mod tests {
         }
         let sum = view.capacity();
         assert_eq!((sum.usable_bytes, sum.usable_free_bytes, sum.percent()), (200, 40, 80));
+    }
+
+    #[test]
+    fn reserve_is_not_free_for_clients() {
+        let mut view = cluster(&[(1, [(60, 40); 4]), (1, [(60, 40); 4])]);
+        view.sets[1].space.writable_bytes = Some(70);
+        let sum = view.capacity();
+        assert_eq!((sum.usable_free_bytes, sum.usable_reserved_bytes), (140, 20));
+        assert_eq!(sum.usable_bytes, 400);
     }
 
     #[test]

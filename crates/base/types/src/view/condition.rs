@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BackupView, DestinationView, HealView, NodeWorkerView, QuarantineView, ReplicationPause,
-    SizesView,
+    BackupView, DestinationView, HardwareView, HealView, NodeWarning, NodeWorkerView,
+    QuarantineView, ReplicationPause, SizesView, WarningKind,
 };
 
 /// A node's own condition.
@@ -27,6 +27,11 @@ pub struct NodeConditionView {
     pub sizes: SizesView,
     /// The number of its recent requests that failed with a 5xx status other than 501.
     pub failed_requests: u64,
+    /// The health of its hardware.
+    pub hardware: HardwareView,
+    /// Its warnings; none from older releases. Use [`Self::all_warnings`]. The four lists of
+    /// warnings below repeat their texts for those releases.
+    pub warnings: Vec<NodeWarning>,
     /// Problems of its certificates, each with its fix.
     pub certificate_warnings: Vec<String>,
     /// Its problems with the key ring, each with its fix.
@@ -51,6 +56,35 @@ pub struct NodeConditionView {
 }
 
 impl NodeConditionView {
+    /// Sets the warnings, and adds each text to the list in which older releases expect it.
+    #[must_use]
+    pub fn with_warnings(mut self, warnings: Vec<NodeWarning>) -> Self {
+        use WarningKind as Kind;
+        for NodeWarning { kind, text } in &warnings {
+            let list = match kind {
+                Kind::KeyUnavailable | Kind::OldRootKey | Kind::NoRootKey => &mut self.key_warnings,
+                Kind::Certificate => &mut self.certificate_warnings,
+                Kind::Events | Kind::Demoted | Kind::TwoPrimaries | Kind::Site => {
+                    &mut self.event_warnings
+                }
+                Kind::Volumes | Kind::UnfinishedAccept | Kind::Other => &mut self.volume_warnings,
+            };
+            list.push(text.clone());
+        }
+        Self { warnings, ..self }
+    }
+
+    /// Its warnings. Those of an older release have the kind [`WarningKind::Other`].
+    #[must_use]
+    pub fn all_warnings(&self) -> Vec<NodeWarning> {
+        if !self.warnings.is_empty() {
+            return self.warnings.clone();
+        }
+        let texts = self.key_warnings.iter().chain(&self.certificate_warnings);
+        let texts = texts.chain(&self.event_warnings).chain(&self.volume_warnings);
+        texts.map(|text| NodeWarning::new(WarningKind::Other, text)).collect()
+    }
+
     /// The version and commit as `--version` prints them, or `None` if the node did not respond.
     #[must_use]
     pub fn build(&self) -> Option<String> {

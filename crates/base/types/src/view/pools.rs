@@ -24,6 +24,8 @@ pub struct PoolsView {
     pub progress: MoveStatus,
     /// Everything that delays a command, one sentence each.
     pub obstacles: Vec<String>,
+    /// Whether the move lacks space, and `pool cancel` would be accepted and has enough of it.
+    pub can_cancel_for_space: bool,
 }
 
 /// A pool and its part in the current move.

@@ -17,4 +17,6 @@ pub struct ReencodingView {
     pub done: u64,
     /// Why re-encoding is blocked, with the fix; empty if it is not.
     pub obstacle: String,
+    /// Whether it has found no space for so long that it needs an operator to free some.
+    pub lacks_space: bool,
 }

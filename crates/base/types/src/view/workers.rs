@@ -23,10 +23,27 @@ pub struct NodeWorkerView {
     pub last_success_micros: Option<u64>,
     /// The error of the last round that failed, even if later ones succeeded.
     pub last_error: String,
+    /// The cause of that error, if it is one that `adminctl status` treats specially.
+    pub cause: Option<WorkerCause>,
     /// Rounds that failed since the node started.
     pub failures: u64,
     /// Those of them that ended in a panic.
     pub panics: u64,
+}
+
+/// Why a round has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum WorkerCause {
+    /// Too few drives of a set are reachable, or have free space.
+    LacksDrives,
+    /// See [`super::WarningKind::Demoted`].
+    Demoted,
+    /// See [`super::WarningKind::TwoPrimaries`].
+    TwoPrimaries,
+    /// A cause that only a newer release knows.
+    #[serde(other)]
+    Other,
 }
 
 impl NodeWorkerView {

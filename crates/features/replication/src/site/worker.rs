@@ -14,7 +14,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_services::site::SiteState;
-use holdfast_types::view::ClusterRole;
+use holdfast_types::view::{ClusterRole, WorkerCause};
 
 use super::{
     buckets, destination,
@@ -44,6 +44,7 @@ pub(super) fn start(site: &Arc<LocalSite>) {
         rounds: 0,
         peer: None,
         quiet_since: None,
+        conflict: None,
     });
 }
 
@@ -54,6 +55,8 @@ struct SiteWorker {
     peer: Option<Arc<SitePeer>>,
     /// During a switch, a time by which the events of all writes were in the feed.
     quiet_since: Option<u64>,
+    /// Set if this round has found that there were two primaries.
+    conflict: Option<WorkerCause>,
 }
 
 #[dyn_async]
@@ -78,6 +81,7 @@ impl Worker for SiteWorker {
         if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
             return Ok(());
         }
+        self.conflict = None;
         let outcome = Box::pin(self.work(&state)).await;
         let mut problem = outcome.err().map(message_of).unwrap_or_default();
         if !problem.is_empty()
@@ -93,9 +97,10 @@ impl Worker for SiteWorker {
         if view.problem != problem {
             self.store_problem(view.term, &problem).await?;
         }
-        match state.role {
+        match (self.conflict, state.role) {
             _ if problem.is_empty() => Ok(()),
-            ClusterRole::Demoted => Err(WorkerError::Blocked(problem)),
+            (Some(cause), _) => Err(WorkerError::BlockedBy(cause, problem)),
+            (None, ClusterRole::Demoted) => Err(WorkerError::Blocked(problem)),
             _ => Err(WorkerError::Failed(problem)),
         }
     }
@@ -151,6 +156,7 @@ impl SiteWorker {
             return Box::pin(apply_role(site)).await.map(drop);
         }
         if state.role.sends() {
+            self.conflict = (other == ClusterRole::Demoted).then_some(WorkerCause::TwoPrimaries);
             expect_standby(other)?;
             Box::pin(self.send(&peer, point, resynced)).await?;
         } else if state.role == ClusterRole::Rejoining {
@@ -171,11 +177,12 @@ impl SiteWorker {
     /// site is the standby, this returns an error only while this site has a loss.
     async fn explain_demotion(&mut self, state: &Arc<SiteState>) -> Result<(), StoreError> {
         let site = &*self.site.clone();
-        let fix = match self.connect(state).await?.hello(site).await {
+        let other = self.connect(state).await?.hello(site).await;
+        let cause = if other.is_ok() { WorkerCause::Demoted } else { WorkerCause::TwoPrimaries };
+        let fix = match other {
             Ok(ClusterRole::Standby) => {
                 return losses::check_primary(losses::current(site, state).await?.loss.as_ref());
             }
-            // `adminctl status` recognizes the end of this text.
             Ok(_) => "there were two primaries, and each may have writes that the other lacks. To \
                       keep this site's state, run `adminctl site promote --force` here, and then \
                       `adminctl site rejoin` there. Otherwise the other site stays the primary, so \
@@ -188,6 +195,7 @@ impl SiteWorker {
                 message_of(error)
             ),
         };
+        self.conflict = Some(cause);
         Err(wrong_role(state, &fix))
     }
 

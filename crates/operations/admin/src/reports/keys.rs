@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_engine_api::keys::{KeyRing, LocalRootKey, RingStatus};
 use holdfast_macros::dyn_async;
-use holdfast_types::view::{NodeKmsView, RootKeyProbe};
+use holdfast_types::view::{NodeKmsView, NodeWarning, RootKeyProbe, WarningKind};
 
 use super::{ReportStream, documents::one};
 
@@ -30,7 +30,7 @@ pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
         Ok(NodeKmsView {
             node,
             unwrap_error: Some(failures.first().cloned().unwrap_or_default()),
-            warnings: failures.into_iter().chain(root_warning(&status)).collect(),
+            warnings: failures.into_iter().chain(root_warning(&status).map(|it| it.text)).collect(),
             root_keys: status.node_roots,
             error: String::new(),
         })
@@ -82,10 +82,12 @@ fn old_root(status: &RingStatus) -> Option<&String> {
 
 /// The node's problems with the ring, the worst first. Most messages include a fix.
 #[must_use]
-pub fn warnings(status: &RingStatus) -> Vec<String> {
+pub fn warnings(status: &RingStatus) -> Vec<NodeWarning> {
     let unready = "not ready, now or after its next restart";
     let missing = status.missing.map(|missing| format!("{unready}: {}", missing.advice()));
-    missing.into_iter().chain(unwrap_failures(status)).chain(root_warning(status)).collect()
+    let failures = missing.into_iter().chain(unwrap_failures(status));
+    let failures = failures.map(|text| NodeWarning::new(WarningKind::KeyUnavailable, text));
+    failures.chain(root_warning(status)).collect()
 }
 
 fn unwrap_failures(status: &RingStatus) -> Vec<String> {
@@ -112,16 +114,19 @@ fn unwrap_failures(status: &RingStatus) -> Vec<String> {
 }
 
 /// A problem of the root key that does not keep the ring from working.
-fn root_warning(status: &RingStatus) -> Option<String> {
+fn root_warning(status: &RingStatus) -> Option<NodeWarning> {
     match (status.root.as_ref()? == LocalRootKey::UNPROTECTED, old_root(status)) {
-        (false, Some(old)) => Some(format!(
-            "the key ring still depends on the old root key {old}; run `adminctl kms rewrap` \
-             before you remove that key"
+        (false, Some(old)) => {
+            let text = format!(
+                "the key ring still depends on the old root key {old}; run `adminctl kms rewrap` \
+                 before you remove that key"
+            );
+            Some(NodeWarning::new(WarningKind::OldRootKey, text))
+        }
+        (true, None) => Some(NodeWarning::new(
+            WarningKind::NoRootKey,
+            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY",
         )),
-        (true, None) => Some(
-            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY"
-                .to_owned(),
-        ),
         _ => None,
     }
 }
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_ring_that_is_unprotected_or_under_an_old_root_key_is_reported() {
-        let text = |status| warnings(&status).join("\n");
+        let text = |status| String::from_iter(warnings(&status).into_iter().map(|it| it.text));
         assert_eq!(text(ring(None, &["unprotected"])), "");
         assert_eq!(text(ring(Some("key:a"), &["key:a", "key:b"])), "");
         assert!(text(ring(Some("unprotected"), &["unprotected"])).contains("protects nothing"));
@@ -169,6 +174,6 @@ mod tests {
         };
         let status = RingStatus { keys: vec![key], ..ring(Some("key:a"), &["key:b"]) };
         let expected = "1 of 1 encryption keys cannot be unwrapped: wrong root key";
-        assert_eq!(warnings(&status), [expected]);
+        assert_eq!(warnings(&status), [NodeWarning::new(WarningKind::KeyUnavailable, expected)]);
     }
 }

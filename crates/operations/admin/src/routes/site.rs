@@ -41,7 +41,7 @@ pub(crate) async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
     Ok(json(&describe(admin).await?))
 }
 
-async fn describe(admin: &Admin) -> AdminResult<SiteStatusView> {
+pub(crate) async fn describe(admin: &Admin) -> AdminResult<SiteStatusView> {
     let mut view = admin.local_site()?.status().await?;
     if view.is_comparing {
         // Clients wait for `site switch` to finish for as long as they see the role `Draining`.

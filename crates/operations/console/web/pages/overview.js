@@ -9,11 +9,13 @@ import { bytes, duration, plural } from "../format.js";
 import { address, PAGES, poll } from "../router.js";
 
 const PROBLEMS_MAX = 30;
+const DETAILS_MAX = 5;
 
 /**
  * Defined in crates/operations/diagnosis. An area is the name of a page, or `other`.
- * @typedef {{what: string, cure: string, severity: "critical" | "warning" | "risk",
- *   area: string}} Problem
+ * A node of 0.4 behind the same load balancer sends no `code`.
+ * @typedef {{code?: string, what: string, cure: string, severity: "critical" | "warning" | "risk",
+ *   area: string, details?: Problem[]}} Problem
  */
 
 /** @param {Page} page */
@@ -58,11 +60,29 @@ const withCode = (words) =>
     .map((piece, at) => (at % 2 ? h("code", {}, piece) : piece));
 
 /** @param {Problem} problem */
-function problemItem({ what, cure, area }) {
+function problemItem({ code, what, cure, area, details = [] }) {
   const link = Object.hasOwn(PAGES, area) && h("a", { href: address(area) }, PAGES[area].title);
   const fix = cure && withCode(cure.replace(/\.?$/, ". "));
-  return h("li", {}, h("strong", {}, withCode(what)), h("p", {}, fix, link));
+  const also = details
+    .slice(0, DETAILS_MAX)
+    .map((detail) => h("p", {}, muted(`Also: ${detail.what}`)));
+  const more = details.length - also.length;
+  return h(
+    "li",
+    {},
+    h("strong", {}, withCode(what)),
+    codeLabel(code),
+    h("p", {}, fix, link),
+    also,
+    more > 0 && h("p", {}, muted(`and ${more} more`)),
+  );
 }
+
+/**
+ * The code under which the troubleshooting page lists a problem.
+ * @param {string} [code]
+ */
+const codeLabel = (code) => code && [" ", h("code", { title: "Problem code" }, code)];
 
 /** @param {Problem[]} problems */
 function problemList(problems) {
@@ -72,7 +92,7 @@ function problemList(problems) {
 }
 
 /**
- * Beside a critical problem the others are folded away, because most are its details.
+ * Beside a critical problem the others are folded away, because they can wait.
  * @param {Problem[]} problems @param {number} risks @param {boolean} open
  */
 function verdict(problems, risks, open) {
@@ -107,7 +127,9 @@ function verdict(problems, risks, open) {
 function advice(risks) {
   const items = risks
     .slice(0, PROBLEMS_MAX)
-    .map(({ what }) => h("div", { class: "callout" }, icon("alert"), h("p", {}, withCode(what))));
+    .map(({ code, what }) =>
+      h("div", { class: "callout" }, icon("alert"), h("p", {}, withCode(what), codeLabel(code))),
+    );
   return items.length > 0 && section("Risks in the setup", null, items);
 }
 

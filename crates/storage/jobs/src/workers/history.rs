@@ -94,6 +94,7 @@ impl RoundHistory {
                 failing_since = failing_since.or(Some(moved));
                 "its work makes no progress; restart the node if this lasts"
                     .clone_into(&mut view.last_error);
+                view.cause = None;
             }
         }
         view.failing_seconds = failing_since.map(|at| now.saturating_sub(at) / 1_000_000);
@@ -108,6 +109,7 @@ impl RoundHistory {
     /// Counts a panic that did not end a round.
     pub(super) fn record_panic(&mut self, error: &WorkerError) {
         self.view.last_error = error.to_string();
+        self.view.cause = None;
         self.view.failures += 1;
         self.view.panics += 1;
     }
@@ -151,10 +153,11 @@ impl RoundHistory {
         let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));
         let view = &mut self.view;
         view.last_error = error.to_string();
+        view.cause = error.cause();
         view.failures += 1;
         view.panics += u64::from(matches!(error, WorkerError::Panicked(_)));
-        view.needs_failover =
-            lasted >= FAILOVER_MICROS && !matches!(error, WorkerError::Blocked(_));
+        let is_blocked = matches!(error, WorkerError::Blocked(_) | WorkerError::BlockedBy(..));
+        view.needs_failover = lasted >= FAILOVER_MICROS && !is_blocked;
         let is_of_store = matches!(error, WorkerError::Store(_));
         let is_due = match &self.warned {
             None => !is_of_store || lasted >= STORE_GRACE_MICROS,
@@ -181,6 +184,7 @@ pub(super) fn add_view(sum: &mut NodeWorkerView, task: NodeWorkerView) {
     let is_worse = task.failing_seconds > sum.failing_seconds;
     if is_worse || (sum.failing_seconds.is_none() && !task.last_error.is_empty()) {
         sum.last_error = task.last_error;
+        sum.cause = task.cause;
     }
     if task.waiting_seconds > sum.waiting_seconds {
         sum.waiting_seconds = task.waiting_seconds;

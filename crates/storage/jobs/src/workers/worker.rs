@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
+use holdfast_types::view::WorkerCause;
 
 /// Background work that is done in rounds.
 #[dyn_async]
@@ -69,6 +70,9 @@ pub enum WorkerError {
     /// The work waits for an operator, so no other node tries it.
     #[error("{0}")]
     Blocked(String),
+    /// Like [`Self::Blocked`], with a cause for which `adminctl status` knows the fix.
+    #[error("{1}")]
+    BlockedBy(WorkerCause, String),
     /// The work waits for something else, such as an offline drive. This is not a failure of the
     /// worker, but a long wait becomes a problem in `adminctl status`.
     #[error("{0}")]
@@ -76,4 +80,16 @@ pub enum WorkerError {
     /// The runner caught a panic with this message.
     #[error("internal error (panic): {0}")]
     Panicked(String),
+}
+
+impl WorkerError {
+    pub(super) const fn cause(&self) -> Option<WorkerCause> {
+        match self {
+            Self::Store(StoreError::BelowQuorum { .. } | StoreError::Full { .. }) => {
+                Some(WorkerCause::LacksDrives)
+            }
+            Self::BlockedBy(cause, _) => Some(*cause),
+            _ => None,
+        }
+    }
 }

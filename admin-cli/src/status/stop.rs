@@ -1,0 +1,154 @@
+//! `adminctl status stop`: whether a node can be stopped safely.
+
+use holdfast_types::{
+    node_url::is_named,
+    view::{ClusterView, SizesView},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::client::{Client, ClientError};
+
+/// Whether a node may stop.
+#[derive(Serialize)]
+pub(super) struct StopCheck {
+    pub(super) node: String,
+    pub(super) may_stop: bool,
+    /// The sets that would lose their write quorum.
+    stopped_sets: Vec<u32>,
+    pending_repairs: Vec<DriveBacklog>,
+    /// The sets with versions that lack shards and would become unreadable.
+    reduced_sets: Vec<u32>,
+}
+
+/// The pending repairs of another node's drive.
+#[derive(Serialize, Deserialize)]
+pub(super) struct DriveBacklog {
+    drive: String,
+    repairs: u64,
+    /// Whether their number has stopped falling.
+    stalled: bool,
+}
+
+pub(super) async fn check(
+    client: &Client,
+    cluster: &ClusterView,
+    named: Option<&str>,
+) -> Result<StopCheck, ClientError> {
+    let node = match named {
+        Some(named) => find(cluster, named)?,
+        None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
+    };
+    let stopped_sets = cluster.stopped_sets(false, Some(&node));
+    let pending_repairs = match client.get("/_admin/v1/repairs", &[("node", &node)]).await {
+        // A node of an older release lacks this route.
+        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
+        reply => serde_json::from_slice(&reply?)?,
+    };
+    Ok(StopCheck::new(node, stopped_sets, pending_repairs).with_redundancy(cluster))
+}
+
+/// Finds a node's URL, given that URL or its host. The port is needed if several nodes share the
+/// host.
+fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
+    let named = named.trim_end_matches('/');
+    let mut found = cluster.nodes.iter().filter(|node| is_named(&node.node, named));
+    match (found.next(), found.next()) {
+        (Some(node), None) => Ok(node.node.clone()),
+        (None, _) => Err(ClientError::InvalidArguments(format!(
+            "there is no node {named}: `adminctl cluster info` lists the nodes"
+        ))),
+        _ => Err(ClientError::InvalidArguments(format!(
+            "several nodes run on {named}; add the port"
+        ))),
+    }
+}
+
+impl StopCheck {
+    pub(super) fn new(
+        node: String,
+        stopped_sets: Vec<u32>,
+        pending_repairs: Vec<DriveBacklog>,
+    ) -> Self {
+        let may_stop = stopped_sets.is_empty() && pending_repairs.iter().all(|it| it.stalled);
+        Self { node, may_stop, stopped_sets, pending_repairs, reduced_sets: Vec::new() }
+    }
+
+    fn with_redundancy(self, cluster: &ClusterView) -> Self {
+        let reduced_sets = cluster.sets_that_need(&self.node);
+        Self { may_stop: self.may_stop && reduced_sets.is_empty(), reduced_sets, ..self }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let node = &self.node;
+        let backlogs =
+            self.pending_repairs.iter().map(|it| format!("{} on {}", it.repairs, it.drive));
+        let backlogs = backlogs.collect::<Vec<_>>().join(", ");
+        if self.may_stop && backlogs.is_empty() {
+            return format!("{node} may stop now");
+        }
+        if self.may_stop {
+            return format!(
+                "{node} may stop now, but the number of pending repairs is not falling \
+                 ({backlogs}); see `adminctl heal status`"
+            );
+        }
+        if let ([], [set, ..]) = (&self.stopped_sets[..], &self.reduced_sets[..]) {
+            return format!(
+                "{node} must not stop now: objects in set {set} lack shards and would become \
+                 unreadable; see `adminctl status problems`"
+            );
+        }
+        if self.stopped_sets.is_empty() {
+            return format!("{node} must not stop now: waiting for repairs ({backlogs})");
+        }
+        let sets = self.stopped_sets.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
+        format!("{node} must not stop now: writes to set {sets} would stop")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_diagnosis::{BackgroundReports, Diagnosis};
+    use holdfast_types::view::RedundancyState;
+
+    use super::*;
+    use crate::status::tests::cluster;
+
+    #[test]
+    fn the_stop_check_names_the_repairs_that_it_waits_for() {
+        for (stalled, start) in [(false, "n2 must not stop now"), (true, "n2 may stop now, but")] {
+            let backlog = DriveBacklog { drive: "n1/d".to_owned(), repairs: 7, stalled };
+            let stop = StopCheck::new("n2".to_owned(), Vec::new(), vec![backlog]);
+            assert_eq!(stop.may_stop, stalled);
+            assert!(stop.text().starts_with(start) && stop.text().contains("(7 on n1/d)"));
+        }
+    }
+
+    #[test]
+    fn reduced_redundancy_is_a_problem_and_keeps_the_needed_nodes_running() {
+        let mut cluster = cluster();
+        cluster.sets[0].redundancy.state = RedundancyState::Reduced;
+        cluster.sets[0].redundancy.needed_nodes = vec!["n2".to_owned()];
+        let check = |node: &str| {
+            StopCheck::new(node.to_owned(), Vec::new(), Vec::new()).with_redundancy(&cluster)
+        };
+        assert!(check("n1").may_stop && !check("n2").may_stop);
+        assert!(check("n2").text().contains("objects in set 0 lack shards"));
+        let found = Diagnosis::new(cluster, Vec::new(), BackgroundReports::default()).problems;
+        assert!(found[0].what.starts_with("set 0 has reduced redundancy"));
+    }
+
+    #[test]
+    fn a_node_is_found_by_its_host_and_may_not_stop_if_a_set_needs_it() {
+        let mut cluster = cluster();
+        assert_eq!(find(&cluster, "n2").expect("known"), "http://n2:9000");
+        let nobody = find(&cluster, "n3").expect_err("it is not there");
+        assert!(nobody.to_string().contains("`adminctl cluster info` lists the nodes"));
+        assert!(!nobody.cure().contains("drive list"), "{}", nobody.cure());
+        assert!(cluster.stopped_sets(false, Some("http://n2:9000")).is_empty());
+        cluster.sets[0].write_failures_left = Some(0);
+        let stopped_sets = cluster.stopped_sets(false, Some("http://n2:9000"));
+        let stop = StopCheck::new("n2".to_owned(), stopped_sets, Vec::new());
+        assert_eq!(stop.text(), "n2 must not stop now: writes to set 0 would stop");
+    }
+}

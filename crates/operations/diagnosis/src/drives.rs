@@ -1,0 +1,81 @@
+//! Reports the drives that are out of service or being rebuilt, and the sets that cannot lose
+//! another one.
+
+use holdfast_types::{
+    DriveCause, DriveState,
+    view::{ClusterView, DriveView, SetView, disk_partners},
+};
+
+use crate::{
+    cluster::{is_unreachable, lacks_drives},
+    codes::{
+        DRIVE_DOWN, DRIVE_LOST_WRITES, DRIVE_REBUILDING, DRIVE_TAKEN_OFFLINE,
+        MISSING_DRIVE_SYMPTOMS, SHARDS_MISSING, WRITES_AT_RISK,
+    },
+    fix::Fix,
+    problem::{Problem, problem},
+};
+
+/// Leaves out the drives of unreachable nodes, because each such node is one problem.
+pub(crate) fn find(cluster: &ClusterView) -> Vec<Problem> {
+    let mut found = Vec::new();
+    let partners = disk_partners(&cluster.drives);
+    // A failed disk is one problem, even if two pools have a drive on it.
+    let has_failed = |it: &DriveView| !it.state.serves() && it.has_cause(DriveCause::Other);
+    for (at, drive) in cluster.drives.iter().enumerate() {
+        let partner = partners.get(&at).copied();
+        let partner = partner.filter(|it| has_failed(drive) && has_failed(&cluster.drives[*it]));
+        if is_unreachable(cluster, &drive.node) || partner.is_some_and(|first| first < at) {
+            continue;
+        }
+        let sets = partner.map(|partner| cluster.drives[partner].set);
+        found.extend(describe(cluster, drive).map(|it| it.on_drive(drive).on_sets(sets)));
+    }
+    found.extend(cluster.sets.iter().filter_map(find_writes_at_risk));
+    found
+}
+
+fn describe(cluster: &ClusterView, drive: &DriveView) -> Option<Problem> {
+    let place = format!("drive {}{}", drive.node, drive.path);
+    if drive.state == DriveState::Rebuilding {
+        let fix = Fix::automatic("`adminctl heal status` shows the progress");
+        let found = problem(DRIVE_REBUILDING, format!("{place} is being rebuilt"), fix);
+        return Some(found.explaining(&[WRITES_AT_RISK, SHARDS_MISSING]).grouped());
+    }
+    if drive.state.serves() {
+        return None;
+    }
+    let code = match drive.cause.unwrap_or_default() {
+        DriveCause::Operator => DRIVE_TAKEN_OFFLINE,
+        DriveCause::LostWrites => DRIVE_LOST_WRITES,
+        DriveCause::Other => DRIVE_DOWN,
+    };
+    let fix = fix_for_drive(cluster, drive).explained(&drive.detail);
+    let what = format!("{place} is {}", drive.state.name());
+    Some(problem(code, what, fix).explaining(MISSING_DRIVE_SYMPTOMS))
+}
+
+/// The fix for a drive that is out of service on a reachable node.
+pub(crate) fn fix_for_drive(cluster: &ClusterView, drive: &DriveView) -> Fix {
+    match drive.cause.unwrap_or_default() {
+        DriveCause::Operator => Fix::command(&format!("drive online {}", drive.drive)),
+        DriveCause::LostWrites if lacks_drives(cluster, drive.set) => {
+            Fix::hardware("").or_run("drive accept").losing_data()
+        }
+        DriveCause::LostWrites => Fix::command("drive accept").losing_data(),
+        DriveCause::Other => Fix::hardware(""),
+    }
+}
+
+fn find_writes_at_risk(set: &SetView) -> Option<Problem> {
+    // A set with a single drive never tolerates a failure, so that is not reported.
+    if set.write_failures_left != Some(0) || set.drives <= 1 {
+        return None;
+    }
+    let what = format!("set {} will stop accepting writes if one more drive fails", set.set);
+    let fix = match set.drives_serving == set.drives && set.drives_rebuilding > 0 {
+        true => Fix::automatic("drives are being rebuilt"),
+        false => Fix::hardware("bring the missing drives or nodes back first"),
+    };
+    Some(problem(WRITES_AT_RISK, what, fix).on_sets([set.set]).grouped())
+}

@@ -1,0 +1,75 @@
+"""The list of problems that a node serves to `adminctl status` and to Prometheus."""
+
+import json
+import os
+
+import pytest
+from harness import BIN, run, shared, until
+from support.metrics import samples, scrape
+from support.releases import make as make
+from support.releases import old as old
+
+
+def faults(cluster, node=1):
+    return [it for it in cluster.ask("status", "problems", node=node) if it["severity"] != "risk"]
+
+
+def codes(problems):
+    return [it["code"] for it in problems]
+
+
+def check_a_dead_node_is_one_problem(cluster):
+    cluster.fault("kill-node", 4)
+
+    def settled():
+        found = faults(cluster)
+        return found if codes(found) == ["node-unreachable"] and "details" in found[0] else None
+
+    [problem] = until("the node should be the only problem", settled, details=lambda: faults(cluster))
+    assert problem["parts"] == {"nodes": [cluster.endpoints[3]], "drives": [], "sets": [0]}
+    assert "writes-at-risk" in codes(problem["details"])
+    text = cluster.adminctl("status", "problems").stdout
+    assert text.startswith(f"warning [node-unreachable] {cluster.endpoints[3]} is unreachable"), text
+    assert "\n  also: set 0 will stop accepting writes" in text
+    assert "online    3 of 4 nodes, 3 of 4 drives" in cluster.adminctl("status").stdout
+
+
+def test_a_dead_node_is_one_problem_with_one_code_in_status_and_metrics():
+    with shared(4, 1) as cluster:
+        cluster.wait_healthy()
+        check_a_dead_node_is_one_problem(cluster)
+
+        def counts():
+            name = 'holdfast_problems{code="node-unreachable",severity="warning",remedy="hardware"}'
+            return sorted(samples(scrape(cluster, node=node)[1]).get(name, 0) for node in (1, 2, 3))
+
+        until("one node should count it", lambda: counts() == [0, 0, 1], seconds=90, details=counts)
+
+
+@pytest.mark.long("needs the last release")
+def test_adminctl_diagnoses_a_cluster_of_the_last_release(old, make):
+    cluster = make(4, 1, holdfastd=old)
+    cluster.wait_healthy()
+    check_a_dead_node_is_one_problem(cluster)
+
+
+def test_a_user_sees_only_the_problems_of_reports_that_they_may_read(folder):
+    with shared(1, 4) as cluster:
+        (folder / "password").write_text("long-password")
+        for user, actions in (("viewer", []), ("healer", ["admin:Heal"])):
+            statement = {"Effect": "Allow", "Action": ["admin:ServerInfo", *actions]}
+            (folder / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+            cluster.adminctl("policy", "set", user, folder / "policy")
+            cluster.adminctl("user", "add", user, "--password-file", folder / "password", "--policy", user)
+        cluster.adminctl("user", "add", "writer", "--password-file", folder / "password", "--policy", "readwrite")
+
+        def ask_as(user):
+            login = {"HOLDFAST_ROOT_USER": user, "HOLDFAST_ROOT_PASSWORD": "long-password"}
+            command = (BIN / "adminctl", "--endpoint", cluster.endpoints[0], "status", "problems")
+            return run(*command, env=os.environ | login, check=False)
+
+        cluster.adminctl("scrub", "pause")
+        until("the pause should be shown", lambda: "[scrub-paused]" in ask_as("healer").stdout)
+        seen = ask_as("viewer")
+        assert seen.returncode == 0 and "scrub" not in seen.stdout, seen
+        assert "AccessDenied" in ask_as("writer").stderr
