@@ -79,7 +79,7 @@ pub struct Engine {
     /// The undelivered notifications and replication changes. Sending must be started separately.
     pub feed: Arc<Feed>,
     /// Status reports for operators.
-    pub overview: Overview,
+    pub overview: Arc<Overview>,
 }
 
 impl Engine {
@@ -168,7 +168,12 @@ impl Engine {
             uploads.start(node);
         }
         let scrubs = Scrubs::new(sets.clone());
-        let overview = Overview::new(sets, &buckets, &workers, &rebuilds, &comparisons, reencoder);
+        let overview =
+            Overview::new(sets, &buckets, &workers, &rebuilds, &comparisons, reencoder, &moves);
+        let overview = Arc::new(overview);
+        if knobs.background {
+            crate::space_worker::start(&overview);
+        }
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
         keys.attach(store.clone());
         Arc::new(Self {

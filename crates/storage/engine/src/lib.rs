@@ -25,7 +25,8 @@
 //! | `object` | put, get, copy, delete, list |
 //! | `repair` | healer, rebuild, quarantine, scrub commands |
 //! | `moves` | moving data between pools |
-//! | `overview` | what operators see |
+//! | `overview` | what operators see; the rule for space |
+//! | `space_worker` | keeping clients out of the space that re-encoding and moves need |
 //! | [`offline`] | decoding records and encrypted bodies without a running engine |
 //!
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`
@@ -52,6 +53,7 @@ mod repair;
 mod replica;
 mod seams;
 mod set;
+mod space_worker;
 mod task;
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ pub use layout::{
 };
 pub use named::{NamedVolumes, volume_warnings};
 pub use parity::ParitySettings;
-pub use plan::{MOVE_FREE_PERCENT, PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
+pub use plan::{PlanError, PoolChange, PoolPlan, PoolSpace, WORK_RESERVE_PERCENT, needs_rebalance};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};
 pub use weights::weighted_by_bytes;

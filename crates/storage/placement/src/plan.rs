@@ -14,9 +14,8 @@ use crate::{
 /// A pool that receives data may not end up fuller than this, unless the change is forced.
 const FILL_PERCENT_MAX: u64 = 90;
 
-/// A move waits if it would leave a set with less free space than this, so that clients can still
-/// write.
-pub const MOVE_FREE_PERCENT: u64 = 5;
+/// The share of a set's space that clients leave to moves and to re-encoding (INV-SPACE-2).
+pub const WORK_RESERVE_PERCENT: u64 = 5;
 
 /// Automatic rebalancing starts only if a set is at least this full.
 const REBALANCE_PERCENT: u64 = 85;
@@ -109,8 +108,8 @@ pub enum PlanError {
     /// A pool would be nearly full.
     #[error(
         "pool {pool} would be {percent}% full, and the limit is {FILL_PERCENT_MAX}%; add capacity \
-         or delete objects first, or use --force to allow up to 100% (the move then waits while \
-         less than {MOVE_FREE_PERCENT}% is free)"
+         or delete objects first, or use --force to allow up to 100% (until the move ends, uploads \
+         are refused while less than {WORK_RESERVE_PERCENT}% is free)"
     )]
     TooFull {
         /// The pool.
@@ -208,7 +207,8 @@ impl PoolPlan {
         force: bool,
     ) -> Result<(), PlanError> {
         let before = layout.goal_map();
-        let limit = if force { 100 } else { FILL_PERCENT_MAX };
+        let is_cancel = self.map.reason == MapReason::Cancel;
+        let limit = if force || is_cancel { 100 } else { FILL_PERCENT_MAX };
         for (pool, (space, bytes)) in spaces.iter().zip(&self.final_bytes).enumerate() {
             let is_in_use = before.weight(pool) > 0 || self.map.weight(pool) > 0;
             if is_in_use && space.usable_bytes == 0 {
@@ -217,7 +217,10 @@ impl PoolPlan {
             // The usable bytes exclude the records that the pool already has.
             let records = layout.pools[pool].record_cost(space.footprint);
             let percent = percent(bytes.saturating_add(records), space.usable_bytes + records);
-            if *bytes > space.used_bytes && percent > limit {
+            // During a widening, clients can store only what fits in both pools (INV-SPACE-2). The
+            // data seems larger than that while some keys have a copy in each.
+            let is_known_to_fit = is_cancel && layout.disk_partner(pool).is_some();
+            if *bytes > space.used_bytes && percent > limit && !is_known_to_fit {
                 return Err(PlanError::TooFull { pool, percent });
             }
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec, PoolState};
+use holdfast_services::control::{CommandOptions, PoolCommand, PoolControl as _};
 use holdfast_types::{
     ClusterLevel,
     drive_path::volume_of,
@@ -52,7 +53,9 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     let bytes_left = goal.planned_bytes.saturating_sub(progress.bytes_moved);
     let seconds_left = bytes_left.checked_div(progress.bytes_per_second);
     let pool = |index| pool_status(&layout, index, &cluster, &manager.volumes, in_progress);
+    let lacks_space = in_progress && progress.blockers.iter().any(|it| it.lacks_space);
     PoolsView {
+        can_cancel_for_space: lacks_space && has_space_to_cancel(manager).await,
         pools: (0..layout.pools.len()).map(pool).collect(),
         command: command.to_owned(),
         in_progress,
@@ -61,6 +64,15 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
         progress,
         obstacles,
     }
+}
+
+/// Whether a dry run of `pool cancel` is accepted, and no pool would end up more than full.
+async fn has_space_to_cancel(manager: &PoolManager) -> bool {
+    let options = CommandOptions { dry_run: true, force: false };
+    let plan =
+        tokio::time::timeout(READ_TIMEOUT, manager.command(PoolCommand::Cancel(None), options));
+    let Ok(Ok(plan)) = plan.await else { return false };
+    plan.has_effect && plan.pools.iter().all(|pool| pool.final_bytes <= pool.usable_bytes)
 }
 
 /// Reads the status of the move. It reads the layout first, so that the view includes a command

@@ -13,8 +13,8 @@ use std::{
 use futures::future::join_all;
 use holdfast_engine_api::{ObjectStore as _, StoreError};
 use holdfast_placement::{
-    DriveSlot, Endpoint, Layout, MOVE_FREE_PERCENT, PlanError, PoolChange, PoolSpace, PoolSpec,
-    PoolState, parse_volumes,
+    DriveSlot, Endpoint, Layout, PlanError, PoolChange, PoolSpace, PoolSpec, PoolState,
+    WORK_RESERVE_PERCENT, parse_volumes,
 };
 use holdfast_services::control::CommandOptions;
 use holdfast_types::{
@@ -259,7 +259,7 @@ fn usable_bytes(
                 old.iter().map(|it| it.free_bytes).sum(),
             ),
         };
-        let needed = count * space.empty_drive_bytes + all / 100 * MOVE_FREE_PERCENT;
+        let needed = count * space.empty_drive_bytes + all / 100 * WORK_RESERVE_PERCENT;
         if free <= needed {
             return Err(format!(
                 "the data does not fit: {}{} has {} free, and the move needs more than {} to \

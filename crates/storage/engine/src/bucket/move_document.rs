@@ -70,6 +70,10 @@ pub(crate) struct MoveDocument {
     /// cluster level 5 on.
     #[prost(uint64, tag = "15")]
     pub(crate) backup_until_micros: u64,
+    /// The size of all versions of the largest key that a mover has found. A widening keeps that
+    /// much space free. An older release drops the field, and movers then report it again.
+    #[prost(uint64, tag = "16")]
+    pub(crate) largest_key_bytes: u64,
 }
 
 /// What movers have done.
@@ -155,6 +159,10 @@ impl MoveDocument {
     /// Restarts the counters if `goal` is newer than the one that they refer to.
     pub(crate) fn aim_at(&mut self, goal: u32, now_micros: u64) {
         if self.goal < goal {
+            // A cancel has to move the same keys back.
+            if self.finished_micros > 0 {
+                self.largest_key_bytes = 0;
+            }
             self.goal = goal;
             self.started_micros = now_micros;
             self.finished_micros = 0;

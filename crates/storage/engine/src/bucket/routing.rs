@@ -13,10 +13,12 @@ use holdfast_register::{
 use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, SetIndex, limits};
 
 use crate::{
+    drives::write_budget::BudgetDecision,
     set::{
         Set,
         draft::{Draft, DraftDecision},
         registry::{FREEZE_POLL, freeze_limit},
+        space::DriveBytes,
     },
     task,
 };
@@ -169,8 +171,8 @@ impl Buckets {
         Ok(())
     }
 
-    /// Delays a write while its key's set is full and a move is freeing space. Returns the bucket's
-    /// state after the wait.
+    /// Keeps a client's write out of the space that re-encoding or a move needs (INV-SPACE-2). The
+    /// write waits if a move is freeing space. Returns the bucket's state after the wait.
     pub(crate) async fn wait_for_free_space(
         &self,
         name: &str,
@@ -178,17 +180,29 @@ impl Buckets {
         (key, bytes): (&[u8], Option<u64>),
     ) -> Result<LiveBucket, StoreError> {
         let mut waited = Duration::ZERO;
-        while !self.owner(&live, key).drives.take_write_budget(bytes.unwrap_or(0).max(1)) {
-            if waited >= limits::ADMISSION_WAIT {
-                let set = self.owner(&live, key).index();
-                let message = format!("set {set} is full until more data has left it; retry");
-                return Err(StoreError::Overloaded { message });
+        loop {
+            let set = self.owner(&live, key);
+            let index = set.index();
+            let needed = || DriveBytes::of_body(set, bytes.unwrap_or(0)).total;
+            match set.drives.write_budget.take(needed) {
+                BudgetDecision::Granted => return Ok(live),
+                BudgetDecision::Wait if waited < limits::ADMISSION_WAIT => {}
+                BudgetDecision::Wait => {
+                    let message = format!("set {index} is full until more data has moved; retry");
+                    return Err(StoreError::Overloaded { message });
+                }
+                BudgetDecision::Refused => {
+                    let message = format!(
+                        "set {index} is full, except for the space that re-encoding or a move \
+                         needs; see `adminctl status`"
+                    );
+                    return Err(StoreError::Full { message });
+                }
             }
             Box::pin(tokio::time::sleep(FREE_SPACE_POLL)).await;
             waited += FREE_SPACE_POLL;
             Box::pin(self.newest(name)).await?;
             live = Box::pin(self.allowed(name)).await?;
         }
-        Ok(live)
     }
 }

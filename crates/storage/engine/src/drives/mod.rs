@@ -17,6 +17,7 @@
 //! | `spread` | background work in several tasks, each with its own cork |
 //! | `read_query` | the parameters of a read, and sending it to all drives |
 //! | `preference`, `size_hint` | which drives are queried first, and how many |
+//! | `write_budget` | what clients may write while re-encoding or a move needs space |
 //! | `missed_entries` | the registers that wait for read repair |
 //! | `reasons`, `corruption_reports` | why drives failed a request; reports of unreadable shards |
 
@@ -40,6 +41,7 @@ pub(crate) mod spread;
 mod stall_watch;
 pub(crate) mod state;
 pub(crate) mod watch;
+pub(crate) mod write_budget;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -80,6 +82,7 @@ use self::{
     restarts::Restarts,
     size_hint::SizeHint,
     stall_watch::LateDrives,
+    write_budget::WriteBudget,
 };
 
 /// The drives of one set, as its actor published them. Requests reach the drives through this.
@@ -99,6 +102,7 @@ pub(crate) struct SetDrives {
     pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
     pub(crate) restarts: Restarts,
+    pub(crate) write_budget: WriteBudget,
     late: LateDrives,
     placement: Placement,
     /// When this process last healed anything in the set, on the monotonic clock, or 0 if never.
@@ -110,8 +114,6 @@ pub(crate) struct SetDrives {
     is_lost: AtomicBool,
     /// Whether the last probe found a drive that is closed because it has lost writes.
     has_refused_drive: AtomicBool,
-    /// The object bytes that new writes may still use during a move. `u64::MAX` means no limit.
-    room_bytes: AtomicU64,
     reporter: Reporter,
 }
 
@@ -146,7 +148,7 @@ impl SetDrives {
             is_active: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
             has_refused_drive: AtomicBool::new(false),
-            room_bytes: AtomicU64::new(u64::MAX),
+            write_budget: WriteBudget::default(),
             reporter: Reporter::new(actor),
         })
     }
@@ -207,17 +209,6 @@ impl SetDrives {
 
     pub(crate) fn set_active(&self, is_active: bool) {
         self.is_active.store(is_active, Relaxed);
-    }
-
-    /// Until the next call, new writes may use at most `bytes` in total. `None` means no limit.
-    pub(crate) fn set_write_budget(&self, bytes: Option<u64>) {
-        self.room_bytes.store(bytes.unwrap_or(u64::MAX), Relaxed);
-    }
-
-    /// Whether a write of `bytes` may start. If so, it counts against the limit.
-    pub(crate) fn take_write_budget(&self, bytes: u64) -> bool {
-        let take = |room: u64| room.checked_sub(bytes).filter(|_| room != u64::MAX);
-        matches!(self.room_bytes.fetch_update(Relaxed, Relaxed, take), Ok(_) | Err(u64::MAX))
     }
 
     /// The slots of the shards of `key`, and the guard of its writes.
@@ -343,7 +334,7 @@ impl SetDrives {
         let (set, missing) = (self.index, self.missing(why));
         let message =
             format!("set {set} needs {need} drives with free space, but has {have}: {missing}");
-        if self.room_bytes.load(Relaxed) != u64::MAX {
+        if self.write_budget.is_draining() {
             let message = format!("data is still being moved to another pool, and {message}");
             return StoreError::Overloaded { message };
         }

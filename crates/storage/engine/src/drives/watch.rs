@@ -33,6 +33,7 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     for (slot, answer) in slots.into_iter().zip(answers.unwrap_or_default()) {
         drives.health.note_space(slot, &answer);
         if let Ok(DriveReply::Facts(facts)) = answer {
+            drives.write_budget.note(slot, &facts);
             drives.restarts.note_open_count(facts.drive, facts.open_count);
             let is_suspect = facts.state == DriveState::Suspect;
             drives.observe(slot, HealthEvent::Surveyed { is_suspect });

@@ -54,6 +54,8 @@ pub(super) struct MoveLease {
 struct ClaimState {
     counts: MoveCounts,
     position: String,
+    /// See [`MoveDocument::largest_key_bytes`].
+    largest_key_bytes: u64,
     /// The keys that were left behind, and why.
     blockers: Vec<Blocker>,
     /// The number of further keys that were left behind.
@@ -218,6 +220,7 @@ impl MoveLease {
             return;
         }
         if self.goal.is_some() {
+            progress.largest_key_bytes = progress.largest_key_bytes.max(state.largest_key_bytes);
             progress.counts.bytes += state.counts.bytes.saturating_sub(reported.bytes);
             progress.counts.versions += state.counts.versions.saturating_sub(reported.versions);
             progress.counts.compared += state.counts.compared.saturating_sub(reported.compared);
@@ -308,6 +311,12 @@ impl MoveLease {
     /// Adds to the counters.
     pub(super) fn count(&self, add: impl FnOnce(&mut MoveCounts)) {
         add(&mut self.state.lock().counts);
+    }
+
+    /// Records that a key with `bytes` in all its versions has to move.
+    pub(super) fn note_key(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        state.largest_key_bytes = state.largest_key_bytes.max(bytes);
     }
 
     pub(super) fn set_position(&self, key: &[u8]) {

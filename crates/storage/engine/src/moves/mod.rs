@@ -13,7 +13,7 @@
 //! | module | holds |
 //! |---|---|
 //! | this one | the operator's commands, and each node's rounds over the buckets |
-//! | `workers` | the background workers that run those rounds and measure free space |
+//! | `workers` | the background worker that runs those rounds |
 //! | `backup` | starting a backup, and deciding whether its copies are of one moment |
 //! | `restore` | ending the backup in a restored cluster, and pausing its replication |
 //! | `claim` | a mover's lease and counters, and the commands that it receives |
@@ -30,8 +30,8 @@
 //! | `tasks` | the documents through which they divide that work |
 //! | `empty` | the shortcut for empty buckets |
 //! | `pace` | the rate limit |
-//! | `space` | the free space of the sets during a move |
-//! | `headroom` | the free space that a move leaves in its targets |
+//! | `space` | the space that clients have to leave to a move |
+//! | `window_space` | the keys that fit in a window's targets |
 //! | `proof` | the scan of a drained pool |
 //! | `lost_sets` | giving up sets that are permanently lost |
 
@@ -40,7 +40,6 @@ mod behind;
 mod claim;
 mod copy;
 mod empty;
-mod headroom;
 mod ledger;
 mod loss;
 pub(crate) mod lost_sets;
@@ -54,6 +53,7 @@ mod sharing;
 pub(crate) mod space;
 mod subject;
 mod tasks;
+mod window_space;
 mod window_stamp;
 pub(crate) mod workers;
 
@@ -86,12 +86,12 @@ use crate::{
     drives::spread,
     multipart::Uploads,
     repair::throttle::Throttle,
-    set::sets::Sets,
+    set::{headroom::Headroom, sets::Sets},
 };
 
 pub use self::backup::BackupRequest;
 use self::{
-    claim::MoveLease, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,
+    claim::MoveLease, mover::Mover, pace::MovePace, space::MoveNeeds, subject::MoveSubject,
 };
 
 /// Buckets that one node moves at once.
@@ -116,6 +116,7 @@ pub struct Moves {
     turns: Throttle,
     pace: MovePace,
     headroom: Headroom,
+    needs: parking_lot::Mutex<Option<MoveNeeds>>,
     large_bodies: Semaphore,
     /// Separate permits for frozen windows, which must not wait for the copies of other buckets.
     frozen_bodies: Semaphore,
@@ -141,7 +142,8 @@ impl Moves {
             pace: MovePace::new(uploads.sets.seams.clock.clone()),
             uploads,
             turns,
-            headroom: Headroom::default(),
+            headroom: Headroom::new("the move"),
+            needs: parking_lot::Mutex::default(),
             large_bodies: Semaphore::new(bodies),
             frozen_bodies: Semaphore::new(bodies),
             is_urgent: AtomicBool::new(false),

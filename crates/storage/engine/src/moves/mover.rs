@@ -33,6 +33,7 @@ use super::{
     plan, sharing,
     subject::{MoveSubject, SubjectRecord},
     tasks,
+    window_space::NoWindow,
     window_stamp::WindowStamp,
 };
 
@@ -158,26 +159,36 @@ impl<'a> Mover<'a> {
             tokio::time::sleep(moves.sets.seams.knobs.window_every).await;
             return Ok(placed.ownership.opened(KeyRange::single(&key), goal, self.id));
         }
-        let next = subject.next_range(&placed.ownership, goal, &self.cursors);
-        let Some((range, from)) = next else { return Ok(None) };
-        if subject.places_alike(moves, from, goal) {
-            return Ok(placed.ownership.relabelled(&KeyRange { end: None, ..range }, goal));
-        }
-        let range = match subject {
-            MoveSubject::Bucket { .. } => {
-                tokio::time::sleep_until(self.next_window_at).await;
-                match self.plan(placed, range, from).await {
-                    Err(StoreError::Full { message }) => {
-                        claim.add_blocker(b"", &message, true);
-                        return Ok(None);
-                    }
-                    planned => planned?,
-                }
+        while let Some((range, from)) = subject.next_range(&placed.ownership, goal, &self.cursors) {
+            if subject.places_alike(moves, from, goal) {
+                return Ok(placed.ownership.relabelled(&KeyRange { end: None, ..range }, goal));
             }
-            MoveSubject::Registry => range,
-        };
-        self.next_window_at = task::after(moves.sets.seams.knobs.window_every);
-        Ok(placed.ownership.opened(range, goal, self.id))
+            let first = range.start.clone();
+            let planned = match subject {
+                MoveSubject::Bucket { .. } => {
+                    tokio::time::sleep_until(self.next_window_at).await;
+                    self.plan(placed, range, from).await
+                }
+                MoveSubject::Registry => Ok(range),
+            };
+            match planned {
+                Ok(window) => {
+                    self.next_window_at = task::after(moves.sets.seams.knobs.window_every);
+                    return Ok(placed.ownership.opened(window, goal, self.id));
+                }
+                // In a widening, moving the other keys usually frees the space for this one.
+                Err(NoWindow::LargeKey(message)) => {
+                    claim.add_blocker(&first, &message, true);
+                    self.cursors.insert(from, KeyRange::single(&first).end);
+                }
+                Err(NoWindow::Failed(StoreError::Full { message })) => {
+                    claim.add_blocker(b"", &message, true);
+                    break;
+                }
+                Err(NoWindow::Failed(error)) => return Err(error),
+            }
+        }
+        Ok(None)
     }
 
     /// Picks the keys of the next window. `range` is the first range that has to move.
@@ -186,7 +197,7 @@ impl<'a> Mover<'a> {
         placed: &SubjectRecord,
         range: KeyRange,
         from: u32,
-    ) -> Result<KeyRange, StoreError> {
+    ) -> Result<KeyRange, NoWindow> {
         let Self { moves, claim, goal, since, .. } = *self;
         claim.set_position(&range.start);
         let fit = |range| plan::next_window(moves, claim, placed, range, (from, goal));

@@ -15,8 +15,8 @@ use crate::set::{Set, transfer::scanned_bytes};
 use super::{
     Moves,
     claim::MoveLease,
-    headroom::WindowSpace,
     subject::{BUCKET_SPACES, SubjectRecord, bounds_in},
+    window_space::{KeySpace, NoWindow, WindowSpace},
 };
 
 /// A window holds about as many bytes as all nodes copy in this many seconds.
@@ -49,6 +49,12 @@ struct WindowBudget {
     body_bytes_max: u64,
 }
 
+impl WindowBudget {
+    const fn is_spent(self) -> bool {
+        self.registers == 0 || self.bytes == 0
+    }
+}
+
 /// The first keys of `range` that fit in one window, and at least one key.
 pub(super) async fn next_window(
     moves: &Moves,
@@ -56,7 +62,7 @@ pub(super) async fn next_window(
     placed: &SubjectRecord,
     range: KeyRange,
     (from, to): (u32, u32),
-) -> Result<KeyRange, StoreError> {
+) -> Result<KeyRange, NoWindow> {
     // A window may cover several ranges that earlier windows left in the source. The keys between
     // those ranges have already moved, but are scanned too.
     let has_gaps = placed.ownership.ranges_of(from, &range).nth(1).is_some();
@@ -82,7 +88,7 @@ pub(super) async fn next_window(
     let mut ends = Vec::new();
     for set in sources {
         for space in BUCKET_SPACES {
-            ends.push(end_in(moves, (set, space), placed.stamp, (&range, to), budget));
+            ends.push(end_in((moves, claim), (set, space), placed.stamp, (&range, to), budget));
         }
     }
     let end = try_join_all(ends).await?.into_iter().flatten().min();
@@ -92,24 +98,35 @@ pub(super) async fn next_window(
 /// The key at which a set's budget or the target's space ends the window. `None` if the whole range
 /// fits.
 async fn end_in(
-    moves: &Moves,
+    (moves, claim): (&Moves, &MoveLease),
     (set, space): (&Set, Keyspace),
     stamp: BucketStamp,
     (range, to): (&KeyRange, u32),
     mut left: WindowBudget,
-) -> Result<Option<Bytes>, StoreError> {
-    let mut free = WindowSpace::new(&moves.headroom, &moves.sets, left.sources, &range.start);
+) -> Result<Option<Bytes>, NoWindow> {
+    let mut free = WindowSpace::new(moves, left.sources, &range.start);
     let (start, end) = bounds_in(space, range);
     let mut next = Some(start);
-    while let Some(start) = next {
+    // The key whose versions are being added up.
+    let mut current: Option<KeySpace<'_>> = None;
+    'scan: while let Some(start) = next {
         let page = set.scan_registers(stamp, space, start, end.clone()).await?;
         for (key, found) in page.registers {
             let name = key.placing_name().map_err(|error| damaged(&key, &error))?;
+            if left.is_spent() && current.as_ref().is_some_and(|it| it.name != name) {
+                break 'scan;
+            }
+            if let Some(complete) = current.take_if(|it| it.name != name) {
+                claim.note_key(complete.bytes);
+                if !free.add(&complete).await? {
+                    return Ok(Some(complete.name));
+                }
+            }
             let target = moves.buckets.set_in(to, stamp.id, &name);
+            let sum = current.get_or_insert_with(|| KeySpace::new(name, target));
             if target.index() != set.index() {
-                let is_live = found.entry.kind != EntryKind::Tombstone;
-                if is_live && !free.add(target, &name, scanned_bytes(space, &found.entry)).await? {
-                    return Ok(Some(name));
+                if found.entry.kind != EntryKind::Tombstone {
+                    sum.add_version(scanned_bytes(space, &found.entry));
                 }
                 let bytes = match found.entry.geometry.size {
                     0 => scanned_bytes(space, &found.entry),
@@ -117,14 +134,16 @@ async fn end_in(
                 };
                 left.bytes = left.bytes.saturating_sub(bytes);
             }
-            left.registers -= 1;
-            if left.registers == 0 || left.bytes == 0 {
-                return Ok(KeyRange::single(&name).end);
-            }
+            left.registers = left.registers.saturating_sub(1);
         }
         next = page.next;
     }
-    Ok(None)
+    let Some(last) = current else { return Ok(None) };
+    claim.note_key(last.bytes);
+    if !free.add(&last).await? {
+        return Ok(Some(last.name));
+    }
+    Ok(KeyRange::single(&last.name).end.filter(|_| left.is_spent()))
 }
 
 /// Finds the empty range ahead of clients that write new keys in ascending order, if `rest` begins

@@ -1,60 +1,62 @@
-//! The free space of the sets during a move. Writes to a full set wait for the space that the move
-//! frees, and the move ignores its rate limit while a source set is nearly full.
+//! [`MoveNeeds`]: what the rule for space (`overview::reserve`) has to know about a move.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest};
 use holdfast_placement::{Layout, MapId};
-
-use crate::set::{Set, sets::DriveResults};
 
 use super::Moves;
 
-/// The rate limit is ignored while a source's free space is below its capacity divided by this.
-const URGENT_FREE_DIVISOR: u64 = 20;
+/// The state of a move that is in progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MoveNeeds {
+    pub(crate) is_paused: bool,
+    /// The size of all versions of the largest key that a mover has found.
+    pub(crate) largest_key_bytes: u64,
+    /// The newest map that every bucket is known to have reached.
+    pub(crate) since: u32,
+}
 
-/// Measures the sets that keys move out of, and sets how many bytes each can accept until the next
-/// call.
-pub(crate) async fn measure(moves: &Moves) {
-    let layout = moves.sets.layout();
-    let progress = moves.unfinished(layout.goal().0).await;
-    let answers = match progress {
-        Ok(Some(progress)) if !progress.is_paused(moves.sets.now_micros()) => {
-            moves.sets.ask_every_drive(&DriveRequest::Facts).await
-        }
-        _ => DriveResults::new(),
-    };
-    let since = moves.reached.load(Relaxed);
-    let mut is_urgent = false;
-    for set in moves.sets.all() {
-        let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set, since));
-        let data_shards = u64::from(set.quorum().data());
-        set.drives.set_write_budget(limiting.map(|facts| facts.free_bytes * data_shards));
-        is_urgent |= limiting
-            .is_some_and(|facts| facts.free_bytes < facts.capacity_bytes / URGENT_FREE_DIVISOR);
+impl MoveNeeds {
+    /// Whether keys are moving out of `pool` now: at least one map from `since` on gives the pool a
+    /// larger share than the newest map does.
+    pub(crate) fn drains(self, layout: &Layout, pool: usize) -> bool {
+        let goal = layout.goal().0;
+        let had_more = |map| share(layout, map, pool) > share(layout, goal, pool);
+        !self.is_paused && (self.since..goal).any(had_more)
     }
-    moves.is_urgent.store(is_urgent, Relaxed);
 }
 
-/// Whether keys move out of the set's pool: at least one map from `since` on gives the pool a
-/// larger share than the newest map does.
-fn loses_keys(layout: &Layout, set: &Set, since: u32) -> bool {
-    let Some(pool) = layout.pool_of(set.index()) else { return false };
-    let share = |map| layout.map(MapId(map)).map_or(0.0, |map| map.share(pool));
+/// Whether the last command gives `pool` more keys.
+pub(crate) fn gains_keys(layout: &Layout, pool: usize) -> bool {
     let goal = layout.goal().0;
-    (since..goal).any(|map| share(map) > share(goal))
+    share(layout, goal, pool) > share(layout, goal - 1, pool)
 }
 
-/// The drive whose free space limits writes. A write needs `A_v` drives, so this is the fullest of
-/// the `A_v` emptiest ones. `None` if too few have replied.
-fn limiting_drive<'a>(set: &Set, answers: &'a DriveResults) -> Option<&'a DriveFacts> {
-    let members = set.drives.members.now();
-    let replies = members.slots.iter().filter_map(|slot| match answers.get(&slot.drive) {
-        Some(Ok(DriveReply::Facts(facts))) if facts.state.serves() => Some(facts),
-        _ => None,
-    });
-    let mut drives: Vec<&DriveFacts> = replies.collect();
-    drives.sort_by_key(|facts| std::cmp::Reverse(facts.free_bytes));
-    let needed = set.quorum().acknowledged(set.quorum().data());
-    drives.get(usize::from(needed) - 1).copied()
+fn share(layout: &Layout, map: u32, pool: usize) -> f64 {
+    layout.map(MapId(map)).map_or(0.0, |map| map.share(pool))
+}
+
+impl Moves {
+    /// The result of the last [`Self::read_needs`].
+    pub(crate) fn needs(&self) -> Option<MoveNeeds> {
+        *self.needs.lock()
+    }
+
+    /// Reads the state of the move; `None` if there is none. If the read fails, the last state
+    /// still applies, so that clients do not take the reserve meanwhile.
+    pub(crate) async fn read_needs(&self) -> Option<MoveNeeds> {
+        if let Ok(progress) = self.unfinished(self.sets.layout().goal().0).await {
+            *self.needs.lock() = progress.map(|progress| MoveNeeds {
+                is_paused: progress.is_paused(self.sets.now_micros()),
+                largest_key_bytes: progress.largest_key_bytes,
+                since: self.reached.load(Relaxed),
+            });
+        }
+        self.needs()
+    }
+
+    /// While a move is urgent, it ignores its rate limit.
+    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+        self.is_urgent.store(is_urgent, Relaxed);
+    }
 }

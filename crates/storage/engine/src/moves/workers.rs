@@ -1,5 +1,5 @@
-//! The background workers of moves between pools. Once they know that no move is in progress, they
-//! send no requests.
+//! The background worker of moves between pools. Once it knows that no move is in progress, it
+//! sends no requests.
 
 use std::{
     sync::{Arc, Weak},
@@ -11,53 +11,14 @@ use holdfast_macros::dyn_async;
 
 use crate::background::worker_error;
 
-use super::{Moves, space};
+use super::Moves;
 
 pub(super) const MOVER: &str = "mover";
 
-/// How often each process measures the sets' free space during a move.
-const SPACE_EVERY: Duration = Duration::from_secs(1);
-
-/// Starts the workers. Only nodes with drives move data.
+/// Starts the worker. Only nodes with drives move data.
 pub(crate) fn start(moves: &Arc<Moves>) {
-    let runner = &moves.sets.seams.runner;
-    let changes = moves.sets.changes.subscribe();
-    runner.start_after_pause(SpaceWorker { moves: Arc::downgrade(moves), changes });
     if moves.sets.seams.local.is_some() {
-        runner.start_after_pause(MoveWorker(Arc::downgrade(moves)));
-    }
-}
-
-struct SpaceWorker {
-    moves: Weak<Moves>,
-    changes: tokio::sync::watch::Receiver<u64>,
-}
-
-#[dyn_async]
-impl Worker for SpaceWorker {
-    fn name(&self) -> &'static str {
-        "move-space"
-    }
-
-    fn pause(&self) -> Duration {
-        SPACE_EVERY
-    }
-
-    async fn round(&mut self) -> Result<(), WorkerError> {
-        if let Some(moves) = self.moves.upgrade() {
-            space::measure(&moves).await;
-        }
-        Ok(())
-    }
-
-    /// A new goal triggers a measurement at once, so that writes to a full set start to wait for
-    /// space instead of being refused.
-    async fn wait_for_trigger(&mut self) {
-        let _ = self.changes.changed().await;
-    }
-
-    fn is_finished(&self) -> bool {
-        self.moves.strong_count() == 0
+        moves.sets.seams.runner.start_after_pause(MoveWorker(Arc::downgrade(moves)));
     }
 }
 

@@ -377,11 +377,11 @@ async fn a_set_that_fills_up_during_a_move_slows_writes_down_instead_of_refusing
     let Pools { gateway, cluster, .. } = &pools;
     pools.aim([0, 1]).await;
     gateway.read_layout().await.unwrap();
-    crate::moves::space::measure(&gateway.moves).await;
+    crate::space_worker::measure(&gateway.overview).await;
     cluster.nodes[..4].iter().for_each(|node| node.set_full(node.drives()[0], true));
     let unforeseen = put_object(gateway, "k", "late".into(), None).await;
     assert!(matches!(unforeseen, Err(StoreError::Overloaded { .. })), "{unforeseen:?}");
-    crate::moves::space::measure(&gateway.moves).await;
+    crate::space_worker::measure(&gateway.overview).await;
     let create = CreateUpload { bucket: "b".to_owned(), key: "k".into(), ..Default::default() };
     let waiting = timeout(limits::ADMISSION_WAIT / 2, gateway.store.create_upload(create)).await;
     assert!(waiting.is_err(), "{waiting:?}");

@@ -407,7 +407,7 @@ async fn a_write_to_a_full_set_waits_for_the_move() {
     pools.aim([0, 1]).await;
     gateway.read_layout().await.unwrap();
     cluster.nodes[..4].iter().for_each(|it| it.set_full(it.drives()[0], true));
-    crate::moves::space::measure(&gateway.moves).await;
+    crate::space_worker::measure(&gateway.overview).await;
     let slow = put_object(gateway, "k", "late".into(), None).await;
     assert!(matches!(slow, Err(StoreError::Overloaded { .. })), "{slow:?}");
     let moving = async {

@@ -311,9 +311,12 @@ async fn nodes_report_what_waits_and_why_and_are_idle_afterwards() {
     nodes.iter().for_each(|node| node.rebuilds.pause(true));
     outage.end().await;
     waits_because("adminctl heal resume").await;
-    outage.each_drive(|drive| drive.size_bytes = Some(155_000));
+    outage.each_drive(|drive| drive.size_bytes = Some(150_000));
     nodes.iter().for_each(|node| node.rebuilds.pause(false));
-    waits_because("nearly full").await;
+    waits_because("waits for free space").await;
+    assert!(!view(&nodes[0]).lacks_space, "pins may still expire");
+    sleep(Duration::from_secs(60)).await;
+    assert!(view(&nodes[0]).lacks_space);
     outage.each_drive(|drive| drive.size_bytes = None);
     sleep(Duration::from_secs(60)).await;
     let views = nodes.each_ref().map(|node| view(node));
@@ -324,6 +327,40 @@ async fn nodes_report_what_waits_and_why_and_are_idle_afterwards() {
     sleep(Duration::from_secs(120)).await;
     let now = outage.each_drive(|drive| drive.listed);
     assert!(now.iter().zip(listed).all(|(now, before)| now - before < 150), "no scan");
+}
+
+/// Regression (INV-SPACE-2): clients filled the drives with objects that had extra parity, and
+/// re-encoding then waited for ever for the space that only it could free.
+#[tokio::test(start_paused = true)]
+async fn clients_leave_the_space_that_reencoding_needs_after_an_outage() {
+    let outage = Outage::begin().await;
+    outage.each_drive(|drive| drive.size_bytes = Some(1_000_000));
+    let start =
+        |node| outage.cluster.engine(Some(NodeIndex(node)), 9 + u64::from(node), Knobs::default());
+    let nodes = [0, 1, 2].map(start);
+    let mut objects = BTreeMap::new();
+    let mut fill = async || {
+        while objects.len() < 300 {
+            sleep(Duration::from_millis(200)).await;
+            let key = format!("{:03}", objects.len());
+            let bytes = pattern(objects.len() as u64, 20_000);
+            match put_object(&nodes[0], &key, bytes.clone(), None).await {
+                Ok(_) => objects.insert(key, bytes),
+                Err(StoreError::Full { .. }) => break,
+                Err(error) => panic!("{error}"),
+            };
+        }
+        objects.len()
+    };
+    let during = fill().await;
+    assert!((45..=47).contains(&during), "50 objects would fill the drives, not {during}");
+    let capacity = nodes[0].overview.cluster().await.capacity();
+    assert!(capacity.usable_free_bytes < 50_000 && capacity.usable_reserved_bytes > 90_000);
+    outage.end().await;
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(view(&nodes[0]).pending_versions, Some(0));
+    assert!(fill().await >= 95, "the objects take half the space, and nothing is reserved");
+    moves::check(&outage.client, &objects).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,15 +6,16 @@ use holdfast_drive_api::{DriveFacts, DriveReply, node::Node};
 use holdfast_placement::{DriveSlot, PoolState};
 use holdfast_types::{
     DriveCause, DriveId, DriveState, NodeIndex,
-    view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, PoolView, SetView},
+    view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, PoolView, SetSpaceView, SetView},
 };
 
-use super::shares::DriveShares;
+use super::{reserve, shares::DriveShares};
 use crate::{
     drives::{
         members::{LocatedMembership, Slot},
         nodes_within,
     },
+    moves::space::MoveNeeds,
     set::{
         Set,
         sets::{DriveResults, Sets},
@@ -24,7 +25,12 @@ use crate::{
 type FactsByDrive = BTreeMap<DriveId, Result<DriveFacts, String>>;
 
 /// Builds the view from each drive's reply to `DriveRequest::Facts`.
-pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares) -> ClusterView {
+pub(super) fn view(
+    sets: &Sets,
+    answers: DriveResults,
+    shares: &mut DriveShares,
+    needs: Option<MoveNeeds>,
+) -> ClusterView {
     let facts: FactsByDrive =
         answers.into_iter().map(|(drive, answer)| (drive, facts_of(answer))).collect();
     let mut drives: Vec<DriveView> =
@@ -44,7 +50,7 @@ pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares)
             let mine: Vec<&DriveView> = mine.collect();
             view.sets += 1;
             view.drives += set.drives.len() as u32;
-            set_views.push(set_view(&sets.every()[set.index.get()], index as u32, &mine));
+            set_views.push(set_view(&sets.every()[set.index.get()], index as u32, &mine, &facts));
         }
         pools.push(view);
     }
@@ -58,8 +64,9 @@ pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares)
         drives,
         ..ClusterView::default()
     };
-    view.total = view.capacity();
     view.pools = view.pools.iter().map(|pool| with_capacity(&view, pool)).collect();
+    reserve::apply(&mut view, layout, needs);
+    view.total = view.capacity();
     view
 }
 
@@ -162,7 +169,7 @@ fn uneven(members: &LocatedMembership, nodes: &[Arc<dyn Node>]) -> String {
     each.collect::<Vec<_>>().join(", ")
 }
 
-fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
+fn set_view(set: &Set, pool: u32, drives: &[&DriveView], facts: &FactsByDrive) -> SetView {
     let quorum = set.quorum();
     let members = set.drives.members.now();
     let count =
@@ -175,8 +182,11 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
     let write_failures_left = left(writable, quorum.write()).min(left(counting, quorum.read()));
     let read_failures_left = left(counting, quorum.n() - quorum.parity());
     let nodes = |left| nodes_within(drives.iter().filter(|it| works(it)).map(|it| &it.node), left);
-    let (cure, can_recover) =
+    let (cure, dead_drives) =
         if write_failures_left.is_none() { cure(set, pool, drives) } else { Default::default() };
+    let reports = members.slots.iter().filter_map(|slot| facts.get(&slot.drive)?.as_ref().ok());
+    let serving = reports.filter(|facts| facts.state.serves());
+    let narrow = serving.filter_map(|facts| Some(facts.device.footprint?.narrow_bytes));
     SetView {
         set: set.index().0.into(),
         pool,
@@ -191,8 +201,10 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
         read_node_failures_left: read_failures_left.map(nodes),
         uneven: uneven(&members, &set.drives.nodes),
         cure,
-        can_recover,
-        redundancy: Default::default(),
+        can_recover: !dead_drives.is_empty(),
+        dead_drives,
+        space: SetSpaceView { reencode_bytes: narrow.max().unwrap_or(0), ..Default::default() },
+        ..SetView::default()
     }
 }
 
@@ -209,8 +221,9 @@ fn hangs(set: &Set, drive: &DriveView) -> bool {
     drive.state.serves() && slot.is_some_and(|slot| health.is_down(slot) || health.is_stuck(slot))
 }
 
-/// Advice for a set that accepts no writes, and whether that advice is `adminctl set recover`.
-fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, bool) {
+/// Advice for a set that accepts no writes. If it is `adminctl set recover`, also returns the IDs
+/// of the drives to give up.
+fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, Vec<String>) {
     let (quorum, members) = (set.quorum(), set.drives.members.now());
     let gone: Vec<&DriveView> =
         drives.iter().filter(|drive| !drive.state.serves()).copied().collect();
@@ -219,12 +232,12 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, bool) {
         members.set.rebuilding().map(|slot| members.set.drives[slot].drive.to_string()).collect();
     let named =
         gone.iter().map(|drive| &drive.drive[..]).filter(|id| !rebuilding.iter().any(|r| r == id));
-    let named = named.collect::<Vec<_>>().join(" ");
+    let named: Vec<String> = named.map(str::to_owned).collect();
     let left = quorum.n() - gone.len() as u8;
     let (count, index) = (gone.len(), set.index());
     let refused = gone.iter().filter(|drive| drive.has_cause(DriveCause::LostWrites)).count();
     let hanging = drives.iter().filter(|drive| hangs(set, drive)).count();
-    let mut can_recover = false;
+    let mut dead_drives = Vec::new();
     let cure = if gone.iter().any(|drive| drive.has_cause(DriveCause::Operator)) {
         "drives were taken offline; bring them back with `adminctl drive online ID`".to_owned()
     } else if refused > 0 {
@@ -239,7 +252,8 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, bool) {
              abandon {pool} --set {index} --dry-run` would give up"
         )
     } else if left < quorum.write() && !named.is_empty() {
-        can_recover = true;
+        dead_drives = named;
+        let named = dead_drives.join(" ");
         format!(
             "{count} of its drives are out of service, more than it tolerates; bring them back \
              (`adminctl drive list` shows the causes) or, if they are permanently lost, give up \
@@ -253,13 +267,12 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, bool) {
     } else if drives.iter().any(|drive| drive.space().lacks_inodes && is_full(drive)) {
         "drives have no free inodes: delete other files in their file systems".to_owned()
     } else if drives.iter().any(|drive| drive.state.serves() && is_full(drive)) {
-        "drives are full: free up space in their file systems, add a pool, or delete objects"
-            .to_owned()
+        "drives are full; `adminctl status` shows how to make space".to_owned()
     } else if count > 0 {
         "too few of its drives are healthy; bring back the drives that are out of service"
             .to_owned()
     } else {
         "a drive is being rebuilt; writes resume automatically".to_owned()
     };
-    (cure, can_recover)
+    (cure, dead_drives)
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod footprints;
 mod object;
 pub(crate) mod repairs;
+mod reserve;
 mod shares;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 
 use crate::{
     bucket::{Buckets, LiveBucket},
+    moves::Moves,
     object::check_key,
     repair::{
         rebuild::Rebuilds,
@@ -36,7 +38,8 @@ use crate::{
 
 /// Collects the reports for operators.
 pub struct Overview {
-    sets: Arc<Sets>,
+    pub(crate) sets: Arc<Sets>,
+    pub(crate) moves: Arc<Moves>,
     buckets: Arc<Buckets>,
     workers: Arc<Workers>,
     rebuilds: Arc<Rebuilds>,
@@ -54,10 +57,12 @@ impl Overview {
         rebuilds: &Arc<Rebuilds>,
         comparisons: &Arc<Comparisons>,
         reencoder: Arc<Reencoder>,
+        moves: &Arc<Moves>,
     ) -> Self {
         let repairs = tokio::sync::Mutex::default();
         Self {
             sets,
+            moves: moves.clone(),
             buckets: buckets.clone(),
             workers: workers.clone(),
             rebuilds: rebuilds.clone(),
@@ -81,9 +86,16 @@ impl Overview {
             (answers, unhealed)
         };
         let ((answers, unhealed), unread) = tokio::join!(facts, self.comparisons.refresh());
-        let mut view = cluster::view(&self.sets, answers, &mut self.shares.lock());
+        let mut view =
+            cluster::view(&self.sets, answers, &mut self.shares.lock(), self.moves.needs());
         self.comparisons.describe(&mut view, &unread, &unhealed);
         view
+    }
+
+    /// As [`Self::cluster`], with only what the drives report about themselves.
+    pub(crate) async fn drives(&self) -> ClusterView {
+        let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
+        cluster::view(&self.sets, answers, &mut self.shares.lock(), self.moves.needs())
     }
 
     /// The repairs that should finish before the node with the URL `node` stops.

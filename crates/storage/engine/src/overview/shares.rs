@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_drive_api::DriveFacts;
 use holdfast_types::{
+    drive_path::volume_of,
     node_url::host_of,
     view::{DriveSpace, DriveView, disk_partners},
 };
@@ -25,7 +26,7 @@ struct SpaceReport {
     /// Free bytes of the file system, which its other drives can take, too.
     shared_free_bytes: u64,
     lacks_inodes: bool,
-    /// False for an offline drive.
+    /// False for a drive that is out of service.
     is_current: bool,
 }
 
@@ -38,7 +39,7 @@ impl SpaceReport {
             own_free_bytes: facts.free_bytes - shared_free_bytes,
             shared_free_bytes,
             lacks_inodes: facts.device.lacks_inodes,
-            is_current: true,
+            is_current: facts.state.serves(),
         }
     }
 
@@ -60,7 +61,8 @@ impl DriveShares {
         for drive in drives.iter().filter(|drive| !self.0.contains_key(&drive.drive)) {
             reports.extend(self.guess(drive, drives).map(|report| (drive.drive.clone(), report)));
         }
-        let mut pairs = disk_partners(drives);
+        let partners = disk_partners(drives);
+        let mut pairs = partners.clone();
         pairs.retain(|first, second| *first < *second);
         let has_report = |at: usize| reports.contains_key(&drives[at].drive);
         let seconds = pairs.iter().filter(|(first, _)| has_report(**first));
@@ -69,14 +71,27 @@ impl DriveShares {
         let shares = divide_file_systems(&reports, &seconds);
         let is_current =
             |drive: &DriveView| reports.get(&drive.drive).is_some_and(|it| it.is_current);
+        let share_of = |at: usize| shares.get(drives[at].drive.as_str()).copied();
+        // Estimates need the sizes of whole disks, so a partner's shards count as free for now.
+        let disk_of = |at: usize| {
+            let partner = partners.get(&at).and_then(|partner| share_of(*partner));
+            let beside = partner.map_or(0, |it| it.used_bytes);
+            share_of(at).map(|it| DriveSpace { free_bytes: it.free_bytes + beside, ..it })
+        };
         let mut by_set = BTreeMap::<u32, Vec<DriveSpace>>::new();
-        for drive in drives.iter().filter(|drive| is_current(drive)) {
-            by_set.entry(drive.set).or_default().extend(shares.get(drive.drive.as_str()).copied());
+        for (at, drive) in drives.iter().enumerate().filter(|(_, drive)| is_current(drive)) {
+            by_set.entry(drive.set).or_default().extend(disk_of(at));
         }
-        for drive in drives.iter_mut() {
-            let share = shares.get(drive.drive.as_str()).copied();
-            let others = by_set.get(&drive.set).map(Vec::as_slice).unwrap_or_default();
-            drive.share = if is_current(drive) { share } else { Some(estimate(share, others)) };
+        let space_of = |at: usize| {
+            let others = by_set.get(&drives[at].set).map(Vec::as_slice).unwrap_or_default();
+            if is_current(&drives[at]) { share_of(at) } else { Some(estimate(disk_of(at), others)) }
+        };
+        let spaces: Vec<_> = (0..drives.len()).map(space_of).collect();
+        for (at, drive) in drives.iter_mut().enumerate() {
+            let partner = partners.get(&at).filter(|_| !is_current(drive));
+            let beside = partner.and_then(|other| spaces[*other]).map_or(0, |it| it.used_bytes);
+            let free_bytes = |it: DriveSpace| it.free_bytes.saturating_sub(beside);
+            drive.share = spaces[at].map(|it| DriveSpace { free_bytes: free_bytes(it), ..it });
         }
         for (first, second) in pairs {
             let [one, other] = split_disk([drives[first].space(), drives[second].space()]);
@@ -90,10 +105,13 @@ impl DriveShares {
     fn guess(&self, drive: &DriveView, all: &[DriveView]) -> Option<SpaceReport> {
         let host = host_of(&drive.node);
         let beside = all.iter().filter(|other| host_of(&other.node) == host);
-        let reports: Vec<_> = beside.filter_map(|other| self.0.get(&other.drive)).collect();
-        let first = reports.first()?;
+        let known: Vec<_> = beside.filter_map(|it| Some((it, self.0.get(&it.drive)?))).collect();
+        let (_, first) = known.first()?;
+        // The two drives on one disk of a widening say nothing about the other disks.
+        let volumes: BTreeSet<_> =
+            known.iter().map(|(it, _)| (&it.node, volume_of(&it.path))).collect();
         let is_shared =
-            reports.len() > 1 && reports.iter().all(|it| it.file_system == first.file_system);
+            volumes.len() > 1 && known.iter().all(|(_, it)| it.file_system == first.file_system);
         (is_shared && first.file_system.0 != 0).then(|| first.outdated())
     }
 }
@@ -202,15 +220,12 @@ mod tests {
         }
     }
 
-    /// Capacity, used and free bytes of drives 1 to `N`, which form a set.
-    fn assign<const N: usize>(
-        shares: &mut DriveShares,
-        facts: &[&DriveFacts],
-    ) -> [(u64, u64, u64); N] {
-        let mut drives = std::array::from_fn::<_, N, _>(|at| DriveView {
+    /// The drive with the ID `at + 1`.
+    fn view(at: usize) -> DriveView {
+        DriveView {
             node: String::new(),
             drive: DriveId(at as u128 + 1).to_string(),
-            path: String::new(),
+            path: format!("/d{at}"),
             state: DriveState::Healthy,
             set: 0,
             capacity_bytes: 0,
@@ -221,7 +236,15 @@ mod tests {
             cause: None,
             moved_from: String::new(),
             io: DriveIo::default(),
-        });
+        }
+    }
+
+    /// Capacity, used and free bytes of drives 1 to `N`, which form a set.
+    fn assign<const N: usize>(
+        shares: &mut DriveShares,
+        facts: &[&DriveFacts],
+    ) -> [(u64, u64, u64); N] {
+        let mut drives = std::array::from_fn::<_, N, _>(view);
         shares.assign(&mut drives, facts);
         drives
             .map(|drive| drive.space())
@@ -252,6 +275,31 @@ mod tests {
             assert!(shares.iter().all(|share| share.percent() < 20), "{shares:?}");
             assert_eq!(shares[0].free_bytes + shares[1].free_bytes, 800);
         }
+    }
+
+    /// Regression: a dead disk seemed to have only the space that the old pool left on the others,
+    /// or to keep the old pool's shards, so a half-empty pool was shown as full. Two disks have 900
+    /// bytes each, of which the old pool uses 300 and the new one 100. The third disk is added.
+    #[test]
+    fn dead_disk_of_a_widening_is_as_large_as_the_others() {
+        let paths = ["/a", "/b", "/a/pool@1", "/b/pool@1", "/c/pool@1"];
+        let disks = |facts: &[DriveFacts]| {
+            let mut drives: [_; 5] = std::array::from_fn(|at| DriveView {
+                path: paths[at].to_owned(),
+                set: u32::from(at >= 2),
+                ..view(at)
+            });
+            DriveShares::default().assign(&mut drives, &Vec::from_iter(facts));
+            let [a, b, new_a, new_b, c] = drives.map(|drive| drive.space());
+            [[a, new_a], [b, new_b], [c, DriveSpace::default()]].map(|[one, other]| {
+                (one.used_bytes + other.used_bytes, one.free_bytes + other.free_bytes)
+            })
+        };
+        let expected = [(400, 500), (400, 500), (100, 800)];
+        let first = || [facts(1, 7, 300, 490), facts(3, 7, 100, 490)];
+        assert_eq!(disks(&first()), expected);
+        let failed = DriveFacts { state: DriveState::Faulty, ..facts(2, 8, 600, 290) };
+        assert_eq!(disks(&[&first()[..], &[failed]].concat()), expected);
     }
 
     #[test]

@@ -30,7 +30,7 @@
 //! | `position`, `unread` | where a scan ends; the rest of each common prefix, which it skips |
 //! | `transfer` | the scans and writes of a move between pools |
 //! | `copy_batch` | a mover's writes to many versions of a key under one promise |
-//! | `space` | the free space that background work may use |
+//! | `space`, `headroom` | the free space of the drives; sharing it between copies |
 //! | `membership`, `lacking` | replacing drives; checking repair records before a replacement |
 //! | `key_locks` | serializing this process's writers of one key |
 
@@ -45,6 +45,7 @@ pub(crate) mod digests;
 pub(crate) mod documents;
 pub(crate) mod draft;
 mod explain;
+pub(crate) mod headroom;
 pub(crate) mod key_locks;
 mod lacking;
 pub mod membership;

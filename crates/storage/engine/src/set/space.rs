@@ -71,9 +71,9 @@ impl SetSpace {
         if have >= need { Ok(space) } else { Err(set.drives.below_quorum(need, have, &[])) }
     }
 
-    /// The bytes that every drive can store and still have `percent` of its space free for clients.
-    pub(crate) fn spare(&self, percent: u64) -> DriveBytes {
-        let each = || self.0.iter().map(|(_, facts)| self.spare_of(facts, percent));
+    /// The bytes that every drive can store.
+    pub(crate) fn spare(&self) -> DriveBytes {
+        let each = || self.0.iter().map(|(_, facts)| self.spare_of(facts));
         DriveBytes {
             total: each().map(|spare| spare.total).min().unwrap_or(0),
             log: each().map(|spare| spare.log).min().unwrap_or(0),
@@ -85,17 +85,15 @@ impl SetSpace {
         self.0.iter().min_by_key(|(_, facts)| facts.free_bytes).map_or(0, |(slot, _)| *slot)
     }
 
-    fn spare_of(&self, facts: &DriveFacts, percent: u64) -> DriveBytes {
+    fn spare_of(&self, facts: &DriveFacts) -> DriveBytes {
         let device = &facts.device;
         let beside = self.0.iter().filter(|(_, it)| it.device.file_system == device.file_system);
         let sharing = if device.file_system == 0 { 1 } else { beside.count() as u64 };
         let free = device.volume_free_bytes.unwrap_or(facts.free_bytes);
         let shared = device.shared_free_bytes.min(free);
         let free = free - shared + shared / sharing;
-        let overhead = device.footprint.unwrap_or_default().overhead_bytes();
-        let size = facts.used_bytes.saturating_add(overhead).saturating_add(free);
         DriveBytes {
-            total: free.saturating_sub(size / 100 * percent),
+            total: free,
             log: device.log_spare_bytes.map_or(free, |bytes| bytes / sharing),
         }
     }

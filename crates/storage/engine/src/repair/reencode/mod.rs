@@ -35,12 +35,18 @@ use crate::{
     bucket::backup,
     drives::spread::{self, ItemConcurrency},
     multipart::Uploads,
-    set::{Set, actor::repairs::RepairJob, key_locks::KeyLocks, space::SetSpace},
+    set::{
+        Set,
+        actor::repairs::RepairJob,
+        headroom::{Headroom, ReservedSpace},
+        key_locks::KeyLocks,
+        space::SetSpace,
+    },
     task,
 };
 
 pub(super) use self::shortcut::ReencodeShortcut;
-use self::version::{NarrowVersion, check_space};
+use self::version::NarrowVersion;
 
 use super::throttle::Throttle;
 
@@ -61,6 +67,10 @@ const HEALTHY_PASSES_MIN: u32 = 3;
 /// The pause after a round that achieved nothing doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
+/// The longest such pause while space is lacking, because clients may be waiting for the space that
+/// re-encoding frees.
+const NO_SPACE_BACKOFF_MAX: Duration = Duration::from_secs(5);
+
 /// From the second such round in a row, the pause is at least this many times as long as the round,
 /// even if that exceeds [`BACKOFF_MAX`].
 const BACKOFF_ROUND_FACTOR: u32 = 10;
@@ -75,6 +85,7 @@ pub(crate) struct Reencoder {
     large_bodies: Semaphore,
     /// Keeps the healer and a round of this node from re-encoding the same version twice.
     keys: KeyLocks,
+    headroom: Headroom,
     views: Mutex<BTreeMap<SetIndex, ReencodingView>>,
     /// The cached answer to whether a backup is in progress, and the time at which it expires.
     backup: Mutex<Option<(bool, Instant)>>,
@@ -97,6 +108,7 @@ impl Reencoder {
             versions: Semaphore::new(VERSIONS_AT_ONCE),
             large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
             keys: KeyLocks::default(),
+            headroom: Headroom::new(WORKER),
             views: Mutex::default(),
             backup: Mutex::default(),
         }
@@ -113,6 +125,7 @@ impl Reencoder {
                 healthy_passes: 0,
                 last: NarrowCount::default(),
                 backoff: None,
+                no_space_until: None,
                 last_round: Ok(()),
             }));
         });
@@ -144,6 +157,7 @@ impl Reencoder {
             view.pending_bytes = most.map(|(_, footprint)| footprint.narrow_bytes);
             if view.pending_versions == Some(0) {
                 view.obstacle.clear();
+                view.lacks_space = false;
             }
         });
         let (slot, footprint) = most.filter(|(_, footprint)| footprint.narrow_versions > 0)?;
@@ -182,23 +196,27 @@ impl Reencoder {
         Ok(records.into_iter().map(|(name, record)| (record.stamp().id, name)).collect())
     }
 
-    /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded,
-    /// and the worst error.
-    async fn run_round(self: &Arc<Self>, set: &Set, node: NodeIndex) -> (u64, Option<StoreError>) {
-        let mut round =
-            ReencodeRound { reencoder: self, set, node, done: 0, failure: None, worst: None };
+    /// Reserves the space for a second encoding of `size` bytes (INV-SPACE-2).
+    async fn reserve_space(&self, set: &Set, size: u64) -> Result<ReservedSpace, StoreError> {
+        self.headroom.reserve(&self.uploads.sets, set, size).await
+    }
+
+    /// Goes over the node's share of a set's narrow versions once.
+    async fn run_round(self: &Arc<Self>, set: &Set, node: NodeIndex) -> RoundOutcome {
+        let outcome = RoundOutcome::default();
+        let mut round = ReencodeRound { reencoder: self, set, node, failure: None, outcome };
         let error = round.run().await.err();
         let failure = error.clone().map(cause).or(round.failure);
-        error.into_iter().for_each(|error| keep_worst(&mut round.worst, error));
+        error.into_iter().for_each(|error| round.outcome.add_error(error));
         self.report(set, |view| view.obstacle = failure.unwrap_or_default());
         self.count(set, node).await;
-        (round.done, round.worst)
+        round.outcome
     }
 
     /// Runs one round immediately. Returns how many versions it re-encoded.
     #[cfg(test)]
     pub(crate) async fn round(self: &Arc<Self>, set: &Set, node: NodeIndex) -> u64 {
-        self.run_round(set, node).await.0
+        self.run_round(set, node).await.done
     }
 }
 
@@ -207,10 +225,27 @@ struct ReencodeRound<'a> {
     reencoder: &'a Arc<Reencoder>,
     set: &'a Set,
     node: NodeIndex,
-    done: u64,
     /// The last version that was left for a later round, and why.
     failure: Option<String>,
+    outcome: RoundOutcome,
+}
+
+#[derive(Default)]
+struct RoundOutcome {
+    /// The number of versions that were re-encoded.
+    done: u64,
     worst: Option<StoreError>,
+    /// Whether any version did not fit. That is a wait, and not a failure.
+    lacks_space: bool,
+}
+
+impl RoundOutcome {
+    fn add_error(&mut self, error: StoreError) {
+        match error {
+            StoreError::Full { .. } => self.lacks_space = true,
+            error => keep_worst(&mut self.worst, error),
+        }
+    }
 }
 
 impl ReencodeRound<'_> {
@@ -234,7 +269,7 @@ impl ReencodeRound<'_> {
             if names.is_empty() {
                 names = reencoder.bucket_names().await?;
             }
-            check_space(set, 0).await?;
+            reencoder.reserve_space(set, 0).await?;
             self.reencode_page(page, &names).await;
         }
         Ok(())
@@ -280,12 +315,12 @@ impl ReencodeRound<'_> {
             match outcome {
                 Ok(false) => {}
                 Ok(true) => {
-                    self.done += 1;
+                    self.outcome.done += 1;
                     reencoder.report(set, |view| view.done += 1);
                 }
                 Err((name, error)) => {
                     let failure = format!("{name}: {}", cause(error.clone()));
-                    keep_worst(&mut self.worst, error);
+                    self.outcome.add_error(error);
                     tracing::debug!(failure, "re-encoding is deferred");
                     self.failure = Some(failure);
                 }
@@ -311,6 +346,9 @@ struct ReencodeJob {
     last: NarrowCount,
     /// The number of rounds in a row that achieved nothing, and the end of the pause after them.
     backoff: Option<(u32, Instant)>,
+    /// Set while rounds achieve nothing for lack of space. Until this time, space may still come
+    /// from old encodings whose pins expire.
+    no_space_until: Option<Instant>,
     last_round: Result<(), StoreError>,
 }
 
@@ -330,9 +368,14 @@ impl ReencodeJob {
         if count.versions > last.versions {
             self.backoff = None;
         }
+        if count.versions == 0 || count.versions < last.versions || obstacle.is_some() {
+            self.no_space_until = None;
+        }
         if count.versions == 0 {
             return false;
         }
+        let lacks_space = self.no_space_until.is_some_and(|end| task::until(end).is_zero());
+        reencoder.report(set, |view| view.lacks_space = lacks_space);
         if let Some(why) = obstacle.or(healing) {
             reencoder.report(set, |view| why.clone_into(&mut view.obstacle));
             self.backoff = None;
@@ -374,13 +417,17 @@ impl RepairJob for ReencodeJob {
                 }
             }
         };
-        let (done, worst) = tokio::select! {
+        let RoundOutcome { done, worst, lacks_space } = tokio::select! {
             ended = reencoder.run_round(set, self.node) => ended,
             never = keep_counting => never,
         };
         let took = task::after(Duration::ZERO) - began;
         let rounds = self.backoff.map_or(1, |(rounds, _)| rounds + 1);
+        let lacks_space = done == 0 && lacks_space;
+        let pins_expired = task::after(2 * set.drives.knobs.pin_lease);
+        self.no_space_until = lacks_space.then(|| self.no_space_until.unwrap_or(pins_expired));
         let pause = Backoff::new(every, BACKOFF_MAX).pause(rounds);
+        let pause = if lacks_space { pause.min(NO_SPACE_BACKOFF_MAX) } else { pause };
         // The pause depends on the round's duration only if the previous round also achieved
         // nothing. A single round may have been long only because of a timeout.
         let least = self.backoff.map_or(Duration::ZERO, |_| took * BACKOFF_ROUND_FACTOR);

@@ -11,10 +11,7 @@ use tokio::sync::OnceCell;
 
 use crate::set::Set;
 
-use super::{
-    Reencoder,
-    version::{NarrowVersion, check_space},
-};
+use super::{Reencoder, version::NarrowVersion};
 
 /// Re-encodes versions for the healer, which creates an instance for each page of repair records.
 pub(in crate::repair) struct ReencodeShortcut {
@@ -69,7 +66,7 @@ impl ReencodeShortcut {
         if self.reencoder.is_backing_up().await.ok()? {
             return None;
         }
-        check_space(&self.set, 0).await.ok()?;
+        self.reencoder.reserve_space(&self.set, 0).await.ok()?;
         self.reencoder.bucket_names().await.ok()
     }
 }

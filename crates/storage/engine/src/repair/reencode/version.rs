@@ -31,18 +31,13 @@ use crate::{
         Set,
         draft::{Draft, DraftDecision},
         read::FoundValue,
-        space::{DriveBytes, SetSpace},
     },
     task,
 };
 
 use super::Reencoder;
 
-/// A version is not re-encoded if a drive would be left with less than this percentage of free
-/// space while the old and the new encoding both exist.
-const FREE_PERCENT_MIN: u64 = 2;
-
-/// A body of at least this size needs a `large_bodies` permit and its own check for free space.
+/// A body of at least this size needs a `large_bodies` permit.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 
 /// The longest wait for this node's other work on the same key. Proceeding without the lock is
@@ -247,13 +242,11 @@ impl NarrowVersion<'_> {
         let Self { reencoder, set, .. } = self;
         let size = range.end - range.start;
         reencoder.throttle.wait_for(size).await;
-        let _permit = if size >= LARGE_BODY_BYTES {
-            let permit = reencoder.large_bodies.acquire().await;
-            check_space(set, size).await?;
-            Some(permit)
-        } else {
-            None
+        let _permit = match size >= LARGE_BODY_BYTES {
+            true => Some(reencoder.large_bodies.acquire().await),
+            false => None,
         };
+        let _space = reencoder.reserve_space(set, size).await?;
         let scope = self.as_owner(|stamp| async move { Ok(stamp) }).await?;
         let operation = reencoder.uploads.sets.draw_operation();
         let runner = &set.drives.runner;
@@ -320,18 +313,6 @@ impl NarrowVersion<'_> {
         let pinned = replies.iter().filter(|(_, reply)| reply.is_ok()).count();
         if pinned == usize::from(drives.n()) { Ok(()) } else { Err(lost_a_drive()) }
     }
-}
-
-/// Fails unless every drive serves and has space for a second encoding of `size` bytes.
-pub(super) async fn check_space(set: &Set, size: u64) -> Result<(), StoreError> {
-    let space = SetSpace::measure(set, set.drives.n()).await?;
-    if DriveBytes::of_body(set, size).fits_in(space.spare(FREE_PERCENT_MIN)) {
-        return Ok(());
-    }
-    let drive = set.drives.address(space.fullest_slot());
-    let message =
-        format!("drive {drive} is nearly full; run `adminctl pool add`, or delete objects");
-    Err(StoreError::Full { message })
 }
 
 fn log_leftovers(freed: Result<bool, StoreError>) {
