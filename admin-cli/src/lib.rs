@@ -271,6 +271,15 @@ enum ClusterCommand {
     /// Show each node's concurrency limits and buffer sizes, and the resources that they are
     /// derived from.
     Sizes,
+    /// Forget a node's crashes, or the faults of one of its disks, after fixing their cause.
+    ///
+    /// Otherwise, `adminctl status` reports them until a week after the last one.
+    ClearFaults {
+        /// URL or host name of the node.
+        node: String,
+        /// Path of the disk on that node. Omit it to forget the node's crashes.
+        path: Option<String>,
+    },
     /// Permanently delete a cluster's files from this machine's drives.
     ///
     /// Refuses to run while a daemon is running. Lists the data to be deleted, then asks you to
@@ -608,6 +617,9 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         AdminCommand::Policy(command) => users::policy(client, command, json).await,
         AdminCommand::AccessKey(command) => users::access_key(client, command, json).await,
         AdminCommand::Cluster(ClusterCommand::Sizes) => sizes::sizes(client, json).await,
+        AdminCommand::Cluster(ClusterCommand::ClearFaults { node, path }) => {
+            members::clear_faults(client, &node, path.as_deref()).await
+        }
         AdminCommand::Cluster(ClusterCommand::Info) => {
             let view = client.get("/_admin/v1/cluster", &[]).await?;
             shown::<ClusterView>(&view, json, tables::cluster)

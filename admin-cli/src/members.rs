@@ -14,6 +14,7 @@ use crate::{
     losses::{LossList, LossPrompt},
     quorum_warning::confirm_removal,
     redundancy,
+    status::stop::find_node,
     tables::{self, print},
 };
 
@@ -81,6 +82,22 @@ async fn run_on_drive(
         _ => {}
     }
     send.await
+}
+
+/// Runs `adminctl cluster clear-faults`.
+pub(crate) async fn clear_faults(
+    client: &Client,
+    node: &str,
+    path: Option<&str>,
+) -> Result<String, ClientError> {
+    const ROUTE: &str = "/_admin/v1/drive/clear-faults";
+    let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let query = Vec::from_iter(path.map(|path| ("path", path)));
+    // The URL of a single node may be valid only on its own machine.
+    if view.nodes.len() == 1 {
+        return client.post(ROUTE, &query).await;
+    }
+    client.at(&find_node(&view, node)?)?.post(ROUTE, &query).await
 }
 
 /// Runs an `adminctl set` command.

@@ -26,7 +26,8 @@ use std::{
 
 use futures::future::BoxFuture;
 use holdfast_admin::{
-    CacheAgent, EngineAdmin, SeenAdminRequests, reports::cluster::ReportSource as _,
+    CacheAgent, EngineAdmin, SeenAdminRequests,
+    reports::{cluster::ReportSource as _, links::LinkSurvey},
 };
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
@@ -54,6 +55,7 @@ use holdfast_node::{
     },
     drives::{
         directories::{DriveDirectories, wait_free},
+        fault_history::{FaultHistory, FaultWatcher},
         incarnations::{DriveLocator, Incarnations},
         layout_document::LayoutDocument,
         stale_drives::ProgressWatch,
@@ -147,6 +149,7 @@ struct Running {
     stop_listener: watch::Sender<bool>,
     drives: Option<NodeHandle>,
     progress: Option<Arc<ProgressWatch>>,
+    faults: Option<Arc<FaultHistory>>,
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
@@ -335,13 +338,13 @@ impl Process {
         let manager = self.pool_manager(&level, &members, pools, Some(startup.clone()));
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
         let control = Arc::new(NodeAdmin::new(&reconciler));
-        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control) });
+        let links = LinkSurvey { node: url, peers: members.others.clone() };
+        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control), links });
         let seats = Some(drives.clone());
         let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
         startup.report_by(Box::new(move |query| reports.answer(query)));
-        startup.progress.start(&self.workers, members.others.clone());
-        self.workers.start(OldFiles::new(&reconciler));
-        self.workers.start(reconciler);
+        let faults = Some(reconciler.faults.clone());
+        self.start_drive_workers(reconciler);
         Ok(Running {
             router,
             listener,
@@ -352,7 +355,15 @@ impl Process {
             level,
             asking: startup.directories.asking(),
             progress: Some(startup.progress.clone()),
+            faults,
         })
+    }
+
+    fn start_drive_workers(&self, reconciler: Reconciler) {
+        reconciler.progress.start(&self.workers, reconciler.peers.clone());
+        self.workers.start(FaultWatcher(reconciler.faults.clone()));
+        self.workers.start(OldFiles::new(&reconciler));
+        self.workers.start(reconciler);
     }
 
     /// Plans the layout of a new cluster with these volumes.
@@ -397,6 +408,13 @@ impl Process {
             desired_states: Arc::default(),
             incarnations: startup.incarnations.clone(),
             progress: startup.progress.clone(),
+            faults: FaultHistory::load(
+                startup.directories.clone(),
+                drives.clone(),
+                me,
+                self.clock.clone(),
+                self.level_mark.clone(),
+            ),
             peers: pools.nodes.others.clone(),
             volumes: pools.volumes.clone(),
             is_ready: Box::new(takes_writes(pools.nodes.clone(), pools.engine.clone())),
@@ -512,7 +530,8 @@ impl Process {
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);
-        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: None });
+        let links = LinkSurvey { node: name, peers: others.clone() };
+        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: None, links });
         self.open_s3(&router, &engine, admin, &level, None, &sizes, &manager);
         self.workers.start(DriveLocator::new(engine.clone(), others));
         let (drives, asking) = (None, Vec::new());
@@ -526,6 +545,7 @@ impl Process {
             level,
             asking,
             progress: None,
+            faults: None,
         })
     }
 
@@ -664,6 +684,9 @@ impl Process {
         running.router.set_ready(false);
         self.ending.cancel();
         running.stop_listener.send_replace(true);
+        if let Some(faults) = &running.faults {
+            faults.note_shutdown().await;
+        }
         self.console.close().await;
         if let Err(error) = running.listener.await {
             tracing::warn!("the listener failed while stopping: {error}");

@@ -2,7 +2,7 @@
 //! be stopped safely.
 
 mod request;
-mod stop;
+pub(crate) mod stop;
 mod versions;
 mod workers;
 

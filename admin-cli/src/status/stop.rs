@@ -2,7 +2,7 @@
 
 use holdfast_types::{
     node_url::is_named,
-    view::{ClusterView, SizesView},
+    view::{BrokenLink, ClusterView, SizesView},
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,8 @@ pub(super) struct StopCheck {
     pending_repairs: Vec<DriveBacklog>,
     /// The sets with versions that lack shards and would become unreadable.
     reduced_sets: Vec<u32>,
+    /// The broken links between other nodes, whose ends may need this node for their quorum.
+    broken_links: Vec<BrokenLink>,
 }
 
 /// The pending repairs of another node's drive.
@@ -35,7 +37,7 @@ pub(super) async fn check(
     named: Option<&str>,
 ) -> Result<StopCheck, ClientError> {
     let node = match named {
-        Some(named) => find(cluster, named)?,
+        Some(named) => find_node(cluster, named)?,
         None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
     };
     let stopped_sets = cluster.stopped_sets(false, Some(&node));
@@ -44,12 +46,15 @@ pub(super) async fn check(
         Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
         reply => serde_json::from_slice(&reply?)?,
     };
-    Ok(StopCheck::new(node, stopped_sets, pending_repairs).with_redundancy(cluster))
+    let links = cluster.broken_links.iter().filter(|link| !link.touches(&node));
+    let broken_links = links.cloned().collect();
+    let check = StopCheck::new(node, stopped_sets, pending_repairs).with_redundancy(cluster);
+    Ok(StopCheck { broken_links, ..check })
 }
 
 /// Finds a node's URL, given that URL or its host. The port is needed if several nodes share the
 /// host.
-fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
+pub(crate) fn find_node(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
     let named = named.trim_end_matches('/');
     let mut found = cluster.nodes.iter().filter(|node| is_named(&node.node, named));
     match (found.next(), found.next()) {
@@ -70,7 +75,14 @@ impl StopCheck {
         pending_repairs: Vec<DriveBacklog>,
     ) -> Self {
         let may_stop = stopped_sets.is_empty() && pending_repairs.iter().all(|it| it.stalled);
-        Self { node, may_stop, stopped_sets, pending_repairs, reduced_sets: Vec::new() }
+        Self {
+            node,
+            may_stop,
+            stopped_sets,
+            pending_repairs,
+            reduced_sets: Vec::new(),
+            broken_links: Vec::new(),
+        }
     }
 
     fn with_redundancy(self, cluster: &ClusterView) -> Self {
@@ -102,7 +114,10 @@ impl StopCheck {
             return format!("{node} must not stop now: waiting for repairs ({backlogs})");
         }
         let sets = self.stopped_sets.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
-        format!("{node} must not stop now: writes to set {sets} would stop")
+        let link = self.broken_links.first();
+        let cause = link.map(|link| format!(", because {} cannot reach {}", link.from, link.to));
+        let cause = cause.unwrap_or_default();
+        format!("{node} must not stop now: writes to set {sets} would stop{cause}")
     }
 }
 
@@ -141,8 +156,8 @@ mod tests {
     #[test]
     fn a_node_is_found_by_its_host_and_may_not_stop_if_a_set_needs_it() {
         let mut cluster = cluster();
-        assert_eq!(find(&cluster, "n2").expect("known"), "http://n2:9000");
-        let nobody = find(&cluster, "n3").expect_err("it is not there");
+        assert_eq!(find_node(&cluster, "n2").expect("known"), "http://n2:9000");
+        let nobody = find_node(&cluster, "n3").expect_err("it is not there");
         assert!(nobody.to_string().contains("`adminctl cluster info` lists the nodes"));
         assert!(!nobody.cure().contains("drive list"), "{}", nobody.cure());
         assert!(cluster.stopped_sets(false, Some("http://n2:9000")).is_empty());

@@ -160,7 +160,8 @@ fn is_our_file(parts: &[&str]) -> bool {
         ["runs"] => ends(".run"),
         ["manifest"] => {
             ends(".manifest")
-                || [IDENTITY, "layout", "pages", "segments", "new", "progress"].contains(&name)
+                || [IDENTITY, "layout", "pages", "segments", "new", "progress", "faults"]
+                    .contains(&name)
         }
         ["index" | "index.aside"] => name == "certificate",
         ["index" | "index.aside", "sled"] => {
@@ -207,6 +208,7 @@ mod tests {
             "manifest/identity",
             "manifest/pages",
             "manifest/progress",
+            "manifest/faults",
             "manifest/new.tmp",
             "index/certificate",
             "index/sled/db",

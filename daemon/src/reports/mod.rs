@@ -9,6 +9,7 @@
 //! | `Process`, `Order` | [`process`] |
 //! | `Healing`, `HealNow` | [`health`] |
 //! | `Events`, `EventTargets` | [`holdfast_services::events`] |
+//! | `Links` | [`holdfast_admin::reports::links`], for other nodes |
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Destinations`, `Log`, `LogFeed`, `Machine`, `Settings` | [`parts`] |
 //! | `LayoutGeneration`, `ServingDrives`, `Workers`, `Accept` | [`parts`], for other nodes |
@@ -69,6 +70,7 @@ impl ReportSource for LocalReports {
             NodeQuery::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuery::ServingDrives => return Ok(parts.serving_drives()),
             NodeQuery::Accept(order) => return Ok(parts.accept_drives(order.clone())),
+            NodeQuery::Links => return Ok(holdfast_admin::reports::links::report(&sources.peers)),
             NodeQuery::Time => return Ok(links::time(&parts.clock)),
             NodeQuery::Payload(bytes) => return Ok(links::payload(*bytes)),
             NodeQuery::Metrics => return Ok(metrics::report(sources.clone(), false)),

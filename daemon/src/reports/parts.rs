@@ -92,6 +92,7 @@ impl NodeParts {
                 release: RELEASE.to_owned(),
                 commit,
                 heal: admin.heal().await,
+                hardware: admin.hardware(),
                 quarantine,
                 sizes,
                 workers: sources.services.workers.views(),

@@ -40,8 +40,10 @@ pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     let is_needing = |set: &&SetView| {
         let drives = || view.drives.iter().filter(|it| it.set == set.set && it.node == node);
         let quorum = set.quorum();
+        let cut_off = view.drives_cut_off(set.set, node);
         let would_stop = |left: Option<u32>, lost: usize, tolerated: u8| {
-            left.is_some_and(|left| (left as usize) < lost) && drives().count() <= tolerated.into()
+            let is_short = lost > 0 && left.is_some_and(|left| (left as usize) < lost + cut_off);
+            is_short && drives().count() <= tolerated.into()
         };
         let serving = || drives().filter(|drive| drive.state.serves());
         // A drive that is being rebuilt takes writes but does not count for reads.

@@ -17,7 +17,7 @@ from support.sites import Relay, add_user, can_sign_in, status, wait_caught_up, 
 
 ON_ONE_NODE = {"site", "replication-repair", "replication-status", "event-backlog"}
 ON_EVERY_NODE = {"users", "event-targets", "destinations", "jobs", "lifecycle", "certificates", "layout"}
-ON_EVERY_NODE |= {"replication-wakeup", "drives", "drive-progress", "old-files", "audit", "audit-file"}
+ON_EVERY_NODE |= {"replication-wakeup", "drives", "drive-progress", "drive-faults", "old-files", "audit", "audit-file"}
 OF_THE_ENGINE = {"resolver", "healer", "purger", "rebuild", "comparison", "read-repair", "re-encoding", "mover"}
 OF_THE_ENGINE |= {"move-space", "upload-cleanup", "event-delivery", "replication-delivery"}
 # Their rounds are minutes apart. The engine's own tests let them panic in virtual time.

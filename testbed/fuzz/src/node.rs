@@ -64,7 +64,7 @@ impl FuzzNode {
         let admin = AdminConfig {
             keys: Some(engine.keys.clone()),
             feed: Some(engine.feed.clone()),
-            view: Some(Arc::new(EngineAdmin { engine, drives: None })),
+            view: Some(Arc::new(EngineAdmin { engine, drives: None, links: Default::default() })),
             reports: Some(reports.clone()),
             local_site: Some(site.clone()),
             ..AdminConfig::new(store.clone(), &config)

@@ -9,10 +9,12 @@ use holdfast_services::control::DriveControl;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex, VersionId,
     view::{
-        AcceptNodeCommand, ClusterView, HealView, InspectedDrive, ObjectView, QuarantineView,
-        ScrubView,
+        AcceptNodeCommand, ClusterView, HardwareView, HealView, InspectedDrive, ObjectView,
+        QuarantineView, ScrubView,
     },
 };
+
+use crate::reports::links::LinkSurvey;
 
 /// An operator's command for drives, sets or repairs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +33,8 @@ pub enum AdminAction {
     DriveOnline(DriveId),
     /// Moves a drive's files aside, and creates a new drive in its directory.
     DriveReplace(DriveId),
+    /// Forgets the faults of this node's disk at this path or, without one, the node's crashes.
+    ClearFaults(Option<String>),
     /// Tries at once to restore a version in this node's quarantine. The argument is the `register`
     /// field of the version's `QuarantineRow`.
     QuarantineRestore(String),
@@ -61,6 +65,11 @@ pub trait AdminView: Send + Sync + 'static {
     /// The state of this node's repairs and rebuilds.
     async fn heal(&self) -> HealView {
         HealView::default()
+    }
+
+    /// The remembered faults of this node and its disks, and the speed of its drives.
+    fn hardware(&self) -> HardwareView {
+        HardwareView::default()
     }
 
     /// Heals one version now. Returns the reason if online drives still lack shards of it.
@@ -126,6 +135,8 @@ pub struct EngineAdmin {
     pub engine: Arc<Engine>,
     /// This node's drives; `None` on a gateway.
     pub drives: Option<Arc<dyn DriveControl>>,
+    /// The links to the other nodes.
+    pub links: LinkSurvey,
 }
 
 impl EngineAdmin {
@@ -138,7 +149,9 @@ impl EngineAdmin {
 #[dyn_async]
 impl AdminView for EngineAdmin {
     async fn cluster(&self) -> ClusterView {
-        let mut view = self.engine.overview.cluster().await;
+        let (mut view, broken_links) =
+            tokio::join!(self.engine.overview.cluster(), self.links.broken_links());
+        view.broken_links = broken_links;
         if let Some(drives) = &self.drives {
             drives.add_details(&mut view);
         }
@@ -156,6 +169,10 @@ impl AdminView for EngineAdmin {
 
     async fn heal(&self) -> HealView {
         self.engine.overview.heal()
+    }
+
+    fn hardware(&self) -> HardwareView {
+        self.drives.as_ref().map(|drives| drives.hardware()).unwrap_or_default()
     }
 
     async fn heal_version(
@@ -243,6 +260,9 @@ impl AdminView for EngineAdmin {
             AdminAction::DriveOffline(drive) => self.local_drives()?.take_offline(drive).await?,
             AdminAction::DriveOnline(drive) => self.local_drives()?.bring_online(drive).await?,
             AdminAction::DriveReplace(drive) => self.local_drives()?.replace(drive).await?,
+            AdminAction::ClearFaults(path) => {
+                self.local_drives()?.clear_faults(path.as_deref()).await?
+            }
         })
     }
 }

@@ -154,6 +154,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         act(admin, request, DriveOnline(drive_id(request.required("drive")?)?)).await?;
     POST "drive/replace", Action("admin:Decommission"), Checked =>
         act(admin, request, DriveReplace(drive_id(request.required("drive")?)?)).await?;
+    POST "drive/clear-faults", Action("admin:Decommission"), Checked =>
+        act(admin, request, ClearFaults(request.parameter("path").map(Into::into))).await?;
     GET "drive/accept", Action("admin:Decommission"), Repeatable =>
         json(&accept::plan(admin, request.is_true("restored")).await?);
     POST "drive/accept", Action("admin:Decommission"), Once =>

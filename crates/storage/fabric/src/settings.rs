@@ -105,6 +105,13 @@ pub(crate) const BACKOFF: Backoff =
 /// The pause between two probes of a session, which notice a lost peer even without traffic.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The padding of a large probe. It is longer than a jumbo frame, so the probe needs packets of the
+/// largest size that its path claims to carry.
+pub(crate) const PROBE_PADDING_BYTES: usize = 10 << 10;
+
+/// One in this many probes of an open session is large, so that idle links carry little.
+pub(crate) const PROBES_PER_LARGE: u32 = 6;
+
 /// The longest time without progress on an upload or a shard read.
 pub(crate) const STREAM_IDLE: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 

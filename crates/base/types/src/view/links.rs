@@ -1,8 +1,143 @@
-//! The links from a node to its peers.
+//! The links between nodes. Each node reports its own, and the queried node combines the reports.
 
 use serde::{Deserialize, Serialize};
 
-/// A link that does not work.
+use super::ClusterView;
+use crate::node_url::authority_of;
+
+/// The state of a node's link to one peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BrokenLink {}
+pub struct PeerLink {
+    /// The peer's URL.
+    pub peer: String,
+    /// Whether the link works.
+    pub is_up: bool,
+    /// Whether it is down because only small packets get through.
+    pub loses_large_packets: bool,
+    /// How long it has been in this state.
+    pub seconds: u64,
+    /// Why it is down.
+    pub detail: String,
+}
+
+/// A link that is down although both of its nodes are running.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokenLink {
+    /// The node that cannot connect.
+    pub from: String,
+    /// The node that it cannot reach.
+    pub to: String,
+    /// Whether only small packets get through.
+    pub loses_large_packets: bool,
+    /// How long it has been down while both nodes were running.
+    pub seconds: u64,
+    /// The error of the last attempt to connect.
+    pub detail: String,
+}
+
+impl BrokenLink {
+    /// Finds the broken links in the reports of several nodes. A link to a node that has no working
+    /// link at all is left out, because that node is probably not running.
+    #[must_use]
+    pub fn among(reports: &[(String, Vec<PeerLink>)]) -> Vec<Self> {
+        let links = || reports.iter().flat_map(|(from, it)| it.iter().map(move |it| (from, it)));
+        let running_seconds = |node: &str| {
+            let working = links().filter(|(_, link)| link.is_up);
+            let own = working.filter(|(from, it)| is_same(from, node) || is_same(&it.peer, node));
+            own.map(|(_, link)| link.seconds).max()
+        };
+        let broken = |(from, link): (&String, &PeerLink)| {
+            let seconds = match link.loses_large_packets {
+                true => link.seconds,
+                false => link.seconds.min(running_seconds(&link.peer)?),
+            };
+            Some(Self {
+                from: from.clone(),
+                to: link.peer.clone(),
+                loses_large_packets: link.loses_large_packets,
+                seconds,
+                detail: link.detail.clone(),
+            })
+        };
+        links().filter(|(_, link)| !link.is_up).filter_map(broken).collect()
+    }
+
+    /// Whether `node` is one of its two ends.
+    #[must_use]
+    pub fn touches(&self, node: &str) -> bool {
+        is_same(&self.from, node) || is_same(&self.to, node)
+    }
+}
+
+impl ClusterView {
+    /// The most serving drives of `set` that any one node cannot reach. The links of the node
+    /// `stopping` are ignored.
+    #[must_use]
+    pub fn drives_cut_off(&self, set: u32, stopping: &str) -> usize {
+        let links = || self.broken_links.iter().filter(|link| !link.touches(stopping));
+        let drives_at = |node: &str| {
+            let serving = self.drives.iter().filter(|it| it.set == set && it.state.serves());
+            serving.filter(|drive| is_same(&drive.node, node)).count()
+        };
+        let cut_off_from = |node: &str| -> usize {
+            links().filter(|link| link.from == node).map(|link| drives_at(&link.to)).sum()
+        };
+        links().map(|link| cut_off_from(&link.from)).max().unwrap_or(0)
+    }
+}
+
+/// The scheme is ignored, because the layout keeps the one from before TLS was turned on.
+fn is_same(one: &str, other: &str) -> bool {
+    authority_of(one) == authority_of(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::SetView;
+
+    fn report(node: &str, links: &[(&str, bool, u64)]) -> (String, Vec<PeerLink>) {
+        let link = |(peer, is_up, seconds): &(&str, bool, u64)| PeerLink {
+            peer: (*peer).to_owned(),
+            is_up: *is_up,
+            seconds: *seconds,
+            ..PeerLink::default()
+        };
+        (node.to_owned(), links.iter().map(link).collect())
+    }
+
+    #[test]
+    fn a_link_is_broken_only_while_both_nodes_run() {
+        let found = |from_a| {
+            let a = report("a", &[("b", true, 900), from_a]);
+            let b = report("b", &[("a", true, 900), ("c", false, 60)]);
+            Vec::from_iter(BrokenLink::among(&[a, b]).into_iter().map(|it| (it.from, it.seconds)))
+        };
+        assert_eq!(found(("c", false, 55)), [], "c has stopped");
+        assert_eq!(found(("c", true, 1)), [("b".to_owned(), 1)], "c has just come back");
+        assert_eq!(found(("c", true, 900)), [("b".to_owned(), 60)]);
+    }
+
+    /// Four nodes have a drive each, and writes need three. While b cannot reach c, only those two
+    /// may stop.
+    #[test]
+    fn a_node_must_not_stop_if_an_end_of_a_broken_link_needs_it() {
+        let drive = |node| {
+            let drive =
+                serde_json::json!({ "node": node, "drive": "", "path": "", "state": "healthy" });
+            serde_json::from_value(drive).expect("a drive")
+        };
+        let link = BrokenLink { from: "b".to_owned(), to: "c".to_owned(), ..BrokenLink::default() };
+        let cluster = ClusterView {
+            sets: vec![SetView { write_failures_left: Some(1), ..SetView::default() }],
+            drives: ["a", "b", "c", "d"].map(drive).into(),
+            broken_links: vec![link],
+            ..ClusterView::default()
+        };
+        let may_stop = |node| cluster.stopped_sets(false, Some(node)).is_empty();
+        assert_eq!(["a", "b", "c", "d", "gateway"].map(may_stop), [false, true, true, false, true]);
+        assert!(cluster.stopped_sets(false, None).is_empty());
+    }
+}

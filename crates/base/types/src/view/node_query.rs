@@ -63,6 +63,9 @@ pub enum NodeQuery {
     LinkSpeed(SpeedTestLimits),
     /// Its [`ObjectSpeedView`](super::ObjectSpeedView), after it has written and read test objects.
     ObjectSpeed(SpeedTestLimits),
+    /// A list with a [`PeerLink`](super::PeerLink) for each other node. Nodes request this from
+    /// each other.
+    Links,
     /// The generation of the layout, after it has read the stored one.
     LayoutGeneration,
     /// The IDs of the cluster's drives that are in service and that the queried node can reach.

@@ -5,8 +5,9 @@ use super::ClusterView;
 
 impl ClusterView {
     /// The sets that cannot serve writes, or reads if `is_read` is true. If `without` names a node,
-    /// the result also has the sets that would stop without its drives. If `without` names a
-    /// gateway, it has no effect, because a gateway has no drives.
+    /// the result also has the sets that would stop without its drives, at this node or at an
+    /// end of a broken link. If `without` names a gateway, it has no effect, because a gateway has
+    /// no drives.
     #[must_use]
     pub fn stopped_sets(&self, is_read: bool, without: Option<&str>) -> Vec<u32> {
         // The only node of a cluster may have a different URL now than when its drives were
@@ -17,7 +18,8 @@ impl ClusterView {
         };
         let lost_of = |set: u32| {
             let drives = self.drives.iter().filter(|drive| drive.set == set);
-            drives.filter(|drive| drive.state.serves() && is_lost(&drive.node)).count()
+            let own = drives.filter(|drive| drive.state.serves() && is_lost(&drive.node)).count();
+            own + without.filter(|_| own > 0).map_or(0, |node| self.drives_cut_off(set, node))
         };
         let goes_on = |set: &&super::SetView| {
             let left = if is_read { set.read_failures_left } else { set.write_failures_left };

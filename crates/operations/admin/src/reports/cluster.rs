@@ -90,6 +90,6 @@ impl NodeReports for ClusterReports {
     }
 }
 
-fn text_of(query: &NodeQuery) -> String {
+pub(super) fn text_of(query: &NodeQuery) -> String {
     serde_json::to_string(query).expect("the query serializes to JSON")
 }

@@ -8,6 +8,7 @@
 //! | [`documents`] | the JSON documents of a report, without secrets |
 //! | [`health`] | the state of a node's healing |
 //! | [`keys`] | whether a node can open the key ring |
+//! | [`links`] | the links that are broken between any two nodes |
 //! | [`requests`] | the requests of a node's clients |
 //!
 //! Reports about a node's process, machine and disks are produced by the daemon.
@@ -17,6 +18,7 @@ pub mod counters;
 pub mod documents;
 pub mod health;
 pub mod keys;
+pub mod links;
 pub mod requests;
 
 use std::time::Duration;

@@ -213,6 +213,7 @@ async fn every_path_has_its_right() {
         ("POST", "drive/offline", all),
         ("POST", "drive/online", all),
         ("POST", "drive/replace", all),
+        ("POST", "drive/clear-faults", all),
         ("POST", "set/recover", all),
         ("POST", "perf/drive", all),
         ("POST", "perf/net", all),

@@ -19,6 +19,7 @@
 //! | [`stale_drives`] | how far each drive has written, which reveals a rollback |
 //! | [`disk_locations`] | the disk that each drive was on, and its path in that file system |
 //! | [`failure_domains`] | warnings about drives that would fail together |
+//! | [`fault_history`] | the faults of this node's disks, and its crashes |
 //! | [`quarantine_file`] | the stored list of object versions that cannot be restored |
 
 pub mod bucket_directories;
@@ -28,6 +29,7 @@ pub mod directory_contents;
 pub mod disk_locations;
 pub mod expected_mounts;
 pub mod failure_domains;
+pub mod fault_history;
 pub mod file_names;
 pub mod handover;
 pub mod incarnations;

@@ -14,11 +14,12 @@ use holdfast_macros::dyn_async;
 use holdfast_services::control::DriveControl;
 use holdfast_types::{
     DriveId, NodeIndex,
-    view::{AcceptNodeCommand, ClusterView, InspectedDrive},
+    drive_path::volume_of,
+    view::{AcceptNodeCommand, ClusterView, HardwareView, InspectedDrive},
 };
 
 use crate::{
-    drives::{failure_domains, incarnations::Incarnations},
+    drives::{failure_domains, fault_history::FaultHistory, incarnations::Incarnations},
     reconciler::{
         Reconciler,
         desired_state::{DesiredState, DesiredStates},
@@ -43,6 +44,7 @@ pub struct NodeAdmin {
     pub incarnations: Arc<Incarnations>,
     /// The other nodes.
     pub peers: PeerList,
+    faults: Arc<FaultHistory>,
     acceptance: DriveAcceptance,
 }
 
@@ -57,6 +59,7 @@ impl NodeAdmin {
             desired_states: reconciler.desired_states.clone(),
             incarnations: reconciler.incarnations.clone(),
             peers: reconciler.peers.clone(),
+            faults: reconciler.faults.clone(),
             acceptance: DriveAcceptance::new(reconciler),
         }
     }
@@ -126,6 +129,28 @@ impl DriveControl for NodeAdmin {
         let layout = self.engine.membership.current_layout();
         view.warnings = failure_domains::of_cluster(&layout, &self.incarnations);
         view.warnings.extend(peers.iter().filter_map(|peer| peer.settings_warning()));
+    }
+
+    fn hardware(&self) -> HardwareView {
+        self.faults.view()
+    }
+
+    async fn clear_faults(&self, path: Option<&str>) -> Result<String, StoreError> {
+        let Some(volume) = path.map(|path| volume_of(path.trim_end_matches('/'))) else {
+            self.faults.clear(None).await;
+            return Ok("the node's crashes are cleared".to_owned());
+        };
+        if self
+            .drives
+            .seats()
+            .iter()
+            .all(|seat| seat.path.is_empty() || volume_of(&seat.path) != volume)
+        {
+            let message = format!("the node has no drive at {volume}; see `adminctl drive list`");
+            return Err(StoreError::InvalidArgument { message });
+        }
+        self.faults.clear(Some(volume)).await;
+        Ok(format!("the faults of the disk at {volume} are cleared"))
     }
 
     async fn take_offline(&self, drive: DriveId) -> Result<String, StoreError> {

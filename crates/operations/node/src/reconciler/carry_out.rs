@@ -298,7 +298,16 @@ impl Reconciler {
             return Ok(());
         }
         let path = path.to_owned();
-        self.blocking(move |directories| directories.set_aside(&path)).await
+        let faults = self.faults.clone();
+        self.blocking(move |directories| {
+            let contents = directories.contents(&path);
+            directories.set_aside(&path)?;
+            if let DirectoryContents::Formatted { drive, .. } = contents {
+                faults.note_set_aside(drive);
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Waits until the drive of a seat is closed.

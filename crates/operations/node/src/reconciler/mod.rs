@@ -43,6 +43,7 @@ use crate::{
         directories::DriveDirectories,
         directory_contents::{DirectoryContents, SurveyedDirectory},
         failure_domains,
+        fault_history::FaultHistory,
         incarnations::{self, Incarnations},
         layout_document::LayoutDocument,
         quarantine_file,
@@ -113,6 +114,8 @@ pub struct Reconciler {
     pub incarnations: Arc<Incarnations>,
     /// The progress marks of all drives.
     pub progress: Arc<ProgressWatch>,
+    /// The faults of this node's disks.
+    pub faults: Arc<FaultHistory>,
     /// The other nodes.
     pub peers: PeerList,
     /// The volumes that this node was started with.

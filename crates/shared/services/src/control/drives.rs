@@ -4,7 +4,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId,
-    view::{AcceptNodeCommand, ClusterView, InspectedDrive},
+    view::{AcceptNodeCommand, ClusterView, HardwareView, InspectedDrive},
 };
 
 /// The part of the administration that only a node with drives has. Each command for one drive
@@ -13,6 +13,12 @@ use holdfast_types::{
 pub trait DriveControl: Send + Sync + 'static {
     /// Adds what the engine does not know: why nodes are unreachable, and warnings about the setup.
     fn add_details(&self, view: &mut ClusterView);
+
+    /// The remembered faults of this node and its disks, and the speed of its drives.
+    fn hardware(&self) -> HardwareView;
+
+    /// Forgets the faults of the disk at `path` or, without one, the node's crashes.
+    async fn clear_faults(&self, path: Option<&str>) -> Result<String, StoreError>;
 
     /// Takes a drive out of service until it is brought online, or the node restarts.
     async fn take_offline(&self, drive: DriveId) -> Result<String, StoreError>;

@@ -68,6 +68,7 @@ pub struct Sectors {
 struct SalvageState {
     failure: Option<String>,
     errors: u64,
+    found: u64,
     /// The bad blocks, as path and block number.
     lost: BTreeSet<(String, u64)>,
 }
@@ -78,7 +79,7 @@ impl Sectors {
     pub fn health(&self) -> DeviceHealth {
         let inner = self.inner.lock();
         let (failure, bad_sectors) = (inner.failure.clone(), inner.lost.len());
-        DeviceHealth { failure, bad_sectors, errors: inner.errors }
+        DeviceHealth { failure, bad_sectors, bad_sectors_found: inner.found, errors: inner.errors }
     }
 
     /// Counts a call that ended with `error`, if the device is to blame.
@@ -105,6 +106,7 @@ impl Sectors {
     pub(crate) fn lose(&self, error: &DiskError, block: u64) {
         let mut inner = self.inner.lock();
         if inner.lost.len() < NOTED_MAX && inner.lost.insert((error.path.clone(), block)) {
+            inner.found += 1;
             self.noted.store(inner.lost.len(), Ordering::Relaxed);
             drop(inner);
             tracing::warn!(%error, block, "a sector cannot be read and is treated as corrupt");
@@ -336,14 +338,16 @@ mod tests {
         assert_eq!(read[..10], [LOST; 10]);
         assert_eq!(lost(&file.read_new(0, right.len()).unwrap()), BLOCK);
         assert_eq!(file.try_read_at(5 * BLOCK_U64, &mut read[..10]), Ok(false));
-        assert_eq!(disk.health(), DeviceHealth { failure: None, bad_sectors: 1, errors: 3 });
+        let health =
+            DeviceHealth { failure: None, bad_sectors: 1, bad_sectors_found: 1, errors: 3 };
+        assert_eq!(disk.health(), health);
         let partly = file.write_at(5 * BLOCK_U64 + 1, &[7]).unwrap_err();
         assert_eq!(partly.kind, DiskErrorKind::Failed, "the rest of it would have to be read");
         file.write_at(5 * BLOCK_U64, &right[..BLOCK]).unwrap();
         assert_eq!(file.read_new(0, right.len()).unwrap(), right);
         assert_eq!(
             disk.health(),
-            DeviceHealth { errors: 4, ..DeviceHealth::default() },
+            DeviceHealth { bad_sectors: 0, errors: 4, ..health },
             "errors stay counted"
         );
         (0..40).for_each(|block| disk.make_sector_unreadable("f", block * BLOCK_U64));

@@ -137,6 +137,8 @@ pub struct DeviceHealth {
     pub failure: Option<String>,
     /// Sectors that could not be read, and have not been rewritten since.
     pub bad_sectors: usize,
+    /// Sectors that could not be read, including those that have been rewritten.
+    pub bad_sectors_found: u64,
     /// The number of reads, writes and flushes that the device failed.
     pub errors: u64,
 }

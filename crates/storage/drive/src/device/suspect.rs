@@ -140,6 +140,15 @@ impl CallTimes {
     }
 }
 
+/// The number of completed calls, and the sum of their durations.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CallTotals {
+    /// The number of calls.
+    pub calls: u64,
+    /// The sum of their durations.
+    pub micros: u64,
+}
+
 /// Statistics of the calls to a device since its drive was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DeviceCalls {
@@ -149,6 +158,8 @@ pub struct DeviceCalls {
     pub in_flight: usize,
     /// The mean duration of a call in the last window in which any completed.
     pub recent_micros: u64,
+    /// The completed writes of the log, each with its flush.
+    pub log_writes: CallTotals,
 }
 
 /// Times the calls to one drive's device. It also holds the supervisor's verdict on whether the
@@ -168,6 +179,7 @@ struct MeterState {
     earlier: CallTimes,
     /// See [`DeviceCalls::recent_micros`].
     recent_micros: u64,
+    log_writes: CallTotals,
     /// The start time of each call in progress, by call number.
     in_flight: BTreeMap<u64, u64>,
     next: u64,
@@ -301,7 +313,12 @@ impl Meter {
         let mut ended = state.earlier;
         ended.add(&state.ended);
         let in_flight = state.in_flight.len();
-        DeviceCalls { ended, in_flight, recent_micros: state.recent_micros }
+        DeviceCalls {
+            ended,
+            in_flight,
+            recent_micros: state.recent_micros,
+            log_writes: state.log_writes,
+        }
     }
 
     /// Whether a call has been in progress for so long that the device counts as hung.
@@ -339,6 +356,10 @@ impl Drop for Call {
             let last = state.ended.counts.len() - 1;
             state.ended.counts[bucket.min(last)] += 1;
             state.ended.micros += took;
+            if matches!(self.awaited, Some(AwaitedIo::Log)) {
+                state.log_writes.calls += 1;
+                state.log_writes.micros += took;
+            }
             Counter::DeviceCalls.count(took as usize);
         }
     }
@@ -441,6 +462,7 @@ mod tests {
         drop(slow_read);
         assert_eq!(meter.stalled_micros(), 100, "a read does not excuse the log");
         drop(write);
+        assert_eq!(meter.calls().log_writes, CallTotals { calls: 1, micros: 100 });
         clock.advance_micros(100);
         assert_eq!(meter.stalled_micros(), 0);
     }

@@ -3,7 +3,8 @@
 use holdfast_drive_api::{DriveFacts, scrub::ScrubStatus};
 use holdfast_types::ClusterLevel;
 
-use crate::{maintenance::scrub, state::core::Core};
+use super::parts::Parts;
+use crate::maintenance::scrub;
 
 /// The metrics of a drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +17,10 @@ pub struct DriveMetrics {
     pub scrub: ScrubStatus,
     /// The number of known unreadable sectors.
     pub bad_sectors: u64,
+    /// The unreadable sectors that were found since it was opened, including rewritten ones.
+    pub bad_sectors_found: u64,
+    /// The corrupt shards that were found since it was opened.
+    pub corrupt_shards_found: u64,
     /// Reads, writes and flushes that its device failed since it was opened.
     pub errors: u64,
     /// The number of files that can still be created; `None` if only space limits them.
@@ -59,7 +64,8 @@ pub struct LsmMetrics {
 }
 
 impl DriveMetrics {
-    pub(super) fn new(core: &Core, facts: DriveFacts, waiting: usize) -> Self {
+    pub(super) fn new(parts: &Parts, facts: DriveFacts, waiting: usize) -> Self {
+        let core = &parts.core;
         let (segments, device) = (&core.table.usage.segments, core.disk.health());
         let runs = &core.saved.store.runs;
         Self {
@@ -67,6 +73,8 @@ impl DriveMetrics {
             level: core.level,
             scrub: scrub::status(core),
             bad_sectors: device.bad_sectors as u64,
+            bad_sectors_found: device.bad_sectors_found,
+            corrupt_shards_found: parts.verification.corrupt_shards_found,
             errors: device.errors,
             free_inodes: core.room.device.free_inodes,
             stranded_bytes: core.stranded_bytes(),

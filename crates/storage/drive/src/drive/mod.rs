@@ -230,7 +230,7 @@ impl Drive {
     /// The drive's metrics.
     #[must_use]
     pub fn metrics(&self) -> DriveMetrics {
-        DriveMetrics::new(&self.parts.core, self.facts(), self.waiting())
+        DriveMetrics::new(&self.parts, self.facts(), self.waiting())
     }
 
     /// The status of the scrub.

@@ -46,6 +46,8 @@ pub(crate) struct Verification {
     queue: VecDeque<OperationId>,
     known: HashMap<OperationId, (Suspect, Vec<Completion>)>,
     running: usize,
+    /// The shards that were found corrupt since the drive was opened.
+    pub corrupt_shards_found: u64,
 }
 
 /// A shard that is to be checked.
@@ -301,6 +303,7 @@ impl Verification {
             Err(stop) if stop.must_retry() => return Err(stop),
             Err(stop) => self.fail_loss(core, *operation, stop),
             Ok(appended) => {
+                self.corrupt_shards_found += 1;
                 let mut basis = BasisBatch::default();
                 basis.add(appended.batch);
                 let verdict = Ok(DriveReply::Accepted(ShardStatus::Missing));

@@ -61,11 +61,9 @@ fn a_bad_sector_in_a_shard_costs_that_shard_a_block() {
         assert_eq!(healed, Ok(DriveReply::Accepted(ShardStatus::Present)));
         assert!(rig.whole(object));
     }
-    let facts = rig.drive.facts();
-    assert!(
-        facts.state == DriveState::Healthy && facts.reason.contains("sectors (2)"),
-        "{facts:?}"
-    );
+    let metrics = rig.drive.metrics();
+    assert_eq!(metrics.facts.state, DriveState::Healthy);
+    assert_eq!((metrics.bad_sectors_found, metrics.corrupt_shards_found), (2, 2));
     rig.drive.audit().unwrap();
 }
 

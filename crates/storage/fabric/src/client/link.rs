@@ -10,12 +10,16 @@
 //! ```
 //! Callers wait while the link is `Connecting`. While the link is `Down`, which includes its
 //! retries, they fail at once with the reason.
+//!
+//! A path that carries only small packets counts as down, because uploads and reads would hang on
+//! it. A session therefore opens only after a large probe has made the round trip.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
+use bytes::Bytes;
 use holdfast_proto::v1;
-use holdfast_types::DriveId;
-use tokio::{sync::watch, task::JoinHandle};
+use holdfast_types::{DriveId, view::PeerLink};
+use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use crate::{
     RemoteConfig, settings,
@@ -37,12 +41,38 @@ enum LinkState {
 #[error("{message}")]
 pub(super) struct OpenFailure {
     message: String,
-    is_clock_skew: bool,
+    kind: FailureKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum FailureKind {
+    ClockSkew,
+    LargePacketsLost,
+    Other,
+}
+
+impl LinkState {
+    /// Whether the link is up, and whether it loses large packets.
+    fn condition(&self) -> (bool, bool) {
+        let loses = matches!(self, Self::Down(why) if why.kind == FailureKind::LargePacketsLost);
+        (matches!(self, Self::Up(_)), loses)
+    }
+}
+
+impl OpenFailure {
+    fn other(message: String) -> Self {
+        Self { message, kind: FailureKind::Other }
+    }
+
+    fn no_response() -> Self {
+        Self::other(format!("no response within {:?}", settings::CONNECT_TIMEOUT))
+    }
 }
 
 /// The link to one peer.
 pub struct Link {
-    state: watch::Receiver<LinkState>,
+    /// The state, and the monotonic time at which its [`LinkState::condition`] last changed.
+    state: watch::Receiver<(LinkState, u64)>,
     keeper: JoinHandle<()>,
 }
 
@@ -56,20 +86,21 @@ impl Link {
     /// Starts to connect, on the current tokio runtime.
     #[must_use]
     pub fn start(config: Arc<RemoteConfig>, heard: PeerActivity) -> Self {
-        let (publish, state) = watch::channel(LinkState::Connecting);
+        let now = config.clock.monotonic_micros();
+        let (publish, state) = watch::channel((LinkState::Connecting, now));
         Self { state, keeper: tokio::spawn(keep(config, heard, publish)) }
     }
 
     /// Whether a session is open.
     #[must_use]
     pub fn is_up(&self) -> bool {
-        matches!(*self.state.borrow(), LinkState::Up(_))
+        matches!(self.state.borrow().0, LinkState::Up(_))
     }
 
     /// The session, when one is open.
     #[must_use]
     pub fn current(&self) -> Option<Arc<ClientSession>> {
-        match &*self.state.borrow() {
+        match &self.state.borrow().0 {
             LinkState::Up(session) => Some(session.clone()),
             _ => None,
         }
@@ -78,7 +109,7 @@ impl Link {
     /// Why the link is down; `None` while it is up or connecting.
     #[must_use]
     pub fn why_down(&self) -> Option<String> {
-        match &*self.state.borrow() {
+        match &self.state.borrow().0 {
             LinkState::Down(why) => Some(why.to_string()),
             _ => None,
         }
@@ -86,10 +117,19 @@ impl Link {
 
     /// Why the link is down, if the cause is that the clocks differ too much.
     pub(super) fn clock_error(&self) -> Option<String> {
-        match &*self.state.borrow() {
-            LinkState::Down(why) if why.is_clock_skew => Some(why.to_string()),
+        match &self.state.borrow().0 {
+            LinkState::Down(why) if why.kind == FailureKind::ClockSkew => Some(why.to_string()),
             _ => None,
         }
+    }
+
+    /// The state of the link, for operators.
+    pub(super) fn view(&self, config: &RemoteConfig) -> PeerLink {
+        let (state, since) = self.state.borrow().clone();
+        let (is_up, loses_large_packets) = state.condition();
+        let detail = if let LinkState::Down(why) = state { why.message } else { String::new() };
+        let seconds = config.clock.monotonic_micros().saturating_sub(since) / 1_000_000;
+        PeerLink { peer: config.url.clone(), is_up, loses_large_packets, seconds, detail }
     }
 
     /// The session. Waits while one is being opened.
@@ -122,13 +162,13 @@ impl Link {
 
     async fn wait(
         &self,
-        settled: impl FnMut(&LinkState) -> bool,
+        mut settled: impl FnMut(&LinkState) -> bool,
     ) -> Result<Arc<ClientSession>, CallFault> {
         let mut state = self.state.clone();
-        let settled = state.wait_for(settled);
+        let settled = state.wait_for(move |(state, _)| settled(state));
         // Boxed, because it would enlarge the future of every call.
-        match Box::pin(tokio::time::timeout(2 * settings::CONNECT_TIMEOUT, settled)).await {
-            Ok(Ok(state)) => match &*state {
+        match Box::pin(timeout(2 * settings::CONNECT_TIMEOUT, settled)).await {
+            Ok(Ok(state)) => match &state.0 {
                 LinkState::Up(session) => Ok(session.clone()),
                 LinkState::Down(why) => Err(CallFault::NotSent(why.to_string())),
                 LinkState::Connecting => Err(CallFault::NotSent("still connecting".to_owned())),
@@ -138,7 +178,19 @@ impl Link {
     }
 }
 
-async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Sender<LinkState>) {
+async fn keep(
+    config: Arc<RemoteConfig>,
+    heard: PeerActivity,
+    states: watch::Sender<(LinkState, u64)>,
+) {
+    let publish = |next: LinkState| {
+        states.send_modify(|(state, since)| {
+            if next.condition() != state.condition() {
+                *since = config.clock.monotonic_micros();
+            }
+            *state = next;
+        });
+    };
     let mut failures: u32 = 0;
     let mut logged = None;
     loop {
@@ -152,17 +204,17 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
                     tracing::warn!("{warning}");
                 }
                 logged = warning;
-                publish.send_replace(LinkState::Up(session.clone()));
+                publish(LinkState::Up(session.clone()));
                 probe_until_lost(&session, &config).await;
                 session.give_up();
                 tracing::debug!(node = config.url, "lost the connection");
-                publish.send_replace(LinkState::Connecting);
+                publish(LinkState::Connecting);
             }
             Err(why) => {
-                if !matches!(*publish.borrow(), LinkState::Down(_)) {
+                if !matches!(states.borrow().0, LinkState::Down(_)) {
                     tracing::warn!(node = config.url, "cannot reach node: {why}");
                 }
-                publish.send_replace(LinkState::Down(why));
+                publish(LinkState::Down(why));
                 failures = failures.saturating_add(1);
                 tokio::time::sleep(settings::BACKOFF.pause(failures)).await;
             }
@@ -174,18 +226,55 @@ pub(super) async fn open(
     config: &Arc<RemoteConfig>,
     heard: &PeerActivity,
 ) -> Result<ClientSession, OpenFailure> {
-    let opened =
-        tokio::time::timeout(settings::CONNECT_TIMEOUT, ClientSession::open(config.clone(), heard));
-    match opened.await {
-        Ok(Ok(session)) => Ok(session),
-        Ok(Err(status)) => {
-            Err(OpenFailure { message: why(&status), is_clock_skew: is_clock_skew(&status) })
-        }
-        Err(_) => Err(OpenFailure {
-            message: format!("no response within {:?}", settings::CONNECT_TIMEOUT),
-            is_clock_skew: false,
-        }),
+    let session = opening_step(ClientSession::open(config.clone(), heard)).await?;
+    // This comes first, because the progress marks of a large cluster need large packets too.
+    check_large_packets(&session, &config.url).await?;
+    opening_step(Box::pin(session.compare_progress(config))).await?;
+    Ok(session)
+}
+
+async fn opening_step<T>(
+    step: impl Future<Output = Result<T, tonic::Status>>,
+) -> Result<T, OpenFailure> {
+    let outcome = timeout(settings::CONNECT_TIMEOUT, step).await;
+    outcome.map_err(|_| OpenFailure::no_response())?.map_err(|status| {
+        let kind = if is_clock_skew(&status) { FailureKind::ClockSkew } else { FailureKind::Other };
+        OpenFailure { message: why(&status), kind }
+    })
+}
+
+/// Sends a large probe. If it is late, a small one on another connection tells a path that loses
+/// large packets from a peer that is only slow.
+async fn check_large_packets(session: &ClientSession, url: &str) -> Result<(), OpenFailure> {
+    let request = probe(true);
+    let mut large = pin!(session.exchange(true).call(&request));
+    let small = async {
+        tokio::time::sleep(settings::KEEP_ALIVE_TIMEOUT).await;
+        timeout(settings::CONNECT_TIMEOUT, session.exchange(false).call(&probe(false))).await
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = &mut large => outcome,
+        outcome = small => match outcome.map_err(|_| OpenFailure::no_response())? {
+            Ok(_) => {
+                let message = "small packets arrive, but large ones are lost".to_owned();
+                return Err(OpenFailure { message, kind: FailureKind::LargePacketsLost });
+            }
+            failed => failed,
+        },
+    };
+    match outcome {
+        // An overloaded peer refuses the probe, which has then arrived.
+        Ok(_) | Err(CallFault::Refused(_)) => Ok(()),
+        Err(fault) => Err(OpenFailure::other(fault.error(url, DriveId::NIL).into_message())),
     }
+}
+
+/// A call without requests. The peer sends its padding back, unless it runs release 0.4.
+fn probe(is_large: bool) -> v1::CallRequest {
+    static PADDING: [u8; settings::PROBE_PADDING_BYTES] = [0; _];
+    let shards = Vec::from_iter(is_large.then(|| Bytes::from_static(&PADDING)));
+    v1::CallRequest { shards, ..v1::CallRequest::default() }
 }
 
 /// The reason why a session did not open, for an operator.
@@ -200,15 +289,14 @@ fn why(status: &tonic::Status) -> String {
 
 /// Probes the session regularly. Returns when the session has ended or a probe has failed.
 pub(super) async fn probe_until_lost(session: &ClientSession, config: &RemoteConfig) {
-    loop {
+    for number in (1..=settings::PROBES_PER_LARGE).cycle() {
         let pause = tokio::time::sleep(settings::PROBE_INTERVAL);
         tokio::select! {
             () = session.over() => return,
             () = pause => {}
         }
-        let ask = v1::CallRequest::default();
-        let probe = session.exchange(false).call(&ask);
-        match tokio::time::timeout(settings::KEEP_ALIVE_TIMEOUT, probe).await {
+        let request = probe(number == settings::PROBES_PER_LARGE);
+        match timeout(settings::KEEP_ALIVE_TIMEOUT, session.exchange(false).call(&request)).await {
             Ok(Ok(_)) => {}
             Ok(Err(fault)) => {
                 let why = fault.error(&config.url, DriveId::NIL);

@@ -27,6 +27,7 @@ use holdfast_proto::v1::{self, startup_client::StartupClient};
 use holdfast_types::{
     ClusterId, DriveId, ErrorClass, SharedLevel, limits,
     seam::{Clock, Random},
+    view::PeerLink,
 };
 use tokio::{runtime::Handle, sync::watch};
 use tonic::Status;
@@ -136,6 +137,12 @@ impl RemoteNode {
     #[must_use]
     pub fn why_down(&self) -> Option<String> {
         self.link.why_down()
+    }
+
+    /// The state of the link to the node, for operators.
+    #[must_use]
+    pub fn link_state(&self) -> PeerLink {
+        self.link.view(&self.config)
     }
 
     /// Why the node is unreachable, if the cause is that the clocks differ too much.

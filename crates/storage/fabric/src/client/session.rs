@@ -99,12 +99,15 @@ pub struct ClientSession {
 }
 
 impl ClientSession {
-    /// Connects and shakes hands.
+    /// Connects and shakes hands. The session must not be used before [`Self::compare_progress`].
     ///
     /// # Errors
     /// When the peer is unreachable or refuses, or its reply fails a check, such as that of its
     /// secret, release or clock.
-    pub async fn open(config: Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Self, Status> {
+    pub(super) async fn open(
+        config: Arc<RemoteConfig>,
+        heard: &PeerActivity,
+    ) -> Result<Self, Status> {
         let endpoint = endpoint(&config.url, config.read_chunk_bytes as u32)?;
         let dial = || channel(&endpoint, &config.dialer, heard);
         let control = dial();
@@ -113,10 +116,8 @@ impl ClientSession {
         let more = (1..settings::CONTROL_CONNECTIONS).map(|_| dial());
         let channels = std::iter::once(control.clone()).chain(more);
         let open = |channel| Exchange::open(channel, &signer, broken.clone());
-        let exchanges = futures::future::try_join_all(channels.map(open));
+        let exchanges = futures::future::try_join_all(channels.map(open)).await?;
         let control = SignedChannel::new(control, signer.clone());
-        let compared = Box::pin(compare_progress(control.clone(), &config));
-        let (exchanges, ()) = futures::future::try_join(exchanges, compared).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
         // HTTP/2 frames may be as large as a message, because a message that arrives in two frames
@@ -137,6 +138,17 @@ impl ClientSession {
             signer,
             peer,
         })
+    }
+
+    /// INV-MEMBER-3: swaps progress marks with the peer, if this process has drives. On success,
+    /// each node has closed those of its drives that the other node's marks show to be stale.
+    pub(super) async fn compare_progress(&self, config: &RemoteConfig) -> Result<(), Status> {
+        if let Some(witness) = &config.progress {
+            let report = v1::ProgressReport { own: Vec::new(), stored: witness.stored() };
+            let reply = StartupClient::new(self.control()).progress(report).await?;
+            witness.receive(reply.get_ref());
+        }
+        Ok(())
     }
 
     /// The channel for the `Startup` service.
@@ -209,17 +221,6 @@ fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
         .keep_alive_timeout(settings::KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true))
-}
-
-/// INV-MEMBER-3: swaps progress marks with the peer, if this process has drives. On success, each
-/// node has closed those of its drives that the other node's marks show to be stale.
-async fn compare_progress(channel: SignedChannel, config: &RemoteConfig) -> Result<(), Status> {
-    if let Some(witness) = &config.progress {
-        let report = v1::ProgressReport { own: Vec::new(), stored: witness.stored() };
-        let reply = StartupClient::new(channel).progress(report).await?;
-        witness.receive(reply.get_ref());
-    }
-    Ok(())
 }
 
 async fn shake_hands(

@@ -175,11 +175,14 @@ impl ServedExchange {
         };
         let permit = self.host.admit_call()?;
         let is_packed = !call.packed.is_empty();
+        let padding = if is_packed { Vec::new() } else { std::mem::take(&mut call.shards) };
         let (deadline, batch) = wire::read_call(call).map_err(|error| malformed(&error))?;
         let number = part.number;
         if batch.is_empty() {
             // An empty call is a probe, which checks that the node responds and knows the session.
-            let answer = FramePart::new(number, PartKind::Reply, &v1::CallReply::default());
+            // Its padding is sent back, to check that large packets pass in both directions.
+            let reply = v1::CallReply { shards: padding, ..v1::CallReply::default() };
+            let answer = FramePart::new(number, PartKind::Reply, &reply);
             return Ok(ReplyPart::last(answer));
         }
         Counter::PeerCalls.count(1);

@@ -5,10 +5,6 @@ use std::sync::{Arc, atomic::Ordering};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use holdfast_drive_api::{Accept, DriveReply, DriveRequest, Scope, ShardSource, node::Node};
-use holdfast_fabric::{
-    RemoteConfig,
-    client::{dial::PeerActivity, session::ClientSession},
-};
 use holdfast_types::{
     Ballot, BucketId, BucketStamp, DriveId, Entry, EntryKind, Geometry, OperationId, PartList,
     RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
@@ -16,7 +12,7 @@ use holdfast_types::{
 
 use crate::{
     double::{BROKEN, SLOW, SLOWEST, facts, failure},
-    rig::{DEADLINE, Papers, SECOND, Server, config},
+    rig::{DEADLINE, Papers, SECOND, Server, client},
     streams::target,
 };
 
@@ -113,10 +109,10 @@ async fn a_batch_beyond_a_message_goes_in_several() {
 async fn both_sides_receive_the_stored_marks_before_each_session_opens() {
     let server = Server::start().await;
     let own = Arc::new(Papers::default());
-    let config =
-        Arc::new(RemoteConfig { progress: Some(own.clone()), ..config(server.address, 9) });
     for sessions in 1..=2 {
-        ClientSession::open(config.clone(), &PeerActivity::default()).await.expect("connected");
+        let seed = 9 + sessions as u64;
+        let client = client(server.address, seed, |config| config.progress = Some(own.clone()));
+        client.peer().await.expect("connected");
         assert_eq!(own.0.lock().len(), sessions);
         assert_eq!(server.papers.0.lock().len(), sessions);
     }

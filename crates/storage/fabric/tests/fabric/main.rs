@@ -7,6 +7,7 @@ mod rig;
 mod calls;
 mod conformance;
 mod faults;
+mod large_packets;
 mod read_commands;
 mod read_streams;
 mod runtimes;

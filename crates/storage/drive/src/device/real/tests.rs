@@ -162,7 +162,7 @@ fn bad_sectors_are_forgotten_with_the_names_of_their_files() {
         disk.device.sectors.lose(&failed("read", name, &Errno::IO.into()), 0);
         assert_eq!(disk.health().bad_sectors, 1);
         disk.rename("a", "b").unwrap();
-        assert_eq!(disk.health(), DeviceHealth::default(), "{name}");
+        assert_eq!((disk.health().bad_sectors, disk.health().failure), (0, None), "{name}");
     }
 }
 

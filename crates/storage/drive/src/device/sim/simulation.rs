@@ -75,6 +75,7 @@ impl SimDisk {
         state.media.clear();
         state.unsynced.clear();
         state.directories.clear();
+        self.shared.sectors.reset();
     }
 
     /// A hash of the calls that [`Self::calls`] counts, with their data and in their order.

@@ -43,6 +43,7 @@ pub use self::{
     seat_progress::SeatProgress,
     start::{NodeHandle, SeatMetrics, SeatReport, StartError, start_supervisor},
 };
+pub use crate::device::suspect::CallTotals;
 
 use crate::{
     device::suspect::{self, Meter, Suspicion, WINDOW_MICROS},
