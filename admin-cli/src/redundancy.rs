@@ -39,15 +39,23 @@ impl SurvivedFailures {
                 false => "the failures that the data survives are unknown".to_owned(),
             };
         };
-        let count = |n: u32, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
-        let parts = match (drives, self.nodes) {
-            (0, _) => return "right now, objects become unreadable if any drive fails".to_owned(),
-            (_, None) => count(drives, "drive"),
-            (_, Some(0)) => format!("{}, but no whole node,", count(drives, "drive")),
-            (_, Some(nodes)) => format!("{} or {}", count(drives, "drive"), count(nodes, "node")),
-        };
+        if drives == 0 {
+            return "right now, objects become unreadable if any drive fails".to_owned();
+        }
+        let parts = describe_spare(drives, self.nodes);
         let estimate = if self.is_estimate { " (estimated)" } else { "" };
         format!("right now, {parts} can fail and all objects stay readable{estimate}")
+    }
+}
+
+/// The parts that can fail, as the subject of a sentence.
+pub(crate) fn describe_spare(drives: u32, nodes: Option<u32>) -> String {
+    let count = |n: u32, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
+    match (drives, nodes) {
+        (0, _) => "no drive".to_owned(),
+        (_, None) => count(drives, "drive"),
+        (_, Some(0)) => format!("{}, but no whole node,", count(drives, "drive")),
+        (_, Some(nodes)) => format!("{} or {}", count(drives, "drive"), count(nodes, "node")),
     }
 }
 
@@ -68,12 +76,17 @@ pub(crate) fn to_json(sets: &[SetView]) -> Value {
     })
 }
 
-/// Like [`summary`], but leaves out the details of a check that has found nothing.
+/// Like [`summary`], but without details unless a check has found something.
 pub(crate) fn brief(sets: &[SetView]) -> String {
-    let clean = worst(sets).filter(|set| set.redundancy.state == RedundancyState::Full);
-    match clean.and_then(|set| set.redundancy.last.as_ref()) {
-        Some(last) => format!("full redundancy, checked at {}", format_timestamp(last.finished_at)),
-        None => summary(sets),
+    let Some(SetView { redundancy, .. }) = worst(sets) else { return summary(sets) };
+    match (redundancy.state, &redundancy.last) {
+        (RedundancyState::Full, Some(last)) => {
+            format!("full redundancy, checked at {}", format_timestamp(last.finished_at))
+        }
+        (RedundancyState::Unknown, None) if redundancy.error.is_empty() => {
+            "the weekly check for missing shards has no result yet".to_owned()
+        }
+        _ => summary(sets),
     }
 }
 

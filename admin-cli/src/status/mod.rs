@@ -138,12 +138,19 @@ async fn summarize(client: &Client, json: bool) -> Result<String, ClientError> {
 /// the parity.
 fn describe_parity(pool: &view::PoolView) -> Option<String> {
     let tolerance = pool.tolerance?;
-    let view::PoolTolerance { data_shards, parity, .. } = tolerance;
-    let index = pool.index;
-    Some(format!(
-        "\nparity    pool {index} splits objects into {data_shards} data + {parity} parity shards; \
-         when healthy, it {tolerance}"
-    ))
+    let view::PoolTolerance { data_shards, parity, write_drives, write_nodes, .. } = tolerance;
+    // The limit for writes gets a clause of its own.
+    let for_reads = view::PoolTolerance { write_drives: parity, ..tolerance };
+    let mut line = format!(
+        "\nparity    pool {} splits objects into {data_shards} data + {parity} parity shards; \
+         when healthy, it {for_reads}",
+        pool.index
+    );
+    if write_drives < parity {
+        let spare = redundancy::describe_spare(write_drives.into(), Some(write_nodes.into()));
+        line += &format!(", and {spare} can be offline while writes continue");
+    }
+    Some(line)
 }
 
 /// Explains a `NoQuorum` error: without a read quorum, a node cannot read the users, so it
@@ -176,6 +183,9 @@ fn overview(
     let has_outage = problems::has_outage(cluster);
     let stop = match has_outage && !stop.may_stop {
         true => format!("{} must not stop until writes work again", stop.node),
+        false if cluster.nodes.len() == 1 => {
+            "this is the only node, so a restart interrupts all requests".to_owned()
+        }
         false => stop.text(),
     };
     let online = describe_online(cluster);
@@ -307,7 +317,10 @@ mod tests {
         cluster.nodes[0].answers = true;
         cluster.drives[1].state = DriveState::Offline;
         let text = overview(&full, &[], &stop, &cluster);
-        assert!(text.starts_with("problems  none\nonline    1 of 2 nodes, 1 of 2 drives\n"), "{text}");
+        assert!(
+            text.starts_with("problems  none\nonline    1 of 2 nodes, 1 of 2 drives\n"),
+            "{text}"
+        );
         assert_eq!(text.lines().count(), 5);
         assert!(text.ends_with("upgraded, run `adminctl level raise`"), "{text}");
         assert!(text.contains("n2 must not stop now: writes to set 0 would stop"), "{text}");

@@ -19,12 +19,12 @@ const REFRESH_AFTER: Duration = Duration::from_secs(30);
 const AGE_MAX: Duration = Duration::from_secs(300);
 
 /// The values of the labels `code`, `severity` and `remedy` of each problem.
-type Found = Vec<[String; 3]>;
+type ProblemLabels = Vec<[String; 3]>;
 
 /// The result of the last search for problems.
 #[derive(Default)]
 pub(super) struct RecentProblems {
-    last: Arc<Mutex<Option<(Instant, Found)>>>,
+    last: Arc<Mutex<Option<(Instant, ProblemLabels)>>>,
     /// Locked while a search runs.
     search: Arc<tokio::sync::Mutex<()>>,
 }
@@ -34,7 +34,7 @@ impl RecentProblems {
     /// and later scrapes get its result.
     pub(super) async fn family(
         &self,
-        search: BoxFuture<'static, Found>,
+        search: BoxFuture<'static, ProblemLabels>,
         wait: Duration,
     ) -> MetricFamily {
         if let Ok(running) = self.search.clone().try_lock_owned()
@@ -56,7 +56,7 @@ impl RecentProblems {
         empty_family().with(counts)
     }
 
-    fn younger_than(&self, age: Duration) -> Option<Found> {
+    fn younger_than(&self, age: Duration) -> Option<ProblemLabels> {
         self.last.lock().clone().filter(|(at, _)| at.elapsed() < age).map(|(_, found)| found)
     }
 }

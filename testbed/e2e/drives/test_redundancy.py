@@ -59,7 +59,7 @@ def compare(cluster, state):
 
 
 def test_the_comparison_heals_what_the_healer_has_dropped(broken):
-    until("it should be unmeasured", lambda: "has not been measured yet" in broken.adminctl("status").stdout)
+    until("it should be unmeasured", lambda: "has no result yet" in broken.adminctl("status").stdout)
     assert f"holdfast_set_spare_shards{SET}" not in metrics(broken)
 
     last = compare(broken, "full")

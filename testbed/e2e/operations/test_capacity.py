@@ -59,6 +59,28 @@ def test_reports_agree_and_predict_what_fits(node, disks):
 
 
 @needs_mounts
+def test_paused_lifecycle_jobs_are_shown_on_a_full_cluster(node):
+    def codes():
+        problems = json.loads(node.adminctl("--json", "status", "problems"))
+        return [it["code"] for it in problems if it["severity"] != "risk"]
+
+    for drive in range(1, 5):
+        node.mount_memory(drive, 32)
+    node.serve("1...4", env=SCALED)
+    node.wait_healthy()
+    node.s3.create_bucket(Bucket="data")
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 1}}
+    node.adminctl("jobs", "pace", "lifecycle", "0")
+    node.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+    node.adminctl("jobs", "lifecycle", "data", "--now")
+    for drive in range(1, 5):
+        with pytest.raises(OSError, match="No space"):
+            (node.path(drive) / "other").write_bytes(bytes(32 * MIB))
+    node.fill(os.urandom(MIB))
+    node.until("both should be shown", lambda: codes() == ["space-full", "jobs-paused"])
+
+
+@needs_mounts
 def test_exhausted_inodes_are_named(node):
     for drive in range(1, 5):
         node.mount(drive, "-t", "tmpfs", "-o", "size=128m,nr_inodes=200", "disk")

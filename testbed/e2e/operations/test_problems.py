@@ -6,6 +6,7 @@ import os
 import pytest
 from harness import BIN, run, shared, until
 from support.metrics import samples, scrape
+from support.pools import fill, operator, stored
 from support.releases import make as make
 from support.releases import old as old
 
@@ -44,6 +45,20 @@ def test_a_dead_node_is_one_problem_with_one_code_in_status_and_metrics():
             return sorted(samples(scrape(cluster, node=node)[1]).get(name, 0) for node in (1, 2, 3))
 
         until("one node should count it", lambda: counts() == [0, 0, 1], seconds=90, details=counts)
+
+
+def test_the_advice_for_a_node_that_is_gone_for_good_ends_its_problem():
+    with shared(4, 1) as cluster:
+        objects = fill(cluster.s3(), 10)
+        check_a_dead_node_is_one_problem(cluster)
+        cure = faults(cluster)[0]["cure"]
+        assert "`adminctl pool add`" in cure and "`adminctl pool decommission`" in cure
+        admin = operator(cluster)
+        admin("pool", "add", *cluster.start_pool(4, 1), "--yes")
+        admin("pool", "decommission", 0, "--yes")
+        operator(cluster, 5).wait_for("retired", "active")
+        until("no problem should remain", lambda: not faults(cluster, 5), details=lambda: faults(cluster, 5))
+        assert stored(cluster.s3(5)) == objects
 
 
 @pytest.mark.long("needs the last release")

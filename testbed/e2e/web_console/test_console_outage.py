@@ -29,6 +29,8 @@ def test_drives_that_were_taken_offline_are_not_called_lost(tabs):
         sentence = "0 cannot accept writes because 2 drives were taken offline"
         check_status(cluster, sentence)
         assert "drive online" in cluster.adminctl("set", "list").stdout
+        tab.open("overview")
+        tab.sees("no-quorum")
         for page in ("overview", "buckets", "drives"):
             tab.open(page)
             tab.sees(sentence)

@@ -10,10 +10,10 @@ use crate::{
     cluster::{is_unreachable, lacks_drives},
     codes::{
         DRIVE_DOWN, DRIVE_LOST_WRITES, DRIVE_REBUILDING, DRIVE_TAKEN_OFFLINE,
-        MISSING_DRIVE_SYMPTOMS, SHARDS_MISSING, WRITES_AT_RISK,
+        MISSING_DRIVE_SYMPTOMS, SETUP_RISK, SHARDS_MISSING, WRITES_AT_RISK,
     },
     fix::Fix,
-    problem::{Problem, problem},
+    problem::{Problem, problem, risk},
 };
 
 /// Leaves out the drives of unreachable nodes, because each such node is one problem.
@@ -73,9 +73,29 @@ fn find_writes_at_risk(set: &SetView) -> Option<Problem> {
         return None;
     }
     let what = format!("set {} will stop accepting writes if one more drive fails", set.set);
+    if set.drives == u32::from(set.quorum().write()) {
+        let fix = Fix::external("its pool needs all drives for writes, so use a larger pool");
+        return Some(risk(SETUP_RISK, what, fix).on_sets([set.set]).grouped());
+    }
     let fix = match set.drives_serving == set.drives && set.drives_rebuilding > 0 {
         true => Fix::automatic("drives are being rebuilt"),
         false => Fix::hardware("bring the missing drives or nodes back first"),
     };
     Some(problem(WRITES_AT_RISK, what, fix).on_sets([set.set]).grouped())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A healthy set of two drives used to be told to bring its missing drives back.
+    #[test]
+    fn a_set_that_always_needs_all_its_drives_is_a_risk_of_the_setup() {
+        let code = |drives| {
+            let set = SetView { drives, write_failures_left: Some(0), ..SetView::default() };
+            find_writes_at_risk(&set).unwrap().code
+        };
+        assert_eq!(code(2), "setup-risk");
+        assert_eq!(code(4), "writes-at-risk");
+    }
 }

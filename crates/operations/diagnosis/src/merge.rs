@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::{
     codes::{NODE_SILENT, NODE_UNREACHABLE},
     fix::RemedyKind,
-    problem::{Parts, Problem},
+    problem::{Problem, ProblemParts},
 };
 
 /// The causes among the findings, the most urgent first.
@@ -70,7 +70,7 @@ fn absorb(cause: &mut Problem, mut detail: Problem) {
     cause.details.extend(nested);
 }
 
-fn add_parts(sum: &mut Parts, parts: &Parts) {
+fn add_parts(sum: &mut ProblemParts, parts: &ProblemParts) {
     sum.nodes.extend(parts.nodes.iter().cloned());
     sum.drives.extend(parts.drives.iter().cloned());
     sum.sets.extend(&parts.sets);

@@ -61,7 +61,7 @@ pub(crate) enum Area {
 /// The parts of the cluster that a problem concerns.
 #[derive(Serialize, Deserialize, Default, PartialEq, Eq, Debug)]
 #[serde(default)]
-pub(crate) struct Parts {
+pub(crate) struct ProblemParts {
     /// The URLs of nodes.
     pub(crate) nodes: BTreeSet<String>,
     pub(crate) drives: BTreeSet<DrivePlace>,
@@ -88,7 +88,7 @@ pub struct Problem {
     pub(crate) severity: Severity,
     pub(crate) area: Area,
     #[serde(default)]
-    pub(crate) parts: Parts,
+    pub(crate) parts: ProblemParts,
     /// Its symptoms, and the same problem at other parts. They need no fix of their own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) details: Vec<Problem>,
@@ -111,7 +111,7 @@ pub(crate) fn problem(code: Code, what: impl Into<String>, fix: Fix) -> Problem 
         remedy,
         severity: Severity::Warning,
         area: code.area,
-        parts: Parts::default(),
+        parts: ProblemParts::default(),
         details: Vec::new(),
         symptoms: Vec::new(),
         is_grouped: false,
