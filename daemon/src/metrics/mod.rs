@@ -37,7 +37,7 @@ mod workers;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_admin::{Admin, CacheAgent};
+use holdfast_admin::{Admin, CacheAgent, find_problems};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatMetrics};
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
@@ -289,7 +289,7 @@ impl Metrics {
         }
         let admin = self.admin.clone();
         let search = Box::pin(async move {
-            let found = admin.problems().await.unwrap_or_default();
+            let found = find_problems(&admin).await.unwrap_or_default();
             found.iter().map(|problem| problem.labels().map(str::to_owned)).collect()
         });
         self.problems.family(search, TIMEOUT).await

@@ -111,6 +111,7 @@ impl MemoryDrive {
     fn adjust(&self, facts: &mut DriveFacts) {
         facts.path.clone_from(&self.path);
         if let Some(size) = self.size_bytes {
+            facts.capacity_bytes = size;
             facts.free_bytes = facts.free_bytes.min(size.saturating_sub(facts.used_bytes));
             facts.device.shared_free_bytes = 0;
             facts.device.volume_free_bytes = None;

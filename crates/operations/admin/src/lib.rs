@@ -76,6 +76,7 @@ pub use cluster::{AdminAction, AdminView, EngineAdmin};
 pub use import::import_marks;
 pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};
+pub use problems::find_problems;
 pub use replay_guard::{ReplayPeer, SeenAdminRequests};
 pub use replication::watch_destinations;
 #[cfg(debug_assertions)]

@@ -6,27 +6,27 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
-use holdfast_diagnosis::{BackgroundReports, Diagnosis, Problem, ReportError};
+use holdfast_diagnosis::{BackgroundReports, Diagnosis, Problem, ReportError, is_space_low};
 use holdfast_engine_api::settings::BucketSettings;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 use holdfast_types::view::{NodeConditionView, NodeQuery};
 
-use crate::{cache, operations::Admin, provision, replication::waits, reports::NodeReport, routes};
+use crate::{
+    cache, operations::Admin, provision, quota, replication::waits, reports::NodeReport, routes,
+};
 
 /// The time limit for each report. A report that hangs becomes a problem, and does not hide the
 /// others. adminctl waits 30 s for the whole response.
 const REPORT_TIME: Duration = Duration::from_secs(15);
 
-impl Admin {
-    /// All problems of the cluster. This queries every node.
-    ///
-    /// # Errors
-    /// `NotImplemented`, if this process has no view of the cluster.
-    #[dyn_async]
-    pub async fn problems(&self) -> AdminResult<Vec<Problem>> {
-        Ok(diagnose(self, None).await?.problems)
-    }
+/// All problems of the cluster. This queries every node.
+///
+/// # Errors
+/// `NotImplemented`, if this process has no view of the cluster.
+#[dyn_async]
+pub async fn find_problems(admin: &Admin) -> AdminResult<Vec<Problem>> {
+    Ok(diagnose(admin, None).await?.problems)
 }
 
 /// Finds the problems. With a request, leaves out the reports that its sender may not read.
@@ -42,7 +42,7 @@ pub(crate) async fn diagnose(
     let of_cluster = async {
         let cluster = admin.cluster().await?;
         let background = match BackgroundReports::are_readable(&cluster) {
-            true => read_background(admin, request).await,
+            true => read_background(admin, request, is_space_low(&cluster)).await,
             false => BackgroundReports::default(),
         };
         AdminResult::Ok((cluster, background))
@@ -59,11 +59,17 @@ async fn condition(report: NodeReport) -> NodeConditionView {
     view.unwrap_or_else(|error| NodeConditionView { node, error, ..NodeConditionView::default() })
 }
 
-async fn read_background(admin: &Admin, request: Option<&AdminRequest<'_>>) -> BackgroundReports {
+async fn read_background(
+    admin: &Admin,
+    request: Option<&AdminRequest<'_>>,
+    needs_usage: bool,
+) -> BackgroundReports {
     let pools = async { Ok(admin.pools()?.view().await) };
     let scrub = async { Ok(admin.view()?.scrub().await) };
     let jobs = async { Ok(admin.jobs.list().await?) };
-    let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub) = tokio::join!(
+    let usage =
+        async { if needs_usage { quota::bucket_usage(admin, None).await } else { Ok(Vec::new()) } };
+    let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub, usage) = tokio::join!(
         read(pools.boxed()),
         read(if_allowed(request, "admin:Heal", scrub.boxed())),
         read(if_allowed(request, "admin:ListBatchJobs", jobs.boxed())),
@@ -72,13 +78,15 @@ async fn read_background(admin: &Admin, request: Option<&AdminRequest<'_>>) -> B
         read(routes::site::describe(admin).boxed()),
         read(waits::list(admin).boxed()),
         read(routes::hub::status(admin).boxed()),
+        read(if_allowed(request, "admin:DataUsageInfo", usage.boxed())),
     );
-    BackgroundReports { pools, scrub, jobs, caches, omitted_grants, site, replication, hub }
+    let usage = usage.unwrap_or_default();
+    BackgroundReports { pools, scrub, jobs, caches, omitted_grants, site, replication, hub, usage }
 }
 
-type Reading<'a, T> = BoxFuture<'a, AdminResult<T>>;
+type ReportFuture<'a, T> = BoxFuture<'a, AdminResult<T>>;
 
-async fn read<T: Default>(report: Reading<'_, T>) -> Result<T, String> {
+async fn read<T: Default>(report: ReportFuture<'_, T>) -> Result<T, String> {
     let report = tokio::time::timeout(REPORT_TIME, report).await.map_err(|_| too_late())?;
     report.or_else(|error| {
         ReportError { code: error.code().to_owned(), message: error.message().to_owned() }
@@ -90,8 +98,8 @@ async fn read<T: Default>(report: Reading<'_, T>) -> Result<T, String> {
 fn if_allowed<'a, T: Default + 'a>(
     request: Option<&'a AdminRequest<'_>>,
     action: &'static str,
-    report: Reading<'a, T>,
-) -> Reading<'a, T> {
+    report: ReportFuture<'a, T>,
+) -> ReportFuture<'a, T> {
     let Some(request) = request else { return report };
     Box::pin(async move {
         let settings = BucketSettings::default();

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use futures::FutureExt as _;
 use holdfast_hub_format::HubStatus;
-use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
+use holdfast_types::view::{
+    BucketUsageView, ClusterView, JobsView, PoolPhase, PoolsView, ScrubView,
+};
 use serde::de::DeserializeOwned;
 
 use crate::{
@@ -37,6 +39,8 @@ pub struct BackgroundReports {
     pub replication: Result<Vec<DestinationWaitView>, String>,
     /// The model hub's fetches and tags.
     pub hub: Result<HubStatus, String>,
+    /// The usage of the buckets, if space is low and it could be read.
+    pub usage: Vec<BucketUsageView>,
 }
 
 impl Default for BackgroundReports {
@@ -50,6 +54,7 @@ impl Default for BackgroundReports {
             site: Ok(SiteStatusView::default()),
             replication: Ok(Vec::new()),
             hub: Ok(HubStatus::default()),
+            usage: Vec::new(),
         }
     }
 }
@@ -63,7 +68,7 @@ pub struct ReportError {
 }
 
 impl BackgroundReports {
-    /// Whether it is worth reading the reports. Without a quorum, background work is blocked anyway.
+    /// Whether the reports are worth reading. Without a quorum, background work is blocked anyway.
     #[must_use]
     pub fn are_readable(cluster: &ClusterView) -> bool {
         !lacks_quorum(cluster)
@@ -88,7 +93,8 @@ impl BackgroundReports {
             get("/_admin/v1/replication/waits").map(parse),
             get("/_admin/v1/hub").map(parse),
         );
-        Self { pools, scrub, jobs, caches, omitted_grants, site, replication, hub }
+        let usage = Vec::new();
+        Self { pools, scrub, jobs, caches, omitted_grants, site, replication, hub, usage }
     }
 }
 
@@ -159,7 +165,9 @@ fn held_move(cluster: &ClusterView, view: &PoolsView) -> Vec<Problem> {
     if view.progress.paused {
         found.push(problem(MOVE_PAUSED, format!("{name} is paused"), Fix::command("pool resume")));
     }
-    if let Some(first) = view.obstacles.first() {
+    // Each blocker is one obstacle, and `space` reports those that lack space.
+    let waiting = view.progress.blockers.iter().filter(|blocker| blocker.lacks_space).count();
+    if let Some(first) = view.obstacles.first().filter(|_| view.obstacles.len() > waiting) {
         let what = format!("{name} is held up ({first})");
         found.push(problem(MOVE_BLOCKED, what, fix_for_move(cluster, view)));
     }
@@ -169,16 +177,13 @@ fn held_move(cluster: &ClusterView, view: &PoolsView) -> Vec<Problem> {
 fn fix_for_move(cluster: &ClusterView, view: &PoolsView) -> Fix {
     let status = &view.progress;
     let details = "`adminctl pool status` lists the keys";
-    let mut keys = status.blockers.iter().filter(|blocker| !blocker.key.is_empty()).peekable();
-    let has_keys = keys.peek().is_some();
+    let has_keys = status.blockers.iter().any(|it| !it.key.is_empty() && !it.lacks_space);
     let lacks_drives = cluster.drives.iter().any(|drive| !drive.state.serves());
     let is_emptied = |pool: u16| {
         let mut pools = view.pools.iter();
         pools.any(|it| it.pool.index == u32::from(pool) && it.state == PoolPhase::Draining)
     };
-    if keys.any(|blocker| blocker.lacks_space) {
-        Fix::hardware("free up space in the target pool").or_run("pool cancel")
-    } else if has_keys && lacks_drives {
+    if has_keys && lacks_drives {
         let explanation = format!("{details}; bring the missing drives back");
         Fix::hardware(explanation).or_run("pool accept-loss").losing_data()
     } else if has_keys {
@@ -267,6 +272,6 @@ mod tests {
             advice(&pools).contains("back; if that is not possible, run `adminctl pool accept")
         );
         pools.progress.blockers[0].lacks_space = true;
-        assert!(advice(&pools).starts_with("free up space") && !advice(&pools).contains("accept"));
+        assert!(!advice(&pools).contains("accept"));
     }
 }

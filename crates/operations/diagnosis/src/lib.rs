@@ -44,6 +44,7 @@ pub use crate::{
     problem::{Problem, text},
     replication::{DestinationWaitCause, DestinationWaitView, HeldVersionView},
     site::{SiteStatusView, UnconfirmedRevocationView, find_unconfirmed_revocations},
+    space::is_space_low,
 };
 use crate::{
     codes::{HEAL_FAILING, REPLICATION_BEHIND, SETUP_RISK, SITE_FAILING},

@@ -14,8 +14,8 @@ use crate::{
     BackgroundReports, Reports,
     cluster::{drives_of, fullest, is_full},
     codes::{
-        MISSING_DRIVE_SYMPTOMS, MOVE_BLOCKED, MOVE_PAUSED, OUTAGE_SYMPTOMS, REBUILDS_PAUSED,
-        SHARDS_LACK_SPACE, UPLOADS_ABANDONED, WORK_HELD_UP,
+        MISSING_DRIVE_SYMPTOMS, MOVE_PAUSED, OUTAGE_SYMPTOMS, REBUILDS_PAUSED, SHARDS_LACK_SPACE,
+        UPLOADS_ABANDONED, WORK_HELD_UP,
     },
     fix::Fix,
     hardware::DRIVE_WARNING,
@@ -44,11 +44,11 @@ const REENCODE_PERCENT_MIN: u64 = 5;
 
 const DELETE: &str = "permanently delete objects, old versions or abandoned uploads";
 
-pub(crate) fn find(reports: &Reports) -> Vec<Problem> {
+pub(crate) fn find(reports: &Reports<'_>) -> Vec<Problem> {
     let cluster = reports.cluster;
     let crowded = cluster.drives.iter().filter(|drive| is_crowded(drive)).map(foreign_files);
     let shortage = Shortage::of(*reports).map(|shortage| shortage.problem());
-    let is_reported = shortage.as_ref().is_some_and(|it| !it.has_code(SPACE_LOW));
+    let is_reported = shortage.as_ref().is_some_and(|it| it.has_code(SPACE_FULL));
     let waiting = find_waiting_move(reports).filter(|_| !is_reported);
     waiting.into_iter().chain(shortage).chain(crowded).collect()
 }
@@ -60,6 +60,12 @@ pub(crate) fn find_full(cluster: &ClusterView) -> Option<Problem> {
     let fix = Fix::hardware("`adminctl status` shows what holds the space");
     let what = || format!("{} cannot accept writes for lack of space", name_sets(&sets));
     (!sets.is_empty()).then(|| critical(SPACE_FULL, what(), fix).on_sets(sets.clone()))
+}
+
+/// Whether a set is so full that its problem says what holds the space.
+#[must_use]
+pub fn is_space_low(cluster: &ClusterView) -> bool {
+    cluster.sets.iter().any(|set| refuses_uploads(cluster, set) || is_nearly_full(cluster, set))
 }
 
 /// The sets that refuse uploads or, if there are none, those that are nearly full.
@@ -100,9 +106,6 @@ impl<'a> Shortage<'a> {
         }
         if self.is_refusing {
             found = found.explaining(&[UPLOADS_ABANDONED]);
-        }
-        if self.own_move().and_then(space_blocker).is_some() {
-            found = found.explaining(&[MOVE_BLOCKED]);
         }
         let resumed = [("pool", MOVE_PAUSED), ("heal", REBUILDS_PAUSED)];
         let is_advised = |noun: &str| found.remedy.command == ["adminctl", noun, "resume"];
@@ -150,6 +153,11 @@ impl<'a> Shortage<'a> {
         {
             let what = format!("on the disk of {}{} are not objects", drive.node, drive.path);
             add(other_bytes(drive), &what);
+        }
+        let versioned = background.usage.iter().filter(|it| it.versions > it.objects);
+        if let Some(usage) = versioned.max_by_key(|it| it.bytes) {
+            let count = usage.versions - usage.objects;
+            holders.push(format!("bucket {} has {count} old versions", usage.bucket));
         }
         holders
     }
@@ -225,12 +233,12 @@ fn space_blocker(pools: &PoolsView) -> Option<&MoveBlocker> {
 }
 
 /// A move that waits for space, although clients can still write.
-fn find_waiting_move(Reports { cluster, background, .. }: &Reports) -> Option<Problem> {
+fn find_waiting_move(Reports { cluster, background, .. }: &Reports<'_>) -> Option<Problem> {
     let pools = move_in_progress(background)?;
     let MoveBlocker { bucket, cause, .. } = space_blocker(pools)?;
     let what = format!("`pool {}` is held up in bucket {bucket} ({cause})", pools.command);
     let found = problem(MOVE_LACKS_SPACE, what, fix_for_move(cluster, pools));
-    Some(found.explaining(&[SPACE_LOW, MOVE_BLOCKED, MOVE_PAUSED, WORK_HELD_UP]))
+    Some(found.explaining(&[SPACE_LOW, MOVE_PAUSED, WORK_HELD_UP]))
 }
 
 /// The fix for a lack of space during a move. A new pool is no way out, because its share of the
@@ -309,7 +317,9 @@ fn is_crowded(drive: &DriveView) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::view::{AbandonedUploads, NodeConditionView, ReencodingView, SetSpaceView};
+    use holdfast_types::view::{
+        AbandonedUploads, BucketUsageView, NodeConditionView, ReencodingView, SetSpaceView,
+    };
 
     use super::*;
     use crate::{fix::RemedyKind, tests::drive};
@@ -360,10 +370,12 @@ mod tests {
     fn full_set_is_one_problem_that_names_what_holds_the_space() {
         let uploads = AbandonedUploads { uploads: 1, bytes: 70, ..AbandonedUploads::default() };
         let node = NodeConditionView { abandoned_uploads: Some(uploads), ..Default::default() };
-        let background = BackgroundReports::default();
+        let bucket = "b".to_owned();
+        let usage = vec![BucketUsageView { bucket, objects: 2, versions: 9, ..Default::default() }];
+        let background = BackgroundReports { usage, ..BackgroundReports::default() };
         let found = only(&cluster(1000, AT_THE_RESERVE), &node, &background);
         assert!(found.has_code(SPACE_FULL));
-        for holder in ["500 B of objects have extra parity", "70 B are abandoned"] {
+        for holder in ["500 B of objects have extra parity", "70 B are abandoned", "b has 7 old"] {
             assert!(found.what.contains(holder), "{found:?}");
         }
         assert!(found.cure.contains("until about 100 B is free"), "{found:?}");
