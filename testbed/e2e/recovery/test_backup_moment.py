@@ -1,6 +1,7 @@
 """A backup that `adminctl backup finish` accepts is one moment in time (INV-BACKUP-2)."""
 
 import itertools
+import json
 import os
 import signal
 import threading
@@ -8,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 from harness import BIN, Daemon, client, free_port, run, until, wait_ready
-from support.backups import ROOT, SECRETS, SETTINGS, keys_of
+from support.backups import ROOT, SECRETS, SETTINGS, Nodes, keys_of
 from support.backups import form as form
 from support.releases import old as old
 
@@ -42,6 +43,66 @@ def refusal_of_finish(nodes):
     return done.stderr
 
 
+def codes_of(nodes):
+    return {it["code"] for it in json.loads(nodes.admin("--json", "status", "problems").stdout)}
+
+
+def wait_until_ended(nodes):
+    """Asks twice, because a node leaves the backup out of its report if reading it takes too long."""
+    until("the backup should end itself", lambda: "backup-unfinished" not in codes_of(nodes) | codes_of(nodes))
+
+
+@pytest.fixture
+def mirrored(form, folder, request):
+    """A single node, and its mirror."""
+    mirror = Nodes(folder / "mirror", 1, 1)
+    request.addfinalizer(lambda: mirror.stop(how=signal.SIGKILL))
+    mirror.start()
+    mirror.wait_healthy()
+    mirror.s3().create_bucket(Bucket="data")
+    nodes = form(1, 1)
+    keys = {"DESTINATION_ACCESS_KEY": ROOT[0], "DESTINATION_SECRET_KEY": ROOT[1]}
+    command = ["--endpoint", nodes.url(0), "replicate", "mirror", "data", f"{mirror.url(0)}/data"]
+    run(BIN / "adminctl", *command, env=os.environ | SECRETS | keys)
+    return nodes, mirror
+
+
+def restart(nodes):
+    nodes.stop()
+    nodes.start()
+    nodes.wait_healthy()
+
+
+def test_a_void_backup_ends_itself_and_a_restart_then_replicates(mirrored):
+    """A forgotten hold used to pause replication at the next restart."""
+    nodes, mirror = mirrored
+    succeed(nodes, "backup", "start", "--hold", "3s")
+    nodes.put("after-hold", 10)
+    wait_until_ended(nodes)
+    restart(nodes)
+    nodes.put("after-restart", 10)
+    until("it should replicate", lambda: keys_of(mirror.s3()) == ["after-hold", "after-restart"])
+    assert "after the hold of writes had ended" in refusal_of_finish(nodes)
+
+
+def test_a_copy_does_not_end_its_void_backup(mirrored):
+    """INV-BACKUP-4. Drives that were copied under a hold look like these, and the first write makes the backup void."""
+    nodes, mirror = mirrored
+    succeed(nodes, "backup", "start", "--hold", "5s")
+    restart(nodes)
+    nodes.put("drill", 10)
+
+    def last_check():
+        [report] = nodes.ask("status", "workers")
+        return next(it["last_success_micros"] for it in report["workers"] if it["name"] == "backup-check")
+
+    for _ in range(2):
+        before = last_check()
+        until("the worker should run", lambda before=before: last_check() != before)
+    until("replication should stay paused", lambda: {"backup-unfinished", "replication-paused"} <= codes_of(nodes))
+    assert keys_of(mirror.s3()) == []
+
+
 def test_a_delete_is_remembered_after_its_gateway_and_all_nodes_were_killed(form, start_gateway):
     """The gateway is suspended during the start, so nothing can tell it about the backup."""
     nodes = form(3, 1)
@@ -55,10 +116,10 @@ def test_a_delete_is_remembered_after_its_gateway_and_all_nodes_were_killed(form
     nodes.stop(how=signal.SIGKILL)
     nodes.start()
     nodes.wait_healthy()
-    succeed(nodes, "backup", "start", "--limit", "48h")
-    assert "will not be accepted" in nodes.admin("status").stdout
-    assert '"staging" was deleted' in refusal_of_finish(nodes)
-    assert "backup finish" not in nodes.admin("status").stdout
+    wait_until_ended(nodes)
+    extension = nodes.admin("backup", "start", "--limit", "48h")
+    assert extension.returncode == 1 and '"staging" was deleted' in extension.stderr
+    assert "no backup is in progress" in refusal_of_finish(nodes)
 
 
 def test_new_objects_and_restarts_do_not_spoil_a_backup(form):
@@ -116,7 +177,7 @@ def test_a_replaced_drive_spoils_a_backup(form):
     nodes = form(1, 4)
     succeed(nodes, "backup", "start")
     succeed(nodes, "drive", "replace", nodes.data(0) / "3")
-    until("status should say so", lambda: "a drive was replaced" in nodes.admin("status").stdout)
+    wait_until_ended(nodes)
     assert "a drive was replaced" in refusal_of_finish(nodes)
 
 

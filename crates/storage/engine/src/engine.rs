@@ -56,6 +56,15 @@ pub struct EngineConfig {
     pub runner: Arc<WorkerRunner>,
 }
 
+impl EngineConfig {
+    fn check(&self) {
+        let count = self.nodes.len();
+        assert_eq!(count, self.layout.nodes.len(), "each node of the layout has a client");
+        assert!(self.local.is_none_or(|node| node.get() < count), "the layout has this node");
+        self.knobs.check();
+    }
+}
+
 /// The components that store objects across drives.
 pub struct Engine {
     /// Serves the requests of clients.
@@ -117,11 +126,9 @@ impl Engine {
     /// be called within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
+        config.check();
         let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level, runner } =
             config;
-        assert_eq!(nodes.len(), layout.nodes.len(), "each node of the layout has a client");
-        assert!(local.is_none_or(|node| node.get() < nodes.len()), "the layout has this node");
-        knobs.check();
         let knobs = Arc::new(knobs);
         let keys = Arc::new(KeyRing::new(clock.clone()));
         let admission = Arc::new(Admission::new(&knobs));
@@ -155,7 +162,10 @@ impl Engine {
             throttle,
             reencoder.clone(),
         ));
+        let overview =
+            Overview::new(&buckets, &workers, &rebuilds, &comparisons, &reencoder, &moves);
         if knobs.background {
+            crate::space_worker::start(&overview);
             moves::workers::start(&moves);
             comparisons.start();
             buckets.start_heartbeat();
@@ -166,13 +176,7 @@ impl Engine {
             reencoder.start(node);
             cleanup::start(&buckets, node);
             uploads.start(node);
-        }
-        let scrubs = Scrubs::new(sets.clone());
-        let overview =
-            Overview::new(sets, &buckets, &workers, &rebuilds, &comparisons, reencoder, &moves);
-        let overview = Arc::new(overview);
-        if knobs.background {
-            crate::space_worker::start(&overview);
+            moves::void_backup::start(&moves, &comparisons);
         }
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
         keys.attach(store.clone());
@@ -184,7 +188,7 @@ impl Engine {
             rebuilds,
             comparisons,
             quarantine,
-            scrubs,
+            scrubs: Scrubs::new(sets),
             moves,
             feed,
             overview,

@@ -6,9 +6,13 @@ use holdfast_register::bucket::Ownership;
 use holdfast_types::{BucketStamp, Entry, RegisterKey};
 use prost::Message as _;
 
-use crate::bucket::{
-    move_document::{DOCUMENT, MoveDocument},
-    record::BucketRecord,
+use crate::{
+    bucket::{
+        backup::is_unfinished,
+        move_document::{DOCUMENT, MoveDocument},
+        record::BucketRecord,
+    },
+    set::backup_gate::{self, BackupRecord},
 };
 pub use crate::{encryption::whole_body::BodyDecryptor, object::document::embedded_document};
 
@@ -49,5 +53,19 @@ pub fn backup_register() -> RegisterKey {
 #[must_use]
 pub fn backup_limit_micros(entry: &Entry) -> Option<u64> {
     let document = MoveDocument::decode(&entry.metadata[..]).ok()?;
-    Some(document.backup_until_micros).filter(|limit| *limit > 0)
+    Some(document.backup_until_micros).filter(|limit| is_unfinished(*limit))
+}
+
+/// The register in which each set records a backup until `adminctl backup finish`.
+#[must_use]
+pub fn set_backup_register() -> RegisterKey {
+    RegisterKey::document(backup_gate::DOCUMENT)
+}
+
+/// The time limit of a backup whose copies cannot be accepted, read from an entry of
+/// [`set_backup_register`]. `None` if the entry shows no such backup.
+#[must_use]
+pub fn void_backup_limit_micros(entry: &Entry) -> Option<u64> {
+    let record: BackupRecord = serde_json::from_slice(&entry.metadata).ok()?;
+    (!record.refusal.is_empty()).then_some(record.until_micros)
 }

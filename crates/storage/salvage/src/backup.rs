@@ -5,7 +5,9 @@
 //! backup began, so it counts towards a read quorum for the objects that were written before the
 //! backup.
 
-use holdfast_engine::offline::{backup_limit_micros, backup_register};
+use holdfast_engine::offline::{
+    backup_limit_micros, backup_register, set_backup_register, void_backup_limit_micros,
+};
 use holdfast_types::Entry;
 
 use crate::{
@@ -29,7 +31,8 @@ fn copies_of_backup(drives: &SourceDrives) -> Option<(u64, Vec<bool>)> {
     let register = MergedRegisters::new(drives, &range).next()?;
     let registry = drives.layout.as_ref()?.registry;
     let entries = || register.entries().filter(|(set, _)| *set == registry).map(|(_, it)| it);
-    let limit = backup_limit_micros(entries().max_by_key(|entry| entry.ballot)?)?;
+    let newest = entries().max_by_key(|entry| entry.ballot)?;
+    let limit = backup_limit_micros(newest).or_else(|| limit_of_void_backup(drives))?;
     if drives.all.iter().any(|drive| drive.running_micros > limit) {
         return None;
     }
@@ -44,4 +47,14 @@ fn copies_of_backup(drives: &SourceDrives) -> Option<(u64, Vec<bool>)> {
         held.any(|held| is_of_backup(&held.entry)) || drive.running_micros >= started
     };
     Some((started, drives.all.iter().map(is_copy).collect()))
+}
+
+/// The time limit of a backup that has ended itself between the copies. They still count as one
+/// backup, unless a move between pools may have resumed, which could hide objects from all of them.
+fn limit_of_void_backup(drives: &SourceDrives) -> Option<u64> {
+    let layout = drives.layout.as_ref().filter(|layout| layout.maps.is_empty())?;
+    let range = PrefixRange::new(set_backup_register().encode());
+    let register = MergedRegisters::new(drives, &range).next()?;
+    let entries = register.entries().filter(|(set, _)| *set == layout.registry).map(|(_, it)| it);
+    void_backup_limit_micros(entries.max_by_key(|entry| entry.ballot)?)
 }

@@ -4,7 +4,8 @@
 //! object that no client has changed. If that happens after one node's drives were copied and
 //! before another's are, the backup can have too few shards of either encoding. Clients' changes do
 //! the same harm, so each set either makes those changes wait, which is a *hold*, or records that
-//! they happened (INV-BACKUP-2). After a recorded change, the backup is not accepted.
+//! they happened (INV-BACKUP-2). After a recorded change, the backup is not accepted, and
+//! ends itself.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,7 +16,7 @@ use holdfast_types::{ClusterLevel, limits, view::BackupView};
 
 use crate::{
     bucket::{
-        backup::{CHECK_EVERY, is_in_progress},
+        backup::{CHECK_EVERY, VOID_UNTIL_MICROS, is_in_progress, is_unfinished},
         move_document::{MoveDocument, edit_progress, read_progress},
     },
     set::{
@@ -50,6 +51,13 @@ pub struct BackupRequest {
     pub hold: Option<Duration>,
 }
 
+/// A backup that `adminctl backup finish` has not reported on.
+pub(super) struct StoredBackup {
+    pub(super) started_micros: u64,
+    until_micros: u64,
+    view: BackupView,
+}
+
 impl BackupRequest {
     fn check(&self) -> Result<(), StoreError> {
         let message = match self.hold {
@@ -72,7 +80,7 @@ impl Moves {
     /// # Errors
     /// When the request is invalid, the cluster level is too low, a set has no write quorum, a
     /// mover has not paused yet, or the hold ended too early. Also when the current backup has
-    /// reached its limit, in which case that backup is ended.
+    /// become void. Only one call reports that.
     #[dyn_async]
     pub async fn start_backup(&self, request: BackupRequest) -> Result<String, StoreError> {
         request.check()?;
@@ -81,7 +89,7 @@ impl Moves {
         let is_new = earlier.backup_until_micros == 0;
         let latest_clock = self.sets.now_micros() + limits::CLOCK_SKEW_MICROS_MAX;
         if !is_new && !earlier.is_backing_up(latest_clock) {
-            // The earlier backup has lapsed. Extending it would make its copies look consistent, so
+            // The earlier backup is void. Extending it would make its copies look consistent, so
             // end it with an error.
             return self.finish_backup().await;
         }
@@ -97,7 +105,7 @@ impl Moves {
             let _ = self.edit_records(&release).await;
         }
         let until = show_time(started? - limits::CLOCK_SKEW_MICROS_MAX);
-        let view = self.backup().await?.unwrap_or_default();
+        let view = self.read_backup().await?.map(|it| it.view).unwrap_or_default();
         let next = match view.hold_seconds_left {
             _ if !view.refusal.is_empty() => {
                 format!("the copies will not be accepted, because {}", view.refusal)
@@ -173,8 +181,8 @@ impl Moves {
     /// lifted.
     #[dyn_async]
     pub async fn finish_backup(&self) -> Result<String, StoreError> {
-        let view = match self.backup().await {
-            Ok(view) => view,
+        let view = match self.read_backup().await {
+            Ok(backup) => backup.map(|it| it.view),
             Err(error) => {
                 // Lift the hold. Its end time stays above 0, so writers know that a hold has ended,
                 // and record their next change.
@@ -208,24 +216,61 @@ impl Moves {
         edit_progress(&self.buckets, |progress| progress.backup_until_micros = 0).await.map(drop)
     }
 
-    /// The backup that was started and has not been finished.
+    /// The backup that was started and has not ended.
     ///
     /// # Errors
     /// When a set has no read quorum.
     #[dyn_async]
     pub async fn backup(&self) -> Result<Option<BackupView>, StoreError> {
-        let until = read_progress(&self.buckets).await?.backup_until_micros;
-        if until == 0 {
+        Ok(self.read_backup().await?.filter(|it| is_unfinished(it.until_micros)).map(|it| it.view))
+    }
+
+    /// The unfinished backup, if its copies can no longer be accepted and it holds no writes.
+    pub(super) async fn find_void_backup(&self) -> Result<Option<StoredBackup>, StoreError> {
+        let is_void = |StoredBackup { until_micros, view, .. }: &StoredBackup| {
+            // Every backup is unrecorded while it starts.
+            let is_refused = !["", UNRECORDED].contains(&view.refusal.as_str());
+            is_unfinished(*until_micros) && is_refused && view.hold_seconds_left.is_none()
+        };
+        Ok(self.read_backup().await?.filter(is_void))
+    }
+
+    /// Resumes moves and re-encoding, and keeps the reason for the next `adminctl backup` command.
+    pub(super) async fn end_void_backup(&self, backup: &StoredBackup) -> Result<(), StoreError> {
+        let reason = &backup.view.refusal;
+        // 1. From now on the backup stays void, even if a concurrent command extends it.
+        let refuse = |record: &mut BackupRecord| {
+            if record.started_micros == backup.started_micros && record.started_micros > 0 {
+                record.refusal.clone_from(reason);
+                record.hold_until_micros = 0;
+            }
+        };
+        self.edit_records(&refuse).await?;
+        // 2. After a crash before this step, the next round repeats both.
+        let end = |progress: &mut MoveDocument| {
+            if progress.backup_until_micros == backup.until_micros {
+                progress.backup_until_micros = VOID_UNTIL_MICROS;
+            }
+        };
+        edit_progress(&self.buckets, end).await?;
+        tracing::warn!(reason, "a backup has become void and has ended; discard its copies");
+        Ok(())
+    }
+
+    async fn read_backup(&self) -> Result<Option<StoredBackup>, StoreError> {
+        let until_micros = read_progress(&self.buckets).await?.backup_until_micros;
+        if until_micros == 0 {
             return Ok(None);
         }
         let records = try_join_all(self.sets.all().iter().map(BackupRecord::read)).await?;
-        let limit = until.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX);
+        let limit = until_micros.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX);
         let mut view = evaluate(&records, limit, self.sets.losses(), self.sets.now_micros());
         let drives = self.drives_fingerprint();
         if view.refusal.is_empty() && records.iter().any(|record| record.drives != drives) {
             "a drive was replaced during the backup".clone_into(&mut view.refusal);
         }
-        Ok(Some(view))
+        let started_micros = records.iter().map(|it| it.started_micros).max().unwrap_or(0);
+        Ok(Some(StoredBackup { started_micros, until_micros, view }))
     }
 
     /// A number that changes when any drive is replaced. The copy of a replaced drive cannot be
@@ -298,7 +343,11 @@ fn evaluate(records: &[BackupRecord], limit: u64, losses: usize, now: u64) -> Ba
         _ if record.losses != losses => Some("data was given up during the backup".to_owned()),
         _ => None,
     };
-    let lapsed = || format!("the last backup reached its time limit at {}", show_time(limit));
+    let lapsed = || match records.iter().find(|record| !record.refusal.is_empty()) {
+        Some(record) => record.refusal.clone(),
+        None if limit == 0 => UNRECORDED.to_owned(),
+        None => format!("the last backup reached its time limit at {}", show_time(limit)),
+    };
     let hold_left = records.iter().filter_map(|record| record.hold_left(now)).max();
     BackupView {
         seconds_left: limit.checked_sub(now).map(|micros| micros / 1_000_000),

@@ -15,6 +15,7 @@
 //! | this one | the operator's commands, and each node's rounds over the buckets |
 //! | `workers` | the background worker that runs those rounds |
 //! | `backup` | starting a backup, and deciding whether its copies are of one moment |
+//! | `void_backup` | the worker that ends a backup whose copies cannot be accepted |
 //! | `restore` | ending the backup in a restored cluster, and pausing its replication |
 //! | `claim` | a mover's lease and counters, and the commands that it receives |
 //! | `subject` | what is moved: a bucket, or the registry |
@@ -53,6 +54,7 @@ mod sharing;
 pub(crate) mod space;
 mod subject;
 mod tasks;
+pub(crate) mod void_backup;
 mod window_space;
 mod window_stamp;
 pub(crate) mod workers;
@@ -188,6 +190,29 @@ impl Moves {
         };
         stream::iter(left).for_each_concurrent(BUCKETS_AT_ONCE, move_bucket).await;
         Ok(self.finish_if_done(goal).await?.is_empty())
+    }
+
+    /// The result of the last [`Self::read_needs`].
+    pub(crate) fn needs(&self) -> Option<MoveNeeds> {
+        *self.needs.lock()
+    }
+
+    /// Reads the state of the move; `None` if there is none. If the read fails, the last state
+    /// still applies, so that clients do not take the reserve meanwhile.
+    pub(crate) async fn read_needs(&self) -> Option<MoveNeeds> {
+        if let Ok(progress) = self.unfinished(self.sets.layout().goal().0).await {
+            *self.needs.lock() = progress.map(|progress| MoveNeeds {
+                is_paused: progress.is_paused(self.sets.now_micros()),
+                largest_key_bytes: progress.largest_key_bytes,
+                since: self.reached.load(Relaxed),
+            });
+        }
+        self.needs()
+    }
+
+    /// While a move is urgent, it ignores its rate limit.
+    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+        self.is_urgent.store(is_urgent, Relaxed);
     }
 
     /// Copies keys for another node's mover, for as long as that mover offers tasks.

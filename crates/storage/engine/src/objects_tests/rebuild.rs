@@ -369,6 +369,7 @@ async fn every_worker_reports_its_panics_and_a_rebuild_finishes_after_them() {
     let nodes = scene.start_with_background();
     sleep(Duration::from_secs(310)).await;
     let all = [
+        "backup-check",
         "bucket-cleanup",
         "comparison",
         "healer",

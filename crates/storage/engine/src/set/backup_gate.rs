@@ -28,7 +28,7 @@ use super::{
     draft::{Draft, DraftDecision},
 };
 
-const DOCUMENT: &str = "set/backup";
+pub(crate) const DOCUMENT: &str = "set/backup";
 
 /// The cluster documents that operators change, including those named `NAME/...`. The others are
 /// the bookkeeping of workers, which goes on during a backup.
@@ -40,7 +40,7 @@ pub(crate) const HOLD_MAX: Duration = Duration::from_secs(300);
 
 /// A backup raises a set's epoch to at least this value, so writes under a lower epoch need no
 /// check.
-pub(super) const FIRST_BACKUP_EPOCH: SetEpoch = SetEpoch(2);
+pub(crate) const FIRST_BACKUP_EPOCH: SetEpoch = SetEpoch(2);
 
 /// How often a process reads the record during a backup, to learn that it has ended.
 const READ_EVERY: Duration = Duration::from_millis(200);
