@@ -22,7 +22,7 @@ use holdfast_engine_api::{
     replication::{DueVersion, ExpiryCheck, WriteCause, order_of},
 };
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId, limits};
+use holdfast_types::{BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, limits};
 use parking_lot::Mutex;
 
 use crate::{
@@ -32,6 +32,7 @@ use crate::{
     replica::register_of,
     set::{
         Set,
+        census::Census,
         draft::{Draft, DraftDecision, WriteClient},
         owed::ensure_event,
     },
@@ -43,6 +44,13 @@ use super::{Objects, check_key, key_version};
 struct PendingDelete {
     key: DeleteKey,
     outcome: Option<Result<Deleted, StoreError>>,
+}
+
+/// The outcome of one attempt to expire a version.
+enum VersionExpiry {
+    Decided(Option<Deleted>),
+    /// It is due, but may be deleted only if one of these newer versions can be read.
+    Behind(Vec<(VersionId, OperationId)>),
 }
 
 impl Objects {
@@ -97,7 +105,8 @@ impl Objects {
         self.buckets.with_live(bucket, work).await
     }
 
-    /// Permanently deletes a version if it `is_due` at the moment of the write.
+    /// Permanently deletes a version if it `is_due` at the moment of the write, unless it may be
+    /// the last readable version of an object that still exists (INV-VERSION-8).
     pub(super) async fn expire_version(
         &self,
         bucket: &str,
@@ -106,18 +115,23 @@ impl Objects {
         anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        let decide = |check: &ExpiryCheck<'_>, live: &[Candidate], draft: &Draft| {
+        let decide = |check: &ExpiryCheck<'_>, live: &[Candidate], draft: &Draft, readable| {
             let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
-            let Some(index) = versions.iter().position(|found| found.version == version) else {
-                return Ok(DraftDecision::Keep(None));
+            let due = versions.iter().position(|found| found.version == version).filter(|&at| {
+                is_due(&versions, at)
+                    && !check.spares(&due_version(key, &live[at], &versions[at].meta))
+            });
+            let Some(index) = due else {
+                return Ok(DraftDecision::Keep(VersionExpiry::Decided(None)));
             };
-            if !is_due(&versions, index)
-                || check.spares(&due_version(key, &live[index], &versions[index].meta))
-            {
-                return Ok(DraftDecision::Keep(None));
+            let newer = &live[..index];
+            if !versions[index].is_delete_marker && may_be_last_readable(newer, readable) {
+                let newer = newer.iter().map(|it| (it.version, it.entry.operation)).collect();
+                return Ok(DraftDecision::Keep(VersionExpiry::Behind(newer)));
             }
             let draft = draft.clone().noting_removal(key, &live[index], WriteCause::Lifecycle);
-            Ok(DraftDecision::Write(draft, Some(removed(&versions[index]))))
+            let deleted = VersionExpiry::Decided(Some(removed(&versions[index])));
+            Ok(DraftDecision::Write(draft, deleted))
         };
         let work = |live: LiveBucket| async move {
             let stamp = live.stamp;
@@ -134,10 +148,26 @@ impl Objects {
                 return Ok(None);
             }
             let client = self.buckets.writer_of(bucket, &live);
-            let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client);
             let check = self.expiry_check(bucket, &live).await;
-            let decide = |versions: &[Candidate]| decide(&check, versions, &draft);
-            set.update_among_versions(stamp, key, register, anchor, decide).await
+            let mut readable = None;
+            loop {
+                let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client.clone());
+                let decide = |versions: &[Candidate]| decide(&check, versions, &draft, readable);
+                match set
+                    .update_among_versions(stamp, key.clone(), register, anchor, decide)
+                    .await?
+                {
+                    VersionExpiry::Decided(deleted) => return Ok(deleted),
+                    // The readable version was deleted meanwhile. The next scan decides again.
+                    VersionExpiry::Behind(_) if readable.is_some() => return Ok(None),
+                    VersionExpiry::Behind(newer) => {
+                        readable = Box::pin(find_readable(set, stamp, &key, newer)).await?;
+                        if readable.is_none() {
+                            return Ok(None);
+                        }
+                    }
+                }
+            }
         };
         self.buckets.with_live(bucket, work).await
     }
@@ -304,6 +334,33 @@ impl Objects {
         let record = Draft::record(operation, meta.to_bytes()).of_client(client);
         (Draft { kind: EntryKind::DeleteMarker, ..record }, ObjectChange::MarkerCreated)
     }
+}
+
+/// Whether a version has `newer` ones, of which none is a delete marker or known to be readable.
+/// `readable` is the operation of a version whose shards were counted.
+fn may_be_last_readable(newer: &[Candidate], readable: Option<OperationId>) -> bool {
+    let is_readable = |it: &Candidate| {
+        let has_shards = it.entry.parts.is_empty() && it.shards.count() >= it.entry.data_shards();
+        has_shards || Some(it.entry.operation) == readable
+    };
+    !newer.is_empty() && !newer.iter().any(is_readable)
+}
+
+/// The first of these versions that has enough shards. The drives are asked, because a version is
+/// quarantined only on the node that has tried to repair it.
+async fn find_readable(
+    set: &Set,
+    stamp: BucketStamp,
+    key: &RegisterKey,
+    versions: Vec<(VersionId, OperationId)>,
+) -> Result<Option<OperationId>, StoreError> {
+    for (version, operation) in versions {
+        let census = Census::take(set, stamp, (key, version), operation).await?;
+        if census.held > 0 && census.good >= census.need {
+            return Ok(Some(operation));
+        }
+    }
+    Ok(None)
 }
 
 fn due_version<'a>(key: &'a [u8], found: &Candidate, meta: &'a ObjectMeta) -> DueVersion<'a> {
