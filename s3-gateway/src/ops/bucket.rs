@@ -23,7 +23,10 @@ use crate::{
         denial::denial,
         rules::{BucketRules, names},
     },
-    ops::{Gateway, delete, grants::NamedAcl, object_lock, public_access, tagging},
+    ops::{
+        Gateway, delete, grants::NamedAcl, object_lock, public_access, replica_headers::LOSSES,
+        tagging,
+    },
     xml::bucket_tags::NewBucketTags,
 };
 
@@ -254,12 +257,17 @@ pub(crate) async fn list(
     };
     let buckets = buckets.filter(wanted);
     let owner = gateway.owner_for_user(&user(gateway).await?.unwrap_or_default());
-    Ok(S3Response::new(ListBucketsOutput {
+    let mut response = S3Response::new(ListBucketsOutput {
         buckets: Some(buckets.collect()),
         continuation_token: page.next,
         owner: Some(owner),
         prefix: input.prefix,
-    }))
+    });
+    // A cluster that mirrors into this one then sends its objects again.
+    if gateway.store.losses() > 0 {
+        response.headers.insert(LOSSES, gateway.store.losses().into());
+    }
+    Ok(response)
 }
 
 /// A page of the buckets that the caller may see.

@@ -20,8 +20,8 @@ use crate::{
 };
 
 /// A header in the response to a trial write, a request that only checks that replica writes are
-/// allowed. The header says how many times the cluster has declared an erasure set lost or accepted
-/// a set's loss.
+/// allowed, and to ListBuckets. The header says how many times the cluster has declared an erasure
+/// set lost or accepted a set's loss.
 pub const LOSSES: &str = "x-amz-holdfast-losses";
 
 /// Describes a version or delete marker, except for its content headers, user metadata, checksum

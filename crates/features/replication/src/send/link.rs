@@ -24,6 +24,7 @@ use super::{
     counters::SendCounters,
     error::{SendError, SendResult},
     kept_deletes::KeptDeletes,
+    recent_writes::RecentWrites,
     reuse_scan::ReusedKeys,
     source_failures::SourceFailures,
 };
@@ -76,6 +77,7 @@ pub(super) struct DestinationLink {
     pub(super) server: Arc<ServerBudget>,
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
+    pub(super) recent_writes: Mutex<RecentWrites>,
     /// The destination's client, with the settings that it was built from.
     pub(super) client: Mutex<Option<(Arc<RemoteDestination>, Arc<PooledClient>)>>,
     clock: Arc<dyn Clock>,
@@ -89,6 +91,7 @@ impl DestinationLink {
             server,
             bandwidth: BandwidthLimit::new(rate, clock.clone()),
             counters: Mutex::default(),
+            recent_writes: Mutex::default(),
             reused_keys: Arc::default(),
             kept_deletes: KeptDeletes::default(),
             source_failures: SourceFailures::default(),

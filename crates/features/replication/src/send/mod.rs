@@ -16,6 +16,7 @@
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
 //! | `transfer` | the reads and requests that all kinds use |
 //! | `link`, `bandwidth`, `counters` | the limits and statistics of a destination |
+//! | `recent_writes` | the delivered writes that a spot check looks for |
 //! | `error`, `source_failures` | why a change was not sent, and for how long |
 
 mod attempts;
@@ -37,6 +38,7 @@ mod minio_default;
 mod mirror;
 mod own_null;
 mod parts;
+mod recent_writes;
 mod reuse_scan;
 mod reused_keys;
 mod saved_uploads;
@@ -60,12 +62,15 @@ use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
 pub use self::counters::SendCounters;
-pub(crate) use self::minio_attributes::{has_lock_at_minio, lock_in};
 use self::{
     error::{SendError, SendResult},
     link::{DestinationLink, ServerBudget},
     saved_uploads::SavedUploads,
     transfer::{Arrival, ChangeTransfer, SenderContext},
+};
+pub(crate) use self::{
+    minio_attributes::{has_lock_at_minio, lock_in},
+    recent_writes::DeliveredWrite,
 };
 use crate::client::{connect, responds};
 
@@ -116,6 +121,19 @@ impl Replicator {
     pub fn counters(&self, id: &str) -> SendCounters {
         let counters = self.links.lock().get(id).map(|link| link.counters.lock().clone());
         counters.unwrap_or_default().without_old_failures(self.context.clock.wall_micros())
+    }
+
+    /// Some writes that this node has delivered to a destination, oldest first.
+    pub(crate) fn recent_writes(&self, id: &str) -> Vec<DeliveredWrite> {
+        let writes = self.links.lock().get(id).map(|link| link.recent_writes.lock().0.clone());
+        writes.unwrap_or_default()
+    }
+
+    /// Removes writes from [`Self::recent_writes`].
+    pub(crate) fn forget_writes(&self, id: &str, checked: &[DeliveredWrite]) {
+        if let Some(link) = self.links.lock().get(id) {
+            link.recent_writes.lock().0.retain(|write| !checked.contains(write));
+        }
     }
 
     /// The client of a stored destination, which keeps its connections.
@@ -183,6 +201,9 @@ impl Replicator {
         match self.deliver(&destination, &link, change, queue, is_early).await {
             Ok(outcome) => {
                 link.counters.lock().count_success(change);
+                if outcome == SendOutcome::Done && destination.kind != DestinationKind::Site {
+                    link.recent_writes.lock().note(change, self.context.clock.wall_micros());
+                }
                 link.source_failures.end(change);
                 outcome
             }

@@ -252,7 +252,12 @@ impl IdentityProbe<'_> {
     }
 
     async fn by_listings(&self) -> Option<BucketIdentity> {
-        let created = self.creation_date().await;
+        let (created, losses) = self.creation_date().await.unzip();
+        if let Some((id, losses)) = created.clone().zip(losses)
+            && losses > self.known.losses
+        {
+            return Some(BucketIdentity { id, losses, ..Default::default() });
+        }
         if created.as_ref() == Some(&self.known.id) {
             return None;
         }
@@ -267,8 +272,7 @@ impl IdentityProbe<'_> {
         let Some(id) = created else {
             let first = first.map(|it| [it.text_of("Key"), it.text_of("LastModified")].join(" "));
             let first_object = Some(first.unwrap_or_default());
-            let id = self.known.id.clone();
-            return Some(BucketIdentity { id, first_object, ..Default::default() });
+            return Some(BucketIdentity { is_absent: false, first_object, ..self.known.clone() });
         };
         // Some servers change the creation date of an existing bucket. An object that is older than
         // that date shows that the bucket was not recreated.
@@ -281,13 +285,16 @@ impl IdentityProbe<'_> {
         (!is_same).then_some(BucketIdentity { id, ..Default::default() })
     }
 
-    /// The creation date of the remote bucket; `None` if it cannot be read, as when the access key
-    /// may not list buckets.
-    async fn creation_date(&self) -> Option<String> {
-        let response = self.client.fetch_once(&S3Call::new(Method::GET, "/"), Bytes::new()).await;
-        let list = expect_root(response.ok()?.body(), "ListAllMyBucketsResult").ok()?;
+    /// The creation date of the remote bucket, and the number of losses if the server is Holdfast.
+    /// `None` if the date cannot be read, as when the access key may not list buckets.
+    async fn creation_date(&self) -> Option<(String, usize)> {
+        let call = S3Call::new(Method::GET, "/");
+        let response = self.client.fetch_once(&call, Bytes::new()).await.ok()?;
+        let losses = response.headers().get(LOSSES).and_then(|it| it.to_str().ok()?.parse().ok());
+        let list = expect_root(response.body(), "ListAllMyBucketsResult").ok()?;
         let mut buckets = list.items("Buckets").iter();
         let bucket = buckets.find(|it| it.text_of("Name") == self.destination.remote_bucket)?;
-        Some(bucket.text_of("CreationDate").to_owned()).filter(|date| !date.is_empty())
+        let date = bucket.text_of("CreationDate");
+        (!date.is_empty()).then(|| (date.to_owned(), losses.unwrap_or(0)))
     }
 }

@@ -45,15 +45,21 @@ pub(super) async fn record_loss(
     }
     let has_loss = has_loss || has_corrupt_copy;
     if has_loss {
-        let withdraw = |ledger: &mut RepairLedger| {
-            if let Some(record) = ledger.get_mut(&pair.destination.id) {
-                record.complete_micros = None;
-                record.arrived = None;
-            }
-        };
-        Box::pin(pair.context.ledger.change(&withdraw)).await?;
+        withdraw_recovery_point(pair).await?;
     }
     Ok(has_loss)
+}
+
+/// Makes the recovery point unknown until a repair has ended.
+pub(super) async fn withdraw_recovery_point(pair: &BucketPair) -> Result<(), JobError> {
+    let withdraw = |ledger: &mut RepairLedger| {
+        if let Some(record) = ledger.get_mut(&pair.destination.id) {
+            record.complete_micros = None;
+            record.arrived = None;
+        }
+    };
+    Box::pin(pair.context.ledger.change(&withdraw)).await?;
+    Ok(())
 }
 
 /// Whether the destination has lost one of the bucket's first objects.
@@ -71,7 +77,7 @@ pub(super) async fn has_lost_sample(pair: &BucketPair) -> Result<bool, JobError>
 
 /// Whether `keys` show a loss. This does not wait for the backlog to be delivered, because the
 /// backlog can explain only the differences of keys that have a change in it.
-async fn has_loss_beside_backlog(
+pub(super) async fn has_loss_beside_backlog(
     pair: &BucketPair,
     keys: &[ComparedKey],
 ) -> Result<bool, JobError> {
@@ -94,7 +100,7 @@ async fn has_loss_beside_backlog(
     Ok(compare_named(pair, suspects).await?.iter().any(is_suspect))
 }
 
-async fn compare_named(
+pub(super) async fn compare_named(
     pair: &BucketPair,
     keys: BTreeSet<&[u8]>,
 ) -> Result<Vec<ComparedKey>, JobError> {

@@ -16,6 +16,7 @@
 //! | `confirm` | separating lasting differences from changes in flight |
 //! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
 //! | `identity` | destinations that have lost their objects |
+//! | `spot_check` | destinations that were restored from a snapshot |
 //! | `progress` | the versions that lifecycle rules may delete |
 //! | [`waits`] | what waits for a destination and needs an operator |
 //! | `ledger` | each destination's last repair, and when the next one is due |
@@ -49,6 +50,7 @@ mod remote_version;
 mod removal;
 mod repair_job;
 mod scope;
+mod spot_check;
 mod unmatched;
 mod verify_job;
 pub mod waits;
@@ -157,9 +159,10 @@ impl Verifier {
         verifier
     }
 
-    /// From now on, starts the repairs that are due. Needs a tokio runtime.
+    /// From now on, starts the repairs and spot checks that are due. Needs a tokio runtime.
     pub(crate) fn keep_repairing(self: &Arc<Self>) {
         self.jobs.workers.start_after_pause(RepairScheduler(self.clone()));
+        spot_check::start(self);
     }
 
     /// The present recovery point (INV-REPAIR-1). It costs a short scan of every set.
