@@ -1,4 +1,4 @@
-"""Objects of an outage get their usual size back, and a move leaves space for clients."""
+"""Objects of an outage get their usual size back, and clients leave space for that and for moves (INV-SPACE-2)."""
 
 import json
 import os
@@ -93,6 +93,40 @@ def test_objects_that_the_previous_release_left_are_reencoded(old, make):
     assert seen_by_clients(cluster.s3(3)) == before
 
 
+def space_problem(node):
+    """The problem that stops uploads or a move for lack of space, or nothing."""
+    problems = json.loads(node.adminctl("--json", "status", "problems"))
+    found = [it for it in problems if it["code"] in ("space-full", "move-lacks-space")]
+    assert len(found) <= 1, problems
+    return found[0] if found else {}
+
+
+@needs_mounts
+def test_a_cluster_that_fills_up_during_an_outage_frees_its_extra_parity(node):
+    """Regression: clients took the space that re-encoding needed, so the cluster stayed full for good."""
+    for drive in (1, 2, 3):
+        node.mount_memory(drive, 256)
+    node.serve("1...3", env=SCALED)
+    node.wait_healthy()
+    node.s3.create_bucket(Bucket="data")
+    body = os.urandom(MIB)
+    keys = [f"before-{at}" for at in range(340)]
+    assert all(node.put(key, body) for key in keys)
+    node.adminctl("drive", "offline", node.path(3), "--yes")
+    # Free space is measured once a second, and the reserve of these small drives is only 12 MiB.
+    while node.put(key := f"during-{len(keys)}", body):
+        keys.append(key)
+        time.sleep(0.15)
+    node.until("status should explain the refusals", lambda: space_problem(node))
+    problem = space_problem(node)
+    assert "extra parity" in problem["what"] and "bring the missing drives back" in problem["cure"], problem
+
+    node.adminctl("drive", "online", node.path(3))
+    after = [f"after-{at}" for at in range(6)]
+    until("uploads should work again", lambda: all(node.put(key, body) for key in after), 240, lambda: node.drives())
+    assert all(node.get(key) == body for key in keys + after)
+
+
 def pool_status(node):
     return json.loads(node.adminctl("--json", "pool", "status"))
 
@@ -117,7 +151,7 @@ def fill_first_pool(node, pools, size, count):
 
 @needs_mounts
 @pytest.mark.parametrize("size", [MIB // 2, pytest.param(60_000, marks=pytest.mark.long("CI moves large objects"))])
-def test_a_move_waits_before_its_target_is_full_and_continues_with_more_space(node, size):
+def test_a_move_waits_when_its_target_is_full_and_continues_with_more_space(node, size):
     for drive in (1, 2, 3, 4):
         node.mount_memory(drive, 128)
     count = 48 * MIB // size
@@ -130,12 +164,9 @@ def test_a_move_waits_before_its_target_is_full_and_continues_with_more_space(no
     node.adminctl("pool", "resume")
     node.until("the move should wait", lambda: pool_status(node)["obstacles"])
 
-    # A new bucket is in the new pool at once.
-    node.s3.create_bucket(Bucket="fresh")
-    for at, length in enumerate([1000, 300_000] * 4):
-        node.s3.put_object(Bucket="fresh", Key=str(at), Body=bytes(length))
-    shown = node.adminctl("pool", "status")
-    assert "kept for clients" in shown and "adminctl pool add" in shown, shown
+    node.until("status should name the wait", lambda: space_problem(node))
+    assert "pool add" not in space_problem(node).get("cure", "")
+    assert "waits for free space" in node.adminctl("pool", "status")
     for file in ballast:
         file.unlink()
     until("the move should finish", lambda: not pool_status(node)["in_progress"], 240, lambda: pool_status(node))

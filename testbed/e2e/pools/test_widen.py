@@ -222,6 +222,61 @@ def test_four_disks_grow_to_five_while_clients_work(disks, percent):
     assert "already has" in disks.widen(disks.volumes(5))
 
 
+def write_until_refused(disks):
+    """Uploads objects of 1 MiB while the move is paused, and returns their size."""
+    s3, written = disks.s3(), 0
+    while True:
+        key, body = os.urandom(8).hex(), os.urandom(MIB)
+        try:
+            s3.put_object(Bucket="data", Key=key, Body=body)
+        except ClientError as error:
+            assert "no space" in str(error), error
+            return written
+        disks.objects[key] = {hashlib.sha256(body).digest()}
+        written += MIB
+
+
+@pytest.mark.parametrize("ending", ["finish", pytest.param("cancel", marks=pytest.mark.long("CI finishes one"))])
+def test_a_widening_ends_although_clients_fill_the_cluster(disks, ending):
+    """Regression (INV-SPACE-2): clients took the space of the move, and `pool cancel` was then refused."""
+    disks.mount(1, 2, 3, 4, 5)
+    disks.serve(4, percent=70)
+    disks.move_a_part(5)
+    promised = disks.steady_capacity()["usable_free_bytes"]
+    assert write_until_refused(disks) == pytest.approx(promised, abs=8 * MIB)
+    disks.until("status should name the reserve", lambda: "reserved for the copies of `pool widen`" in disks.problems())
+    if ending == "cancel":
+        disks.admin("pool", "cancel", "--yes")
+    disks.admin("pool", "resume")
+    disks.admin.wait_for(*(("active", "retired") if ending == "cancel" else ("retired", "active")))
+    disks.verify()
+    disks.until("the reserve should end", lambda: disks.ask("status", "capacity")["usable_reserved_bytes"] == 0)
+
+
+@pytest.mark.long("fills the disks")
+def test_a_widening_finishes_although_one_key_has_a_third_of_the_data_and_a_disk_dies(disks):
+    disks.mount(1, 2, 3, 4, 5)
+    disks.serve(4, percent=48)
+    s3, body = disks.s3(), os.urandom(MIB)
+    s3.create_bucket(Bucket="history")
+    s3.put_bucket_versioning(Bucket="history", VersioningConfiguration={"Status": "Enabled"})
+    versions = []
+    while disks.ask("status", "capacity")["percent"] < 72:
+        versions += [s3.put_object(Bucket="history", Key="k", Body=body)["VersionId"] for _ in range(4)]
+    disks.move_a_part(5)
+    before = disks.steady_capacity()
+    disks.unmount(5)
+    disks.until("the disk should fail", lambda: "faulty" in disks.problems())
+    disks.restart(4)
+    assert disks.steady_capacity()["percent"] == pytest.approx(before["percent"], abs=5)
+    disks.mount(5)
+    disks.wait_healthy(9)
+    disks.admin("pool", "resume")
+    disks.admin.wait_for("retired", "active")
+    disks.verify()
+    assert all(s3.get_object(Bucket="history", Key="k", VersionId=it)["Body"].read() == body for it in versions)
+
+
 def test_shared_disks_count_once_and_a_dead_one_is_replaced(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4, percent=5)
