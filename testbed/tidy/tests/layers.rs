@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use crate::{imports, is_test_file, product, report, sources};
 
 /// The engine's top-level modules, from the top to the bottom.
-const ENGINE_LAYERS: &str = "engine offline overview moves repair object multipart replica bucket \
-    encryption feed set body drives key_refresh background seams task live_meta latest knobs";
+const ENGINE_LAYERS: &str = "engine offline space_worker overview moves repair object multipart \
+    replica bucket encryption feed set body drives key_refresh background seams task live_meta \
+    latest knobs";
 
 /// The gateway's top-level modules, from the top to the bottom.
 const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle inventory \

@@ -1,10 +1,6 @@
 //! [`MoveNeeds`]: what the rule for space (`overview::reserve`) has to know about a move.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use holdfast_placement::{Layout, MapId};
-
-use super::Moves;
 
 /// The state of a move that is in progress.
 #[derive(Clone, Copy, Debug)]
@@ -34,29 +30,4 @@ pub(crate) fn gains_keys(layout: &Layout, pool: usize) -> bool {
 
 fn share(layout: &Layout, map: u32, pool: usize) -> f64 {
     layout.map(MapId(map)).map_or(0.0, |map| map.share(pool))
-}
-
-impl Moves {
-    /// The result of the last [`Self::read_needs`].
-    pub(crate) fn needs(&self) -> Option<MoveNeeds> {
-        *self.needs.lock()
-    }
-
-    /// Reads the state of the move; `None` if there is none. If the read fails, the last state
-    /// still applies, so that clients do not take the reserve meanwhile.
-    pub(crate) async fn read_needs(&self) -> Option<MoveNeeds> {
-        if let Ok(progress) = self.unfinished(self.sets.layout().goal().0).await {
-            *self.needs.lock() = progress.map(|progress| MoveNeeds {
-                is_paused: progress.is_paused(self.sets.now_micros()),
-                largest_key_bytes: progress.largest_key_bytes,
-                since: self.reached.load(Relaxed),
-            });
-        }
-        self.needs()
-    }
-
-    /// While a move is urgent, it ignores its rate limit.
-    pub(crate) fn set_urgent(&self, is_urgent: bool) {
-        self.is_urgent.store(is_urgent, Relaxed);
-    }
 }

@@ -13,7 +13,7 @@ mod shares;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_drive_api::DriveRequest;
+use holdfast_drive_api::{DriveReply, DriveRequest};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -51,26 +51,25 @@ pub struct Overview {
 
 impl Overview {
     pub(crate) fn new(
-        sets: Arc<Sets>,
         buckets: &Arc<Buckets>,
         workers: &Arc<Workers>,
         rebuilds: &Arc<Rebuilds>,
         comparisons: &Arc<Comparisons>,
-        reencoder: Arc<Reencoder>,
+        reencoder: &Arc<Reencoder>,
         moves: &Arc<Moves>,
-    ) -> Self {
+    ) -> Arc<Self> {
         let repairs = tokio::sync::Mutex::default();
-        Self {
-            sets,
+        Arc::new(Self {
+            sets: buckets.sets.clone(),
             moves: moves.clone(),
             buckets: buckets.clone(),
             workers: workers.clone(),
             rebuilds: rebuilds.clone(),
             comparisons: comparisons.clone(),
-            reencoder,
+            reencoder: reencoder.clone(),
             shares: Mutex::default(),
             repairs,
-        }
+        })
     }
 
     /// The current state of the cluster.
@@ -92,9 +91,15 @@ impl Overview {
         view
     }
 
-    /// As [`Self::cluster`], with only what the drives report about themselves.
+    /// As [`Self::cluster`], with only what the drives report about themselves, and only the free
+    /// space that is certain. A drive counts a new volume twice until it measures its disk again.
     pub(crate) async fn drives(&self) -> ClusterView {
-        let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
+        let mut answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
+        for answer in answers.values_mut() {
+            if let Ok(DriveReply::Facts(facts)) = answer {
+                facts.free_bytes = facts.device.volume_free_bytes.unwrap_or(facts.free_bytes);
+            }
+        }
         cluster::view(&self.sets, answers, &mut self.shares.lock(), self.moves.needs())
     }
 
