@@ -493,7 +493,7 @@ impl ImportJob<'_> {
             now.created_micros = now.created_micros.or(mark.identity.created_micros);
         }
         if self.report.mode == PassMode::Run && now != mark.identity {
-            self.mark(name, &mark.source, &now, false).await?;
+            self.mark(name, &mark.source, &now, &[]).await?;
         }
         Ok(())
     }
@@ -502,7 +502,10 @@ impl ImportJob<'_> {
     async fn mark_new(&self, source: &ImportSource, name: &str) -> Result<(), ClientError> {
         let is_skipped = self.args.skipped_settings.iter().any(|it| it == LEADING_SLASH);
         let drops = source.drops_leading_slash(name) && !is_skipped;
-        self.mark(name, &self.url, &source.catalog.identity(name), drops).await?;
+        let slash = drops.then_some((LEADING_SLASH, "drop"));
+        let origin = source.is_minio.then_some(("origin", "minio"));
+        let options = Vec::from_iter(slash.into_iter().chain(origin));
+        self.mark(name, &self.url, &source.catalog.identity(name), &options).await?;
         if drops && !leading_slash(&self.admin, name).await.is_ok_and(|mode| mode == "drop") {
             let message = format!(
                 "it may keep the leading slash of keys, which the source drops; at cluster level \
@@ -518,11 +521,11 @@ impl ImportJob<'_> {
         bucket: &str,
         url: &str,
         identity: &ImportSourceIdentity,
-        drops_slash: bool,
+        options: &[(&str, &str)],
     ) -> Result<(), ClientError> {
         let identity = serde_json::to_string(identity)?;
         let mut query = vec![("bucket", bucket), ("source", url), ("identity", &identity)];
-        query.extend(drops_slash.then_some((LEADING_SLASH, "drop")));
+        query.extend(options);
         self.admin.post("/_admin/v1/import/start", &query).await.map(drop)
     }
 

@@ -115,7 +115,7 @@ mod tests {
     fn options_of_the_reference_warn_only_of_ignored_flags() {
         let options = "--console-address=\":9001\" --ftp=\"address=:8021\" --ftp=\"a=1-2\" \
                        --license /minio.license --object-naming=extended --api='S3'";
-        for expanded in [options, ""] {
+        for expanded in [options, &options.replacen('=', " ", 1), ""] {
             let line = format!("minio server {expanded} /data");
             let cli = Cli::of(line.split_whitespace().map(OsString::from)).expect(&line);
             let variables = [("MINIO_OPTS".to_owned(), options.to_owned())];

@@ -115,7 +115,7 @@ async fn user(gateway: &Gateway) -> S3Result<Option<String>> {
     Ok((!known.is_root_child).then(|| known.user.to_owned()))
 }
 
-/// The owner, ACL and object ownership of a new bucket, as settings.
+/// The owner, ACL, object ownership and public access block of a new bucket, as settings.
 async fn first_settings(
     gateway: &Gateway,
     headers: &HeaderMap,
@@ -141,6 +141,7 @@ async fn first_settings(
         (names::OWNER_SINCE, since),
         (names::ACL, acl.is_public().then(|| acl.name().to_owned())),
         (names::OWNERSHIP, public_access::of_new_bucket(ownership, acl)?),
+        (names::PUBLIC_ACCESS_BLOCK, public_access::first_block(gateway).await?),
     ];
     let settings = settings.into_iter();
     Ok(settings.filter_map(|(name, text)| Some((name.to_owned(), text?))).collect())

@@ -13,6 +13,14 @@ use crate::{
 /// The ownership setting that disables ACLs.
 pub(crate) const ENFORCED: &str = ObjectOwnership::BUCKET_OWNER_ENFORCED;
 
+/// The public access block of a new bucket. Applications that come from MinIO send public ACLs for
+/// objects that must stay private, so their buckets ignore ACLs, like the imported ones.
+pub(crate) async fn first_block(gateway: &Gateway) -> S3Result<Option<String>> {
+    let is_minio = gateway.authority.is_imported_caller().await.map_err(s3_error)?;
+    let block = PublicAccessBlock { ignore_acls: true, ..PublicAccessBlock::default() };
+    Ok(is_minio.then(|| serde_json::to_string(&block).expect("the setting serializes to JSON")))
+}
+
 pub(crate) async fn put_block(
     gateway: &Gateway,
     request: S3Request<PutPublicAccessBlockInput>,

@@ -20,9 +20,12 @@ mod web;
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::StreamExt as _;
-use holdfast_iam::directory::{
-    Directory, Parent, SealingKeys, limits,
-    sessions::{self, SessionError, SessionRequest},
+use holdfast_iam::{
+    Dialect,
+    directory::{
+        Directory, Parent, SealingKeys, limits,
+        sessions::{self, SessionError, SessionRequest},
+    },
 };
 use holdfast_services::openid::WebIdentity;
 use holdfast_types::seam::{Clock, Random};
@@ -71,7 +74,7 @@ const ACTIONS: [(&str, &str); 4] = [
 
 /// The accepted parameters. Some of them have no effect on permissions, because Holdfast has no
 /// roles, and verifies a token only with the identity provider's keys.
-const PARAMETERS: [&str; 13] = [
+const PARAMETERS: [&str; 14] = [
     "Action",
     SESSION_SECONDS,
     SESSION_SECONDS_MAX,
@@ -81,6 +84,7 @@ const PARAMETERS: [&str; 13] = [
     "Policy",
     "RoleArn",
     "RoleSessionName",
+    "SourceIdentity",
     "Version",
     "WebIdentityAccessToken",
     "WebIdentityRefreshToken",
@@ -313,7 +317,10 @@ impl TokenService {
                 piece.copy_from_slice(&self.random.next_u128().to_le_bytes()[..piece.len()]);
             }
         };
-        let issued = sessions::issue(&directory, keys, request, &mut draw);
+        let is_minio =
+            request.policy.is_some() && self.users.have_minio_origin().await.map_err(s3_error)?;
+        let dialect = if is_minio { Dialect::Minio } else { Dialect::Aws };
+        let issued = sessions::issue_as(dialect, &directory, keys, request, &mut draw);
         let issued = issued.map_err(|error| match error {
             SessionError::MalformedPolicy(_) => {
                 invalid("MalformedPolicyDocument", error.to_string())

@@ -55,7 +55,6 @@ async fn parameters_that_are_not_there_are_refused_by_name() {
     for (asked, missing) in [
         ("GetCallerIdentity&Tags.member.1.Key=team", "GetCallerIdentity with Tags"),
         ("AssumeRole&PolicyArns.member.1.arn=a", "AssumeRole with PolicyArns"),
-        ("AssumeRole&SourceIdentity=ann", "AssumeRole with SourceIdentity"),
         ("GetSessionToken", "the STS action \"GetSessionToken\""),
     ] {
         let answer = form(&format!("Action={asked}")).send(&harness).await;
@@ -65,7 +64,7 @@ async fn parameters_that_are_not_there_are_refused_by_name() {
     }
     let role = "AssumeRole&RoleArn=arn&RoleSessionName=n&ExternalId=7&Policy=&DurationSeconds=900";
     let tags = "Tags.member.1.Key=team&Tags.member.1.Value=red&TransitiveTagKeys.member.1=team";
-    form(&format!("Action={role}&{tags}")).send(&harness).await.ok();
+    form(&format!("Action={role}&{tags}&SourceIdentity=ann")).send(&harness).await.ok();
 }
 
 /// STS parameters may be in the query string, and scripts from any origin may read the responses,

@@ -66,7 +66,7 @@ DIFFERENCES = [
         UNKNOWN,
         Reason.DATA,
         "A delete of a bucket with a prefix, or a copy with a range, would affect more than the client means.",
-        case=r"DeleteBucket\w* .* with \?prefix=|CopyObject .* with x-amz-copy-source-range",
+        case=r"Delete(Bucket\w*|PublicAccessBlock) .* with \?prefix=|CopyObject .* with x-amz-copy-source-range",
         holdfast="400 InvalidArgument|501",
     ),
     Difference(
@@ -107,7 +107,7 @@ DIFFERENCES = [
     Difference(
         CONDITIONS,
         Reason.AWS,
-        "ACLs take effect in a bucket that was not imported, and a canned ACL cannot be combined with grants.",
+        "ACLs take effect in a bucket that root creates, and a canned ACL cannot be combined with grants.",
         case=r"(CreateBucket|Put(Bucket|Object)Acl) .* with x-amz-(acl: public|grant|object-ownership)",
         holdfast="400|403",
     ),
@@ -216,6 +216,21 @@ DIFFERENCES = [
         case=r"PutObjectRetention .* with \?versionId=",
         minio="404 NoSuchVersion",
         holdfast="403",
+    ),
+    Difference(
+        CONDITIONS,
+        Reason.ACCESS,
+        "A grant to another user would look as if it had been applied.",
+    ),
+    Difference(
+        POLICIES,
+        Reason.ACCESS,
+        "The permission to upload would be enough to put a legal hold on an object.",
+    ),
+    Difference(
+        POLICIES,
+        Reason.ACCESS,
+        "A header that has no effect on a request, such as encryption on a delete, would satisfy a condition.",
     ),
     Difference(
         "New bucket policies",

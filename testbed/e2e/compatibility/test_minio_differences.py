@@ -12,14 +12,16 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import boto3
 import pytest
+from botocore.exceptions import ClientError
 from harness import ROOT, client
 from minio_server import MC, MINIO
 
 from compatibility.cases import generate, run_all
 from compatibility.differences import DIFFERENCES, OPERATIONAL_TOPICS, explain
 from compatibility.operations import xml
-from compatibility.stores import PASSWORD, Connection, Request, both_stores, policy
+from compatibility.stores import MINIMAL, PASSWORD, Connection, Request, both_stores, policy
 
 SEED = int(os.environ.get("DIFFERENCES_SEED", "1"))
 SAMPLES = int(os.environ.get("DIFFERENCES_SAMPLES", "3000"))
@@ -99,3 +101,24 @@ def test_policies_with_aws_rules_gain_nothing(stores, holdfast):
         assert statuses("diagnostics") == statuses("app") == [403, 403]
     finally:
         root.delete_bucket_policy(Bucket="listed")
+
+
+def test_a_new_bucket_of_an_imported_user_publishes_nothing(stores):
+    for store in stores:
+        with closing(Connection(store)) as connection:
+            assert connection.send(Request("PUT", "/by-imported"), "readwrite").status == 200
+            assert connection.send(Request("PUT", "/by-imported/k", headers=PUBLIC), "readwrite").status == 200
+            assert connection.send(Request("GET", "/by-imported/k"), "anonymous").status == 403
+
+
+def test_a_session_policy_keeps_what_it_allowed(stores):
+    limit = policy({"Action": MINIMAL["app"], "Resource": "arn:aws:s3:::plain/*"})
+    for store in stores:
+        options = {"endpoint_url": store.url, "verify": store.ca}
+        sts = boto3.Session("app", PASSWORD, region_name="us-east-1").client("sts", **options)
+        keys = sts.assume_role(RoleArn="arn:aws:iam::1:role/any", RoleSessionName="any", Policy=limit)["Credentials"]
+        s3 = boto3.Session(keys["AccessKeyId"], keys["SecretAccessKey"], keys["SessionToken"]).client("s3", **options)
+        s3.put_object(Bucket="plain", Key="app/by-session", ACL="public-read", Tagging="a=b")
+        for bucket, code in [("plain", "NoSuchKey"), ("listed", "AccessDenied")]:
+            with pytest.raises(ClientError, match=code):
+                s3.get_object(Bucket=bucket, Key="missing")

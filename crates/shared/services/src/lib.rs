@@ -10,6 +10,7 @@
 //! | [`openid`] | the interfaces to OpenID Connect providers |
 //! | `directory_writes`, `log_slots` | storing changes of the directory, and its log |
 //! | `token_order` | the newest token of each OpenID user |
+//! | [`minio_origin`] | whether the cluster has imported from MinIO |
 //! | [`site`] | the role in a pair of sites, and the other site's key |
 //! | [`events`] | bucket notifications: rules, targets and listeners |
 //! | [`destinations`] | the servers that buckets are replicated to |
@@ -29,6 +30,7 @@ mod encrypted_entries;
 pub mod events;
 mod external;
 mod log_slots;
+pub mod minio_origin;
 pub mod openid;
 mod refresh;
 mod services;

@@ -82,7 +82,8 @@ pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
         let Some(has_value) =
             other(flag).map(|(has_value, _)| has_value).or(is_dir.then_some(true))
         else {
-            ours.push(without_quotes(text).map_or(word, OsString::from));
+            let unquoted = without_quotes(ours.last(), text);
+            ours.push(unquoted.map_or(word, OsString::from));
             continue;
         };
         theirs.push(text.to_owned());
@@ -94,12 +95,16 @@ pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
     theirs
 }
 
-/// Removes the quotes of `--address=":9000"`. MinIO's reference writes `MINIO_OPTS` like that, and
-/// a shell keeps the quotes when it expands the variable.
-fn without_quotes(word: &str) -> Option<String> {
-    let (flag, value) = word.split_once('=')?;
+/// Removes the quotes of `--address=":9000"` or `--address ":9000"`. MinIO's reference writes
+/// `MINIO_OPTS` like that, and a shell keeps the quotes when it expands the variable.
+fn without_quotes(previous: Option<&OsString>, word: &str) -> Option<String> {
+    let (flag, start) = match word.split_once('=') {
+        Some((flag, _)) => (flag, flag.len() + 1),
+        None => (previous?.to_str()?, 0),
+    };
+    let (name, value) = word.split_at(start);
     let value = QUOTES.iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote))?;
-    SAME.iter().any(|(same, _)| *same == flag).then(|| format!("{flag}={value}"))
+    SAME.iter().any(|(same, _)| *same == flag).then(|| format!("{name}{value}"))
 }
 
 impl Translated {

@@ -1,5 +1,6 @@
-//! Two permissions that AWS requires and MinIO does not. A caller needs neither of them if policies
-//! that follow MinIO's rules allow the request itself, and no policy with AWS's rules denies them.
+//! What differs for callers whose policies follow MinIO's rules. They do not need two permissions
+//! that AWS requires, if such policies allow the request itself and no policy with AWS's rules
+//! denies them.
 
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_iam::Effect;
@@ -33,6 +34,14 @@ impl RequestAuthorizer {
     /// Whether the request is authorized for a public ACL on its new object.
     pub(crate) fn may_store_acl(&self) -> bool {
         self.asked.iter().any(RequiredAction::sets_object_acl)
+    }
+
+    /// Whether MinIO's rules allow the creation of a bucket, in a cluster that has imported from
+    /// MinIO. Root needs no policy, so it does not count.
+    pub(crate) async fn is_imported_caller(&self) -> Result<bool, StoreError> {
+        let Some(asked) = self.asked.first() else { return Ok(false) };
+        let verdict = self.decide(asked, &BucketSettings::default(), None).await?;
+        Ok(verdict.is_by_minio_rules && self.authorizer.users.have_minio_origin().await?)
     }
 
     async fn is_acl_ignored(&self) -> Result<bool, StoreError> {

@@ -22,6 +22,9 @@ pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminRes
         identity.map_err(|error| invalid("InvalidArgument", format!("identity: {error}")))?;
     admin.replay_guard.admit_request(request).await?;
     let drops_slash = request.value("leading-slash") == "drop";
+    if request.value("origin") == "minio" {
+        holdfast_services::minio_origin::record(&*admin.store).await?;
+    }
     import::start(admin, bucket, source, identity, drops_slash).await?;
     Ok(format!("{bucket} is being imported from {source}"))
 }

@@ -32,7 +32,7 @@ use super::{
     records::Parent,
     sealing::{FillRandom, SealingKey, SealingKeys, Secret, mac, open as unseal, seal},
 };
-use crate::{Policy, PolicyError, PolicyKind};
+use crate::{Dialect, Policy, PolicyError, PolicyKind};
 
 /// The first byte of a token: its content is plain, or compressed with DEFLATE.
 const PLAIN: u8 = 1;
@@ -144,8 +144,22 @@ pub fn issue(
     request: &SessionRequest,
     random: FillRandom<'_>,
 ) -> Result<SessionKeys> {
+    issue_as(Dialect::Aws, directory, keys, request, random)
+}
+
+/// Issues a session whose policy follows the rules of `dialect`.
+///
+/// # Errors
+/// As [`issue`].
+pub fn issue_as(
+    dialect: Dialect,
+    directory: &Directory,
+    keys: &SealingKeys,
+    request: &SessionRequest,
+    random: FillRandom<'_>,
+) -> Result<SessionKeys> {
     check(directory, request)?;
-    let parse = |text| Policy::parse(text, PolicyKind::Identity);
+    let parse = |text| Policy::parse_as(dialect, text, PolicyKind::Identity);
     let policy = request.policy.as_deref().map(parse).transpose()?;
     let content = write(directory, request, policy.as_ref());
     let (version, content) = match content.len() {

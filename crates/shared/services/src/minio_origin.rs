@@ -1,0 +1,33 @@
+//! Whether the cluster has taken over from MinIO.
+//!
+//! The applications of such a cluster expect MinIO's rules for what they create later too: buckets
+//! that ignore ACLs, and session policies. Other clusters follow AWS's rules for both.
+
+use bytes::Bytes;
+use holdfast_engine_api::{ObjectStore, StoreError, api::Document};
+use holdfast_types::OperationId;
+
+use crate::Users;
+
+/// The document that exists once an import from MinIO has started.
+const DOCUMENT: &str = "minio-origin";
+
+/// Records that the cluster imports from MinIO.
+///
+/// # Errors
+/// When the document cannot be written.
+pub async fn record(store: &dyn ObjectStore) -> Result<(), StoreError> {
+    // The write is refused only if the document exists.
+    store.replace_document(DOCUMENT, OperationId::NIL, Bytes::from_static(b"{}")).await.map(drop)
+}
+
+impl Users {
+    /// Whether the cluster has imported from MinIO.
+    ///
+    /// # Errors
+    /// When the document cannot be read.
+    pub async fn have_minio_origin(&self) -> Result<bool, StoreError> {
+        let document = self.store.document(DOCUMENT, OperationId::NIL).await?;
+        Ok(matches!(document, Document::Changed(..)))
+    }
+}
