@@ -154,7 +154,7 @@ def test_a_hub_with_a_gateway_and_a_standby_is_upgraded_without_a_failed_request
 
 
 @pytest.mark.long("it needs the previous release")
-def test_nodes_of_both_releases_finish_the_same_fetch_at_once(old):
+def test_nodes_of_both_releases_share_one_fetch(old):
     with pull_upstream() as upstream, shared(3, 1, holdfastd=old, env=upstream.settings()) as cluster:
         restart(cluster, 1, NEW)
         cluster.wait_healthy()
@@ -166,8 +166,10 @@ def test_nodes_of_both_releases_finish_the_same_fetch_at_once(old):
             with ThreadPoolExecutor() as pool:
                 loads = [pool.submit(check_model, url, token, model) for url in cluster.endpoints]
                 try:
-                    until("both downloads should begin", lambda blobs=blobs: upstream.count(blobs) > 1)
+                    until("the download should begin", lambda blobs=blobs: upstream.count(blobs))
                 finally:
                     model.stall_at = sys.maxsize
                 for load in loads:
                     load.result()
+            # Each part is one request.
+            assert upstream.count(blobs) == (2 if number % 4 == 0 else 1)
