@@ -27,7 +27,7 @@ use holdfast_iam::{
         sessions::{self, SessionError, SessionRequest},
     },
 };
-use holdfast_services::openid::WebIdentity;
+use holdfast_services::{minio_origin, openid::WebIdentity};
 use holdfast_types::seam::{Clock, Random};
 use http::{HeaderValue, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
@@ -317,8 +317,8 @@ impl TokenService {
                 piece.copy_from_slice(&self.random.next_u128().to_le_bytes()[..piece.len()]);
             }
         };
-        let is_minio =
-            request.policy.is_some() && self.users.have_minio_origin().await.map_err(s3_error)?;
+        let is_minio = request.policy.is_some()
+            && minio_origin::is_recorded(&self.users).await.map_err(s3_error)?;
         let dialect = if is_minio { Dialect::Minio } else { Dialect::Aws };
         let issued = sessions::issue_as(dialect, &directory, keys, request, &mut draw);
         let issued = issued.map_err(|error| match error {

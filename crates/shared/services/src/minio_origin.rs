@@ -21,13 +21,11 @@ pub async fn record(store: &dyn ObjectStore) -> Result<(), StoreError> {
     store.replace_document(DOCUMENT, OperationId::NIL, Bytes::from_static(b"{}")).await.map(drop)
 }
 
-impl Users {
-    /// Whether the cluster has imported from MinIO.
-    ///
-    /// # Errors
-    /// When the document cannot be read.
-    pub async fn have_minio_origin(&self) -> Result<bool, StoreError> {
-        let document = self.store.document(DOCUMENT, OperationId::NIL).await?;
-        Ok(matches!(document, Document::Changed(..)))
-    }
+/// Whether the cluster of these users has imported from MinIO.
+///
+/// # Errors
+/// When the document cannot be read.
+pub async fn is_recorded(users: &Users) -> Result<bool, StoreError> {
+    let document = users.store.document(DOCUMENT, OperationId::NIL).await?;
+    Ok(matches!(document, Document::Changed(..)))
 }

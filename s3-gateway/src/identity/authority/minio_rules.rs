@@ -4,6 +4,7 @@
 
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_iam::Effect;
+use holdfast_services::minio_origin;
 
 use super::RequestAuthorizer;
 use crate::identity::{asks::RequiredAction, verdict::AccessVerdict};
@@ -41,7 +42,7 @@ impl RequestAuthorizer {
     pub(crate) async fn is_imported_caller(&self) -> Result<bool, StoreError> {
         let Some(asked) = self.asked.first() else { return Ok(false) };
         let verdict = self.decide(asked, &BucketSettings::default(), None).await?;
-        Ok(verdict.is_by_minio_rules && self.authorizer.users.have_minio_origin().await?)
+        Ok(verdict.is_by_minio_rules && minio_origin::is_recorded(&self.authorizer.users).await?)
     }
 
     async fn is_acl_ignored(&self) -> Result<bool, StoreError> {
