@@ -55,6 +55,7 @@ LAST_COPY_BUGS = {
     "restore-unnoticed": "side 1 lacks",
     "lost-set-unreported": "side 1 lacks",
 }
+LOST_NODES = "bad-sector,full-drive,rollback"
 # The number of cases of each incident, and the count that shows that it happened.
 INCIDENTS = {
     "restore": (11, "copy lost"),
@@ -103,7 +104,7 @@ def test_low_and_high_parity_pass(shape, parity, name):
 @pytest.mark.timeout(3600)
 def test_more_seeds_pass_with_other_parities():
     simulate("--seeds 1..12 --shapes 4x1,3x2,4x4 --parities one,node,half")
-    simulate("--seeds 1..6 --shapes 4x1,3x2,4x4 --parities node,half --disasters", requests=0)
+    simulate(f"--seeds 1..6 --shapes 4x1,3x2,4x4 --parities node,half --disasters {LOST_NODES}", requests=0)
 
 
 def test_a_two_way_pair_converges_and_replays():
@@ -143,6 +144,15 @@ def test_the_last_copy_survives_each_incident():
     summary = simulate(f"--seeds {22 * len(INCIDENTS)}..{23 * len(INCIDENTS) - 1} {options}", requests=50)
     assert summary["workloads"].keys() == INCIDENTS.keys(), summary
     assert all(summary["rare_paths"][count] for _, count in INCIDENTS.values()), summary
+
+
+@pytest.mark.parametrize("seed", [4, 6], ids=["rule", "mirror"])
+def test_status_names_the_repair_of_a_destination_that_was_restored(seed):
+    """INV-REPAIR-1. The operator runs only that command, and the destination then has all objects."""
+    summary = simulate(
+        f"--seeds {seed} --replication restore --shapes 1x4 --faults none --wan-faults none", requests=50
+    )
+    assert summary["rare_paths"]["restored destination noticed"] and summary["rare_paths"]["remedy: command"], summary
 
 
 def test_a_mistaken_promotion_is_taken_back():
@@ -250,10 +260,10 @@ def test_a_drive_that_is_rolled_back_is_rebuilt(shape):
     assert summary["faults"]["rollback"] >= 2, summary
 
 
-@pytest.mark.parametrize("disaster", ["bad-sector", "full-drive", "rollback"])
+@pytest.mark.parametrize("disaster", [*LOST_NODES.split(","), "full-cluster", "slow-drive", "partial-partition"])
 def test_the_advice_of_status_restores_full_redundancy_after_a_disaster(disaster):
     summary = simulate(f"--seeds 1..2 --shapes 4x4 --disasters {disaster}", requests=5)
-    assert summary["faults"][f"lost-node-{disaster}"] == 2 and summary["rare_paths"]["remedy: hardware"] >= 2, summary
+    assert summary["faults"][disaster] == 2 and summary["rare_paths"]["remedy: hardware"] >= 2, summary
     if disaster == "bad-sector":
         assert summary["rare_paths"]["remedy: deletion"] == 2, summary
 

@@ -1,4 +1,5 @@
-//! Runs that go past the set's tolerance: a node is lost, and one more thing goes wrong.
+//! Runs in which a fault lasts until the operator repairs it. Some go past the set's tolerance: a
+//! node is lost, and one more thing goes wrong.
 //!
 //! One client writes a few objects, one after the other, so the value of each key is known.
 
@@ -20,6 +21,7 @@ use super::{
     faults::{PROGRESS_STORED_WITHIN, pause_healing},
     inventory::DriveInventory,
     operator::{BrokenPart, SimulatedOperator},
+    problems::Part,
     selection::{Disaster, name_of},
 };
 use crate::{
@@ -27,7 +29,7 @@ use crate::{
         ask::Answer,
         client::{Client, Payload},
     },
-    machines::{Action, DriveAction, NodeAction},
+    machines::{Action, DriveAction, LinkAction, NodeAction},
 };
 
 /// The shard sizes of the objects: tiny, stored in the log, and stored in a volume.
@@ -50,6 +52,15 @@ const FULL_REFUSES_AFTER: Range<Duration> =
 /// the disk. The free space that such a drive reports is too coarse to go by.
 const FILLING_OBJECTS: usize = 22;
 
+/// Tiny drives cannot store this many of the largest objects.
+const FULL_OBJECTS_MAX: usize = 100;
+
+/// A slow drive takes up to this much longer for each call, which is too little for a timeout.
+const SLOW_BY: Duration = Duration::from_millis(300);
+
+/// So many writes, one each second, show that a drive is slow.
+const SLOW_WRITES: usize = 40;
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a read of a key may return.
@@ -64,7 +75,7 @@ struct DisasterRun<'a> {
     cluster: &'a SimulatedCluster,
     operator: SimulatedOperator<'a>,
     random: ChaCha8Rng,
-    /// The node that is lost.
+    /// The node that has the fault.
     victim: usize,
     /// A node that keeps running.
     survivor: usize,
@@ -95,15 +106,17 @@ pub(super) async fn run(cluster: &SimulatedCluster, disaster: Disaster) -> Resul
     run.write_each_size().await?;
     pause_healing(cluster).await?;
     cluster.note(&name_of(&disaster));
-    cluster.faults.borrow_mut().insert(format!("lost-node-{}", name_of(&disaster)), 1);
+    cluster.faults.borrow_mut().insert(name_of(&disaster), 1);
     match disaster {
         Disaster::BadSector => Box::pin(run.lose_node_and_sector()).await?,
         Disaster::FullDrive => Box::pin(run.lose_node_beside_full_drive()).await?,
         Disaster::Rollback => Box::pin(run.roll_node_back()).await?,
+        Disaster::FullCluster => Box::pin(run.fill_during_outage()).await?,
+        Disaster::SlowDrive => Box::pin(run.slow_drive_down()).await?,
+        Disaster::PartialPartition => Box::pin(run.cut_link(nodes[2])).await?,
     }
     // The set may refuse this write, or store it with more parity.
     run.write_new(SHARD_BYTES[1]).await.ok();
-    run.operator.broken.shuffle(&mut run.random);
     Box::pin(run.recover()).await
 }
 
@@ -121,10 +134,7 @@ impl DisasterRun<'_> {
         let markers = Vec::from_iter(markers);
         let break_on = |node| Some((node, self.cluster.simulator.break_sector(node, &markers)?));
         let (node, drive) = survivors.into_iter().find_map(break_on).context("no data shard")?;
-        let [stop, start] = [NodeAction::Stop, NodeAction::Start].map(|it| Action::Node(node, it));
-        let steps =
-            vec![vec![stop], vec![Action::Drive(node, drive, DriveAction::Wipe)], vec![start]];
-        self.operator.worn = Some(BrokenPart { nodes: vec![node], steps });
+        self.operator.worn = Some(BrokenPart::disk(node, drive));
         self.cluster.note(&format!("  bad sector in {key} on node {node}"));
         // Otherwise, the rebuild or the scrub is the first to find the bad sector.
         if self.random.random_ratio(2, 3) {
@@ -140,7 +150,7 @@ impl DisasterRun<'_> {
         sleep(SETTLED_WITHIN).await;
         self.cluster.apply(on_drive(DriveAction::Fill)).await?;
         let steps = vec![vec![on_drive(DriveAction::Restore)]];
-        self.operator.broken.push(BrokenPart { nodes: vec![self.survivor], steps });
+        self.operator.broken.push(BrokenPart { part: Part::Drive(self.survivor, drive), steps });
         // The set may refuse any of these writes.
         if self.random.random() {
             sleep(FULL_NOTICED_WITHIN).await;
@@ -170,13 +180,54 @@ impl DisasterRun<'_> {
         self.lose_node(DriveAction::RollBack).await
     }
 
+    async fn fill_during_outage(&mut self) -> Result<()> {
+        for _ in 0..self.random.random_range(0..FILLING_OBJECTS) {
+            self.write_new(SHARD_BYTES[2]).await?;
+        }
+        self.cluster.apply(Action::Node(self.victim, NodeAction::Kill)).await?;
+        let steps = vec![vec![Action::Node(self.victim, NodeAction::Start)]];
+        self.operator.broken.push(BrokenPart { part: Part::Node(self.victim), steps });
+        sleep(FULL_NOTICED_WITHIN).await;
+        while let Ok(key) = self.write_new(SHARD_BYTES[2]).await {
+            ensure!(self.keys.len() < FULL_OBJECTS_MAX, "the cluster does not fill up");
+            self.operator.expendable.push(key);
+            sleep(SETTLED_WITHIN).await;
+        }
+        ensure!(!self.operator.expendable.is_empty(), "nothing was written during the outage");
+        Ok(())
+    }
+
+    async fn slow_drive_down(&mut self) -> Result<()> {
+        let drive = self.random.random_range(1..=self.cluster.plan.shape.drives);
+        self.cluster.apply(Action::Drive(self.victim, drive, DriveAction::Slow(SLOW_BY))).await?;
+        self.operator.broken.push(BrokenPart::disk(self.victim, drive));
+        for _ in 0..SLOW_WRITES {
+            self.write_new(SHARD_BYTES[0]).await?;
+            sleep(SETTLED_WITHIN).await;
+        }
+        Ok(())
+    }
+
+    async fn cut_link(&mut self, bystander: usize) -> Result<()> {
+        let Self { victim, survivor: other, .. } = *self;
+        self.cluster.apply(Action::Link(victim, other, LinkAction::Hold)).await?;
+        let steps = vec![vec![Action::Link(victim, other, LinkAction::Release)]];
+        self.operator.broken.push(BrokenPart { part: Part::Link(victim, other), steps });
+        self.operator.node = bystander;
+        // Only these writes leave work to the healer, which might give the fault away.
+        if self.random.random() {
+            self.write_each_size().await.ok();
+        }
+        Ok(())
+    }
+
     /// Kills the victim, whose drives return after `damage`, and finds the objects that are lost.
     async fn lose_node(&mut self, damage: DriveAction) -> Result<()> {
         let victim = self.victim;
         self.cluster.apply(Action::Node(victim, NodeAction::Kill)).await?;
         let start = vec![Action::Node(victim, NodeAction::Start)];
         let steps = vec![self.on_victim_drives(damage), start];
-        self.operator.broken.push(BrokenPart { nodes: vec![victim], steps });
+        self.operator.broken.push(BrokenPart { part: Part::Node(victim), steps });
         let spare = DriveInventory::read(self.cluster, self.survivor - 1).await?.spare_shards();
         for (key, writes) in &self.keys {
             let is_damaged = self.damaged.as_ref() == Some(key);
@@ -195,8 +246,13 @@ impl DisasterRun<'_> {
 
     async fn recover(&mut self) -> Result<()> {
         let lost = self.operator.lost.clone();
+        let expendable = self.operator.expendable.clone();
         self.cluster.note("recovery");
         self.operator.recover().await?;
+        for deleted in &expendable[self.operator.expendable.len()..] {
+            self.keys.insert(deleted.clone(), KeyWrites::default());
+        }
+        self.operator.expendable.clear();
         let corrupt = self.operator.scrub().await?;
         ensure!(corrupt <= self.damaged.is_some().into(), "a scrub found {corrupt} corrupt shards");
         self.write_new(SHARD_BYTES[1]).await?;

@@ -13,6 +13,7 @@ use super::{
     cluster::SimulatedCluster,
     operator::{BrokenPart, SimulatedOperator},
     plan::{Fault, SKEW_MAX},
+    problems::Part,
     selection::{FaultKind, name_of},
 };
 use crate::{
@@ -76,9 +77,12 @@ pub(super) async fn run_liveness(
     };
     run_operations(cluster, LIVENESS_OPERATIONS).await;
     sleep(fault.length).await;
-    let other = (fault.kind == FaultKind::Hold).then_some(fault.other);
-    let nodes = other.into_iter().chain([fault.node]).collect();
-    operator.broken.push(BrokenPart { nodes, steps: vec![repair] });
+    let part = match fault.kind {
+        FaultKind::Hold => Part::Link(fault.node, fault.other),
+        FaultKind::Hang => Part::Drive(fault.node, fault.drive),
+        _ => Part::Node(fault.node),
+    };
+    operator.broken.push(BrokenPart { part, steps: vec![repair] });
     Ok(())
 }
 

@@ -12,8 +12,9 @@
 //! | `cluster` | The simulated nodes and their settings |
 //! | `workloads` | The clients and their final checks |
 //! | `faults` | The steps of each fault |
-//! | `disaster` | The runs that go past the set's tolerance |
+//! | `disaster` | The runs in which a fault lasts until the operator repairs it |
 //! | `operator` | The recovery that follows the advice of `adminctl status` |
+//! | `problems` | That advice, by its codes and parts |
 //! | `inventory` | What the drives hold and lack |
 //! | `pools` | The operator who retires and removes the first pool |
 //! | `replication` | The runs of two clusters that replicate |
@@ -27,6 +28,7 @@ mod inventory;
 mod operator;
 mod plan;
 mod pools;
+mod problems;
 mod replication;
 mod report;
 mod scenario;

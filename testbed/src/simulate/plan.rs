@@ -22,6 +22,9 @@ const DISASTER_EVERY: u64 = 10;
 /// Without options, lower seeds have the default parity. Tests rely on the paths that they reach.
 const FIRST_SEED_WITH_PARITY: u64 = 1_000;
 
+/// Without options, lower seeds have only the first three disasters, for the same reason.
+const FIRST_SEED_WITH_ALL_DISASTERS: u64 = 2_000_000;
+
 /// Each workload with the percentage of seeds that pick it.
 const WORKLOADS: [(Workload, u32); 14] = [
     (Workload::Objects, 30),
@@ -245,7 +248,8 @@ impl Plan {
 
 fn pick_disaster(seed: u64, selection: &Selection) -> Option<Disaster> {
     let (all, turn) = if selection.is_free() && seed.is_multiple_of(DISASTER_EVERY) {
-        (Disaster::value_variants(), seed / DISASTER_EVERY)
+        let all = Disaster::value_variants();
+        (if seed < FIRST_SEED_WITH_ALL_DISASTERS { &all[..3] } else { all }, seed / DISASTER_EVERY)
     } else {
         (&selection.disasters[..], seed)
     };

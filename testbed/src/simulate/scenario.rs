@@ -87,7 +87,9 @@ impl Scenario {
     /// Whether the run fills the drives of a node, which must then be tiny.
     pub fn fills_drives(&self, node: usize) -> bool {
         match &self.plans {
-            Plans::Single(plan) => matches!(plan.disaster, Some(Disaster::Rollback)),
+            Plans::Single(plan) => {
+                matches!(plan.disaster, Some(Disaster::Rollback | Disaster::FullCluster))
+            }
             Plans::Pair(plan) => plan.fills_drives(node),
         }
     }

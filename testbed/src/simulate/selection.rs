@@ -6,7 +6,8 @@ use holdfast_types::sabotage::BUGS;
 const ALL_REPLICATION: &str = "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,\
                                expire,full,unreadable,mistake";
 
-const ALL_DISASTERS: &str = "bad-sector,full-drive,rollback";
+const ALL_DISASTERS: &str =
+    "bad-sector,full-drive,rollback,full-cluster,slow-drive,partial-partition";
 
 /// Nodes times drives of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -106,15 +107,21 @@ pub(super) enum FaultKind {
     Rollback,
 }
 
-/// What goes wrong in addition to the loss of a node.
+/// A fault that lasts until the operator repairs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Disaster {
-    /// The node's disks are lost, and an object has a bad sector on another node.
+    /// A node's disks are lost, and an object has a bad sector on another node.
     BadSector,
-    /// The node's disks are lost while a drive of another node is full.
+    /// A node's disks are lost while a drive of another node is full.
     FullDrive,
-    /// The node returns from a snapshot, on drives that are 60 % full.
+    /// A node returns from a snapshot, on drives that are 60 % full.
     Rollback,
+    /// Clients fill the cluster while a node is off, so their objects have extra parity.
+    FullCluster,
+    /// A drive stays slow.
+    SlowDrive,
+    /// Two nodes cannot reach each other, and the operator asks a third one.
+    PartialPartition,
 }
 
 /// How two clusters replicate, or which incident they have.
@@ -194,7 +201,7 @@ pub(super) struct Selection {
     /// Leave faults of these kinds out.
     #[arg(long, value_delimiter = ',', hide_possible_values = true)]
     pub without_faults: Vec<FaultKind>,
-    /// Go past the set's tolerance. The seeds take these disasters in turn, or else all of them.
+    /// Leave a fault to the operator. The seeds take these disasters in turn, or else all of them.
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_missing_value = ALL_DISASTERS)]
     #[arg(conflicts_with_all = ["workloads", "without_workloads", "faults", "without_faults"])]
     #[arg(conflicts_with_all = ["replication", "drop_faults", "clients", "burst", "overlap"])]

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{
     copies::{DUE, TrackedObjects},
-    operator::{self, wait_caught_up, wait_for_advice},
+    operator::{self, wait_caught_up, wait_for_problem},
     pair::{Pair, wait_for},
     snapshot::get,
     waves::run_waves,
@@ -39,7 +39,7 @@ pub(super) async fn run(pair: &Pair) -> Result<()> {
     }
     sleep(CUT_DAYS * DAY).await;
     objects.check_last_copies().await?;
-    wait_for_advice(pair, 0, "lifecycle rules keep").await?;
+    wait_for_problem(pair, 0, "expiry-held").await?;
     run_waves(pair, 0).boxed_local().await?;
     wait_for("the expiry at the source", async || check_expired(pair, 0).await).await?;
     pair.count("expired after replication", objects.paths.len() - kept.len());

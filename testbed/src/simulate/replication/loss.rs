@@ -1,4 +1,5 @@
-//! One side loses objects that the other has, and the operator recovers as the manual says
+//! One side loses objects that the other has, and the operator follows `adminctl status`. The
+//! operator decides only which site to keep, and whether to fetch what a source has lost
 //! (INV-SITE-6, INV-REPAIR-1, INV-REPAIR-2).
 
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::{
     failover,
     incident::{Incident, Remedy},
     operator::{self, insist, wait_caught_up, wait_for_advice},
-    pair::Pair,
+    pair::{Pair, wait_for},
     waves::run_waves,
 };
 use crate::simulate::selection::Replication;
@@ -52,9 +53,16 @@ pub(super) async fn run(pair: &Pair, remedy: Remedy) -> Result<()> {
         Remedy::KeepSource => found[0].in_place.clone(),
         Remedy::KeepStandby | Remedy::FailOver => found[1].in_place.clone(),
     };
+    let is_one_way = matches!(pair.plan.mode, Replication::OneWay | Replication::Mirror);
+    if is_one_way && is_restore(pair) && remedy == Remedy::Resend {
+        // A node forgets its last deliveries if a fault restarts it before it has checked them.
+        wait_for_advice(pair, 0, "adminctl replicate verify").await?;
+        pair.count("restored destination noticed", 1);
+    }
     pair.note("recovery");
+    let kept = expected.clone();
     let recovery = async {
-        recover(pair, remedy).await?;
+        recover(&objects, remedy, &kept).await?;
         objects.add("recovered/", OBJECTS).await
     };
     expected.extend(tokio::try_join!(run_waves(pair, 0), recovery.boxed_local())?.1);
@@ -117,15 +125,21 @@ async fn lose_objects(objects: &mut TrackedObjects<'_>, remedy: Remedy) -> Resul
     Ok(())
 }
 
-async fn recover(pair: &Pair, remedy: Remedy) -> Result<()> {
+async fn recover(objects: &TrackedObjects<'_>, remedy: Remedy, kept: &ObjectSizes) -> Result<()> {
+    let pair = objects.pair;
     match (pair.plan.mode, remedy) {
         (Replication::Site, Remedy::Resend) => Ok(()),
         (_, Remedy::FailOver) => failover::rejoin(pair, &Vec::new()).await,
         (Replication::Site, _) => recover_primary(pair, remedy).await,
         (Replication::TwoWay, _) | (_, Remedy::Fetch) => operator::repair(pair, "restore").await,
-        (_, Remedy::KeepSource) => operator::repair(pair, "keep").await,
-        (Replication::OneWay, Remedy::Resend) if !is_restore(pair) => Ok(()),
-        _ => insist(pair, 0, "v1/replication/resync", &[("bucket", pair.buckets()[0])]).await,
+        _ => {
+            wait_for("the remedies to complete the destination", async || {
+                operator::run_remedies(pair, 0).await?;
+                operator::recovery_point(pair, 0).await?;
+                objects.check_in_place([kept, kept]).await
+            })
+            .await
+        }
     }
 }
 

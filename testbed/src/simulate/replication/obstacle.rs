@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::{
     copies::{DUE, ObjectPath, ObjectSizes, TrackedObjects, send},
     expiry::{CUT_DAYS, add_rules},
-    operator::{self, wait_caught_up, wait_for_advice},
+    operator::{self, wait_caught_up, wait_for_problem},
     pair::{PLAIN, Pair, wait_for},
     recovery::follow_status,
     snapshot::get,
@@ -42,7 +42,7 @@ pub(super) async fn run_full(pair: &Pair) -> Result<()> {
     for path in &old {
         objects.put(path.clone(), false).await?;
     }
-    wait_for_advice(pair, 0, "the destination is full").await?;
+    wait_for_problem(pair, 0, "destination-full").await?;
     let due = objects.add(DUE, OBJECTS).await?;
     add_rules(pair).await?;
     let source = [("x-amz-copy-source", format!("/{PLAIN}/moving"))];

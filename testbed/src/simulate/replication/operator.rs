@@ -10,7 +10,10 @@ use super::{
 };
 use crate::{
     bench::client::{Client, Payload},
-    simulate::selection::Replication,
+    simulate::{
+        problems::{self, ShownProblem, ShownRemedyKind},
+        selection::Replication,
+    },
 };
 
 /// Gives the second pool of a side its share of the keys.
@@ -101,18 +104,48 @@ pub(super) async fn wait_caught_up(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a problem in `adminctl status` at a side contains `text`. An incident that needs a
-/// person's decision makes that decision only then.
-pub(super) async fn wait_for_advice(pair: &Pair, side: usize, text: &str) -> Result<()> {
-    let cluster = &pair.sides[side];
-    wait_for(&format!("status at side {side} to say `{text}`"), async || {
-        let node = *cluster.running().first().context("no node is running")?;
-        let problems = cluster.adminctl(node, &["status", "problems"]).await;
-        let problems = problems.map_err(Error::msg)?;
-        ensure!(problems.contains(text), "it says {problems}");
+/// Waits until `adminctl status` at a side has a problem with this code.
+pub(super) async fn wait_for_problem(pair: &Pair, side: usize, code: &str) -> Result<()> {
+    wait_for(&format!("status at side {side} to show {code}"), async || {
+        let (_, shown) = read_problems(pair, side).await?;
+        ensure!(shown.iter().any(|it| it.code == code), "it says {}", problems::describe(&shown));
         Ok(())
     })
     .await
+}
+
+/// Waits until `adminctl status` at a side offers a command. An incident that needs a person's
+/// decision makes that decision only then.
+pub(super) async fn wait_for_advice(pair: &Pair, side: usize, command: &str) -> Result<()> {
+    let cluster = &pair.sides[side];
+    wait_for(&format!("status at side {side} to offer `{command}`"), async || {
+        let node = *cluster.running().first().context("no node is running")?;
+        let problems = cluster.adminctl(node, &["status", "problems"]).await;
+        let problems = problems.map_err(Error::msg)?;
+        ensure!(problems.contains(command), "it says {problems}");
+        Ok(())
+    })
+    .await
+}
+
+/// Runs the commands for replication that `adminctl status` at a side names, if any.
+pub(super) async fn run_remedies(pair: &Pair, side: usize) -> Result<()> {
+    let (node, mut shown) = read_problems(pair, side).await?;
+    shown.retain(|it| it.area == "replication" && it.remedy.kind == ShownRemedyKind::Command);
+    for problem in shown {
+        let words = problem.arguments()?;
+        pair.note(&format!("side {side}: the operator runs `{}`", words.join(" ")));
+        pair.sides[side].count_remedy("command");
+        pair.sides[side].adminctl(node, &words).await.map_err(Error::msg)?;
+    }
+    Ok(())
+}
+
+/// Also returns the node that was asked.
+async fn read_problems(pair: &Pair, side: usize) -> Result<(usize, Vec<ShownProblem>)> {
+    let cluster = &pair.sides[side];
+    let node = *cluster.running().first().context("no node is running")?;
+    Ok((node, problems::read(cluster, node).await?))
 }
 
 /// The status of the only destination of `source`.
