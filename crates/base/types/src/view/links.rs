@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterView;
 use crate::node_url::authority_of;
 
 /// The state of a node's link to one peer.
@@ -71,32 +70,15 @@ impl BrokenLink {
     }
 }
 
-impl ClusterView {
-    /// The most serving drives of `set` that any one node cannot reach. The links of the node
-    /// `stopping` are ignored.
-    #[must_use]
-    pub fn drives_cut_off(&self, set: u32, stopping: &str) -> usize {
-        let links = || self.broken_links.iter().filter(|link| !link.touches(stopping));
-        let drives_at = |node: &str| {
-            let serving = self.drives.iter().filter(|it| it.set == set && it.state.serves());
-            serving.filter(|drive| is_same(&drive.node, node)).count()
-        };
-        let cut_off_from = |node: &str| -> usize {
-            links().filter(|link| link.from == node).map(|link| drives_at(&link.to)).sum()
-        };
-        links().map(|link| cut_off_from(&link.from)).max().unwrap_or(0)
-    }
-}
-
 /// The scheme is ignored, because the layout keeps the one from before TLS was turned on.
-fn is_same(one: &str, other: &str) -> bool {
+pub(super) fn is_same(one: &str, other: &str) -> bool {
     authority_of(one) == authority_of(other)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::SetView;
+    use crate::view::{ClusterView, SetView};
 
     fn report(node: &str, links: &[(&str, bool, u64)]) -> (String, Vec<PeerLink>) {
         let link = |(peer, is_up, seconds): &(&str, bool, u64)| PeerLink {

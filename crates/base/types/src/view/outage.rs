@@ -1,7 +1,7 @@
 //! Computes which sets stop if a node does, so that operators, scripts and load balancers all get
 //! the same result.
 
-use super::ClusterView;
+use super::{ClusterView, links::is_same};
 
 impl ClusterView {
     /// The sets that cannot serve writes, or reads if `is_read` is true. If `without` names a node,
@@ -26,5 +26,20 @@ impl ClusterView {
             left.is_some_and(|left| left as usize >= lost_of(set.set))
         };
         self.sets.iter().filter(|set| !goes_on(set)).map(|set| set.set).collect()
+    }
+
+    /// The most serving drives of `set` that any one node cannot reach. The links of the node
+    /// `stopping` are ignored.
+    #[must_use]
+    pub fn drives_cut_off(&self, set: u32, stopping: &str) -> usize {
+        let links = || self.broken_links.iter().filter(|link| !link.touches(stopping));
+        let drives_at = |node: &str| {
+            let serving = self.drives.iter().filter(|it| it.set == set && it.state.serves());
+            serving.filter(|drive| is_same(&drive.node, node)).count()
+        };
+        let cut_off_from = |node: &str| -> usize {
+            links().filter(|link| link.from == node).map(|link| drives_at(&link.to)).sum()
+        };
+        links().map(|link| cut_off_from(&link.from)).max().unwrap_or(0)
     }
 }
