@@ -12,6 +12,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 from threading import Event
+from typing import Any
 
 import urllib3
 from harness import run
@@ -108,7 +109,11 @@ class Pod:
         env |= {"KUBERNETES_SERVICE_HOST": HOST, "KUBERNETES_SERVICE_PORT": "443"}
         for source in self.container.get("envFrom", []):
             env |= self.api.data(self.namespace, "secret", source["secretRef"]["name"])
-        return env | {item["name"]: item["value"] for item in self.container.get("env", [])}
+        return env | {item["name"]: self.value_of(item) for item in self.container.get("env", [])}
+
+    def value_of(self, variable: dict[str, Any]) -> str:
+        is_node_name = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath") == "spec.nodeName"
+        return str(self.spec["nodeName"] if is_node_name else variable["value"])
 
     def prepare_volume(self, name: str) -> Path:
         [volume] = [volume for volume in self.spec["volumes"] if volume["name"] == name]
