@@ -11,6 +11,8 @@ from harness import BIN, ROOT, run, shared
 from support.mc import find_mc
 
 PAGE = (ROOT / "docs/applications.md").read_text()
+# s3cmd is installed beside the suite's Python.
+PATH = f"{os.environ['PATH']}:{Path(sys.executable).parent}"
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +28,7 @@ def shell(node, tmp_path_factory):
     (home / "cat.jpg").write_bytes(os.urandom(20 << 20))
     host = node.endpoints[0].replace("http://127.0.0.1", "localhost")
     setup, variables, _ = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
-    path = f"{BIN}:{Path(find_mc()).parent}:{os.environ['PATH']}"
+    path = f"{BIN}:{Path(find_mc()).parent}:{PATH}"
     env = {"PATH": path, "HOME": str(home), "AWS_EC2_METADATA_DISABLED": "true"}
     run("bash", "-ec", setup, cwd=home, env=env | node.login | {"HOLDFAST_ENDPOINT": node.endpoints[0]})
 
@@ -39,7 +41,7 @@ def shell(node, tmp_path_factory):
 
 @pytest.mark.parametrize("tool", ["aws", "mc", "rclone", "s3cmd"])
 def test_a_tool_uploads_with_the_minimal_policy(node, shell, tool):
-    if tool != "mc" and not shutil.which(tool):
+    if tool != "mc" and not shutil.which(tool, path=PATH):
         pytest.skip(f"{tool} is not installed")
     node.s3().delete_object(Bucket="photos", Key="cat.jpg")
     shell("\n".join(re.findall(f"^{tool} .*", PAGE, re.MULTILINE)))
