@@ -232,7 +232,8 @@ def test_objects_are_found_before_during_and_after_a_move_between_pools(folder):
     assert Salvage(second, folder / "copies").statuses().get(deleted) != "ok"
     with store.running():
         store.adminctl("pool", "rate", "100MiB")
-        until("pool 0 should retire", lambda: "retired" in store.adminctl("pool", "list"), 180)
+        # Salvage goes by the drives' own copies of the layout, so `pool list` is not enough.
+        until("pool 0 should retire", lambda: all('"retired"' in (it / "layout").read_text() for it in second), 180)
     for drives in (store.drives, second):
         result = Salvage(drives, folder / "after")
         assert (result.code, result.current()) == (0, bodies), result.output
