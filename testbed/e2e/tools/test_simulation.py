@@ -186,6 +186,11 @@ def test_seeds_of_incidents_that_once_failed_pass(seed):
     simulate(f"--seeds {seed} --replication {modes}")
 
 
+def test_one_full_drive_does_not_stop_writes_at_parity_1():
+    """The reserve for re-encoding took that drive's free space for the set's."""
+    simulate("--seeds 2000001")
+
+
 @pytest.mark.parametrize("seed", [1013507, 1014882, 1014436, 1017011, 1018588, 1020126, 1021512])
 def test_seeds_that_once_failed_pass(seed):
     """In the first, CreateBucket met a step of the registry's move. In the second, a PUT found an open version

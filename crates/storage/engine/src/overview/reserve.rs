@@ -88,6 +88,11 @@ fn limiting_drive(view: &ClusterView, set: &SetView) -> Option<DriveSpace> {
     let mut drives: Vec<DriveSpace> = serving.map(DriveView::space).collect();
     drives.sort_by_key(|drive| Reverse(drive.free_bytes));
     let quorum = set.quorum();
+    // Writes leave out a full drive like a missing one, as long as enough others have space.
+    let with_space = drives.iter().filter(|drive| drive.free_bytes > 0).count();
+    if with_space >= quorum.write().into() {
+        drives.truncate(with_space);
+    }
     drives.truncate(quorum.acknowledged(quorum.data()).into());
     drives.last().copied().filter(|_| drives.len() >= quorum.write().into())
 }
