@@ -88,7 +88,7 @@ fn find_writes_at_risk(set: &SetView) -> Option<Problem> {
 mod tests {
     use super::*;
 
-    /// A healthy set of two drives used to be told to bring its missing drives back.
+    /// A healthy set of two drives lacks none, so the advice to bring drives back would be wrong.
     #[test]
     fn a_set_that_always_needs_all_its_drives_is_a_risk_of_the_setup() {
         let code = |drives| {

@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(Vec::from_iter(names.into_iter().filter(lacks_entry)), [""; 0]);
     }
 
-    /// A full set used to count as an outage, which hid the paused jobs that could free its space.
+    /// An outage hides paused jobs. A full set must not, because they could free its space.
     #[test]
     fn paused_jobs_are_shown_beside_a_full_set() {
         let set = |drives_serving| SetView { drives: 4, drives_serving, ..SetView::default() };

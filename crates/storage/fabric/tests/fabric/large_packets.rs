@@ -61,7 +61,7 @@ async fn wait_for(client: &RemoteNode, is_reached: impl Fn(&PeerLink) -> bool) {
     assert!(outcome.is_ok(), "{:?}", client.link_state());
 }
 
-/// Heartbeats used to pass on such a path, so the link stayed up while every upload hung.
+/// Small heartbeats pass on such a path, although every upload would hang.
 #[tokio::test]
 async fn a_link_that_loses_large_packets_is_down_until_they_pass() {
     let server = Server::start().await;
