@@ -12,7 +12,7 @@ from support.mc import find_mc
 
 PAGE = (ROOT / "docs/applications.md").read_text()
 # s3cmd is installed beside the suite's Python.
-PATH = f"{os.environ['PATH']}:{Path(sys.executable).parent}"
+PATH = f"{ROOT}/target/ci-aws/bin:{os.environ['PATH']}:{Path(sys.executable).parent}"
 
 
 @pytest.fixture(scope="module")
