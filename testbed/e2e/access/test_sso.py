@@ -3,9 +3,7 @@
 import json
 import os
 import re
-import shutil
 import socket
-import subprocess
 import time
 import uuid
 from urllib.parse import urlencode, urlsplit
@@ -15,9 +13,10 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 from console import allow, console_url, expect
-from harness import BIN, ROOT, TIMEOUT, client, free_port, run, shared, until
+from harness import BIN, TIMEOUT, client, free_port, run, shared, until
 from identity_provider import Provider
 from support.mc import find_mc
+from support.nginx import running_nginx
 from support.web_identity import call_sts, credentials
 from vault import Vault, find_vault
 
@@ -75,28 +74,16 @@ def tab(tabs, cluster):
 
 
 @pytest.fixture
-def nginx(cluster, tmp_path):
+def nginx(cluster):
     """The console's and S3's URLs at an nginx with default buffers, which alternates between the consoles."""
-    if not (program := shutil.which("nginx", path=ROOT / "target/ci-nginx/usr/sbin")):
-        pytest.skip("nginx is not installed")
     console, s3 = free_port(), free_port()
-    paths = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     nodes = "".join(f"server {urlsplit(console_url(cluster.log(node))).netloc};" for node in (1, 2))
-    (tmp_path / "nginx.conf").write_text(f"""
-        daemon off; master_process off; pid pid; events {{}}
-        http {{
-            access_log off; {paths}
-            proxy_set_header Host $http_host;
-            upstream consoles {{ {nodes} }}
-            server {{ listen 127.0.0.1:{console}; location /console/ {{ proxy_pass http://consoles/; }} }}
-            server {{ listen 127.0.0.1:{s3}; location / {{ proxy_pass {cluster.endpoints[0]}; }} }}
-        }}""")
-    with subprocess.Popen([program, "-e", "stderr", "-p", tmp_path, "-c", "nginx.conf"]) as process:
-        try:
-            until("nginx should listen", lambda: (tmp_path / "pid").exists())
-            yield f"http://127.0.0.1:{console}/console/", f"http://127.0.0.1:{s3}"
-        finally:
-            process.kill()
+    with running_nginx(f"""
+        proxy_set_header Host $http_host;
+        upstream consoles {{ {nodes} }}
+        server {{ listen 127.0.0.1:{console}; location /console/ {{ proxy_pass http://consoles/; }} }}
+        server {{ listen 127.0.0.1:{s3}; location / {{ proxy_pass {cluster.endpoints[0]}; }} }}"""):
+        yield f"http://127.0.0.1:{console}/console/", f"http://127.0.0.1:{s3}"
 
 
 def sign_in(tab, label="Staff"):
