@@ -138,6 +138,26 @@ def test_only_operators_manage_destinations(pair):
         assert "AccessDenied" in with_keys(pair.source, root_keys(pair.destination), *arguments, check=False).stderr
 
 
+@pytest.mark.parametrize("command", ["add", "mirror"])
+def test_an_operator_cannot_copy_a_bucket_that_they_may_not_read(pair, command):
+    bucket = pair.new_bucket()
+    keys = root_keys(pair.destination)
+    pair.destination.adminctl("replicate", "allow", bucket, keys[0])
+    url = f"{pair.destination.endpoints[0]}/{bucket}"
+    manage = allow("admin:SetBucketTarget admin:ServerInfo")
+    listing = allow("s3:ListBucket", bucket)
+
+    def add_as(name, *statements):
+        user, password = add_user(pair.source, f"{name}-{command}", manage, *statements)
+        arguments = ["--user", user, "--password", password, "replicate", command, bucket, url]
+        return with_keys(pair.source, keys, *arguments, check=False)
+
+    for done in (add_as("operator"), add_as("partial", listing, allow("s3:GetObject", f"{bucket}/public/*"))):
+        assert done.returncode and f"s3:GetObject for {bucket}/*" in done.stderr
+    assert pair.source.ask("replicate", "list", bucket) == []
+    assert add_as("reader", listing, allow("s3:GetObject", f"{bucket}/*")).returncode == 0
+
+
 @pytest.mark.long("it waits for retries; CI repeats add with the same key")
 def test_repeating_add_changes_the_key_and_keeps_the_rest(pair):
     source, destination = pair

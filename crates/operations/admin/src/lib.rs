@@ -24,6 +24,7 @@
 //! | `kms_rewrap` | the bucket job that rewraps object keys |
 //! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
 //! | `cache` | warming caches and gateways, with a [`CacheAgent`] in each |
+//! | `read_access` | the permissions for commands that copy objects elsewhere |
 //! | `events` | the targets of bucket notifications |
 //! | `replication` | the destinations of replication, and their state |
 //! | [`provision`] | making buckets and users match a provisioning file |
@@ -55,6 +56,7 @@ mod operations;
 mod problems;
 pub mod provision;
 mod quota;
+mod read_access;
 mod replay_guard;
 mod replication;
 pub mod reports;

@@ -320,7 +320,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     ANY "import/check", Action("admin:ImportBucketMetadata"), Repeatable =>
         routes::import::check(admin, request, body).await?;
     POST "replication/add", Action("admin:SetBucketTarget"), Once =>
-        routes::replication::add(admin, body).await?;
+        routes::replication::add(admin, request, body).await?;
     POST "site/add", Action("admin:SiteReplicationAdd"), Once =>
         site::add(admin, request, json_body(body)?).await?;
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>

@@ -12,6 +12,8 @@ use holdfast_hub_format::{CommitFile, CommitList, HubTag, Repository};
 use holdfast_s3_gateway::admin::Permissions;
 use serde::{Deserialize, Serialize};
 
+use crate::read_access::may_read_prefix;
+
 /// The most objects of a request. Each costs memory, and a quorum read in every pass.
 pub(super) const OBJECTS_MAX: usize = 100_000;
 
@@ -60,11 +62,7 @@ impl WarmTarget {
         store: &dyn ObjectStore,
         permissions: &Permissions,
     ) -> Result<bool, StoreError> {
-        let Self { bucket, prefix, .. } = self;
-        let settings = store.settings(bucket).await?;
-        let keys = format!("{prefix}*");
-        let read = permissions.evaluate("s3:GetObject", (bucket, &keys), &settings).await?;
-        Ok(read.is_allowed() && permissions.may_list((bucket, prefix), &settings).await?)
+        may_read_prefix(store, permissions, (&self.bucket, &self.prefix)).await
     }
 
     /// The end of a sentence that names those permissions.

@@ -81,7 +81,7 @@ pub(crate) async fn set(
         }
     }
     admin.replay_guard.admit_request(request).await?;
-    Ok(json!(add(admin, &wanted).await?.arn()))
+    Ok(json!(add(admin, &request.permissions, &wanted).await?.arn()))
 }
 
 /// `list-remote-targets`, without secret keys.

@@ -8,13 +8,16 @@ use holdfast_engine_api::{
     replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
     settings::{BucketSettings, OBJECT_LOCK, Versioning},
 };
-use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_s3_gateway::admin::{
+    Permissions,
+    error::{AdminResult, denied},
+};
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::{ClusterLevel, view::NodeQuery};
 use serde::Deserialize;
 
 use super::{bucket_id, overlap, probe::probe, unusable};
-use crate::operations::Admin;
+use crate::{operations::Admin, read_access::may_read_prefix};
 
 const ENDPOINTS_MAX: usize = 32;
 
@@ -56,6 +59,7 @@ pub(crate) struct DestinationRequest {
 /// Checks that the destination works, and stores it.
 pub(crate) async fn add(
     admin: &Admin,
+    permissions: &Permissions,
     request: &DestinationRequest,
 ) -> AdminResult<RemoteDestination> {
     admin.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
@@ -67,6 +71,12 @@ pub(crate) async fn add(
         admin.store.require_level(ClusterLevel::INTEGRITY, "taking over a mirror").await?;
     }
     let bucket = &request.bucket;
+    // The request's prefix is not enough, because any later rule can name the destination.
+    if !may_read_prefix(&*admin.store, permissions, (bucket, "")).await? {
+        let why = format!("a destination needs s3:ListBucket and s3:GetObject for {bucket}/*");
+        permissions.record("s3:GetObject", false, &why);
+        return Err(denied(&why));
+    }
     let settings = admin.store.settings(bucket).await?;
     if settings.is_importing() {
         let fix = "run `adminctl import finish` first";

@@ -9,8 +9,12 @@ use crate::{
     response::json,
 };
 
-pub(crate) async fn add(admin: &Admin, body: &[u8]) -> AdminResult<Response<AdminBody>> {
-    let added = add::add(admin, &super::json_body(body)?).await?;
+pub(crate) async fn add(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &[u8],
+) -> AdminResult<Response<AdminBody>> {
+    let added = add::add(admin, &request.permissions, &super::json_body(body)?).await?;
     let views = status(admin, Some(&added.bucket)).await?;
     Ok(json(&views.iter().find(|view| view.id == added.id)))
 }
