@@ -8,6 +8,7 @@
 //! | [`idle_timeout`] | the timeout for clients that stop reading |
 //! | `gathered_body` | several pieces of a response in one vectored write |
 //! | `header_case` | the letter case of response headers |
+//! | `sandbox` | the content security policy of responses that may hold stored bytes |
 //! | `console`, `console_redirect` | the web console's listener, and the redirect to it |
 //! | `cache` | the routes of `holdfastd cache` |
 //! | [`health`] | health checks |
@@ -25,4 +26,5 @@ pub mod idle_timeout;
 pub mod listener;
 pub mod rollout;
 pub mod router;
+mod sandbox;
 pub mod tls;

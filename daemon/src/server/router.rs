@@ -37,6 +37,7 @@ use crate::{
         console_redirect::ConsoleRedirect,
         health::{HealthCheck, plain},
         rollout::RolloutState,
+        sandbox,
     },
 };
 
@@ -286,6 +287,8 @@ impl RequestRouter {
             client.dismiss();
         }
         let retry = RetryStatus::of(&request).filter(|_| website.is_none());
+        // A website has a host of its own, and the console sets its own policies.
+        let needs_sandbox = website.is_none() && self.console.get().is_none();
         let mut answer = if busy.is_some() || (is_live && website.is_none()) {
             match website {
                 Some(bucket) => self.serve_website(&bucket, request).await,
@@ -298,6 +301,9 @@ impl RequestRouter {
         };
         if let Some(retry) = retry {
             retry.apply(&mut answer);
+        }
+        if needs_sandbox {
+            sandbox::apply(&mut answer);
         }
         let is_of_store = matches!(answer.body(), Either::Left(_));
         if !is_of_store {
