@@ -63,6 +63,30 @@ export async function call(route, body) {
   return (await send(body ? "POST" : "GET", `api/${route}`, { body: JSON.stringify(body) })).json();
 }
 
+/**
+ * The name under which this console stores the CSRF token of the session that it started. Pages on
+ * other ports and sibling hosts can set the console's cookie, but cannot write to its storage.
+ */
+const OWN_SESSION = `session ${new URL(".", location.href).pathname}`;
+
+/**
+ * Signs in, and records the new session as this browser's own.
+ * @param {"sign-in" | "openid-finish"} route @param {unknown} body
+ */
+export async function startSession(route, body) {
+  const state = await call(route, body);
+  localStorage.setItem(OWN_SESSION, state.session.csrf_token);
+  return state;
+}
+
+/** The state of the cookie's session. One that was not started here counts as none. */
+export async function readSession() {
+  const state = await call("session");
+  if (!state.session || state.session.csrf_token === localStorage.getItem(OWN_SESSION))
+    return state;
+  return { ...state, session: undefined, has_foreign_cookie: true };
+}
+
 /** @param {string} path @param {RequestOptions} options */
 export function requestUrl(path, { query = {}, node }) {
   return `api/request?${encodeQuery({ path, query: encodeQuery(query), node })}`;

@@ -1,6 +1,6 @@
 // Starts the console: the sign-in form, or the navigation around the pages.
 
-import { call, may, session } from "./api.js";
+import { call, may, readSession, session, startSession } from "./api.js";
 import { errorBox, noticeArea } from "./dialogs.js";
 import { button, field, fill, h, icon, iconButton, input, visible } from "./dom.js";
 import { healthBanner } from "./health.js";
@@ -32,7 +32,7 @@ function showSignIn(providers, hasLdap, problem) {
   /** @param {Event} event */
   function onsubmit(event) {
     event.preventDefault();
-    call("sign-in", { access_key: access.value.trim(), secret_key: secret.value }).then(
+    startSession("sign-in", { access_key: access.value.trim(), secret_key: secret.value }).then(
       enter,
       fail,
     );
@@ -41,7 +41,10 @@ function showSignIn(providers, hasLdap, problem) {
   function startOpenId(provider) {
     sessionStorage.setItem("page", location.hash);
     const redirect_uri = new URL("oauth_callback", location.href).href;
-    call("openid-start", { provider, redirect_uri }).then(({ url }) => location.assign(url), fail);
+    call("openid-start", { provider, redirect_uri }).then(({ url }) => {
+      sessionStorage.setItem("state", new URL(url).searchParams.get("state") ?? "");
+      location.assign(url);
+    }, fail);
   }
   const form = h(
     "form",
@@ -118,18 +121,18 @@ async function signOut() {
     enter(state);
     if (state.sign_out_url) location.assign(state.sign_out_url);
   } catch (error) {
-    enter(await call("session").catch(() => ({})), errorBox("Sign-out is incomplete", error));
+    enter(await readSession().catch(() => ({})), errorBox("Sign-out is incomplete", error));
   }
 }
 
 /** Returns to the sign-in form if the session has ended, or follows another tab's sign-in. */
 async function checkSession() {
-  const state = await call("session").catch(() => undefined);
+  const state = await readSession().catch(() => undefined);
   if (state && (state.session?.csrf_token ?? "none") !== session.csrf_token) {
-    enter(
-      state,
-      h("p", { class: "callout", role: "alert" }, "Your session has ended. Sign in again."),
-    );
+    const advice = state.has_foreign_cookie
+      ? "Another page has replaced its cookie. Delete this site's cookies, and sign in again."
+      : "Sign in again.";
+    enter(state, h("p", { class: "callout", role: "alert" }, `Your session has ended. ${advice}`));
   }
 }
 
@@ -173,8 +176,12 @@ function finishOpenId() {
     const report = [params.get("error"), params.get("error_description")].filter(Boolean);
     throw new Error(`The identity provider reported: ${report.join(": ")}`);
   }
-  if (!params.has("code")) return call("session");
-  return call("openid-finish", { code: params.get("code"), state: params.get("state") });
+  if (!params.has("code")) return readSession();
+  // The node compares the state with a cookie, which another page may have set.
+  const state = sessionStorage.getItem("state");
+  if (!state || state !== params.get("state"))
+    throw new Error("This sign-in was not started in this browser tab. Start it again");
+  return startSession("openid-finish", { code: params.get("code"), state });
 }
 
 const theme = localStorage.getItem("theme");
@@ -184,7 +191,7 @@ addEventListener("hashchange", showPage);
 addEventListener("sessiondoubt", checkSession);
 addEventListener("keydown", onKey);
 try {
-  enter(await (location.pathname.endsWith("/oauth_callback") ? finishOpenId() : call("session")));
+  enter(await (location.pathname.endsWith("/oauth_callback") ? finishOpenId() : readSession()));
 } catch (error) {
-  enter(await call("session").catch(() => ({})), errorBox("Sign-in failed", error));
+  enter(await readSession().catch(() => ({})), errorBox("Sign-in failed", error));
 }

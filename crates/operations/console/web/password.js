@@ -1,13 +1,13 @@
 // Changes the signed-in user's own password, which is their secret key.
 
 import { change } from "./access.js";
-import { call, hasCode, session } from "./api.js";
+import { hasCode, session, startSession } from "./api.js";
 import { notify, openDialog } from "./dialogs.js";
 import { field, h, input } from "./dom.js";
 
 /** @param {string} secret_key */
 async function signIn(secret_key) {
-  const state = await call("sign-in", { access_key: session.access_key, secret_key });
+  const state = await startSession("sign-in", { access_key: session.access_key, secret_key });
   Object.assign(session, state.session);
 }
 
