@@ -71,6 +71,13 @@ pub(crate) struct SignatureFacts {
     pub(crate) omits_payload: bool,
 }
 
+impl SignatureFacts {
+    /// Whether the signature is in a URL, whose holder may not be its signer.
+    pub(crate) fn is_presigned(&self) -> bool {
+        self.kind == Some("REST-QUERY-STRING")
+    }
+}
+
 /// For how many seconds the credentials that a request creates will be valid.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lifetime {
@@ -127,6 +134,11 @@ impl RequestFacts {
             tags: OnceLock::new(),
             upload: OnceLock::new(),
         }
+    }
+
+    /// Whether the request is a presigned URL of Signature Version 2.
+    pub(crate) fn is_presigned_by_version_2(&self) -> bool {
+        self.signature.is_presigned() && self.signature.version == Some("AWS")
     }
 
     /// Records the operation that the request was routed to.

@@ -26,9 +26,14 @@ use crate::{
     },
     ops,
     query::pairs,
-    request::{allow_list, unserved},
+    request::{allow_list, authentication::version_2_refused, unserved},
     xml::bucket_tags::NewBucketTags,
 };
+
+/// The operations that a `prefix` narrows. Signature Version 2 does not sign it, so the holder of a
+/// presigned URL could remove it.
+const LISTINGS: [&str; 5] =
+    ["ListBuckets", "ListMultipartUploads", "ListObjectVersions", "ListObjects", "ListObjectsV2"];
 
 /// Determines the actions that a routed request needs, and stores its [`RequestAuthorizer`] in the
 /// request's extensions. The store consults the authorizer for every bucket that the request uses.
@@ -52,6 +57,9 @@ impl S3Access for AccessCheck {
         let facts = context.extensions_mut().get::<Arc<RequestFacts>>().cloned();
         let facts = facts.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         facts.set_operation(operation);
+        if facts.is_presigned_by_version_2() && LISTINGS.contains(&operation) {
+            return Err(version_2_refused());
+        }
         admit(&self.authorizer.users, &caller, context.method()).await.map_err(error::s3_error)?;
         if let Some(bucket) = resource.bucket().filter(|_| caller.is_site()) {
             let waiting = wait_for_revision(&*self.authorizer.store, bucket, &facts.headers);

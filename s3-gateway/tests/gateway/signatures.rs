@@ -353,7 +353,7 @@ async fn urls_of_version_2() {
     let in_host = old_url("GET", "/bkt/a%20b", &[], ends).replace("/bkt/", "/");
     ask(&harness, "GET", "bkt.localhost:9000", &in_host, &[]).await.ok();
     let list = old_url("GET", "/bkt/", &[], ends).replace("/bkt/?", "/bkt?") + "&prefix=a";
-    assert_eq!(ask(&harness, "GET", "store", &list, &[]).await.ok().tag("Key"), "a b");
+    ask(&harness, "GET", "store", &list, &[]).await.refused(400, "InvalidRequest");
 
     let old =
         ask(&harness, "GET", "store", &old_url("GET", "/bkt/a%20b", &[], now() - 2), &[]).await;

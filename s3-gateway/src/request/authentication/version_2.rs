@@ -11,9 +11,9 @@ use holdfast_sigv4::{
     date,
     sent::utf8,
     text,
-    version_2::{SignedParts, verifies},
+    version_2::{SUB_RESOURCES, SignedParts, verifies},
 };
-use http::{HeaderMap, Method, header, request::Parts};
+use http::{HeaderMap, HeaderName, Method, header, request::Parts};
 use s3s::{S3Error, S3Result};
 
 use super::{
@@ -134,7 +134,7 @@ pub(super) async fn verify(
     users: &Users,
     now: i64,
 ) -> S3Result<VerifiedRequest> {
-    if is_sts_request(parts) {
+    if is_sts_request(parts) || query.iter().any(hides_subresource) {
         return Err(version_2_refused());
     }
     let is_presigned = is_claimed(query);
@@ -187,6 +187,13 @@ pub(super) async fn verify(
     })
 }
 
+/// Whether the value of a signed parameter is signed like a further one. Values are signed without
+/// escapes, so `versionId` could be moved into the value before it, where it selects no version.
+fn hides_subresource((name, value): &Pair<'_>) -> bool {
+    let mut further = value.split('&').skip(1).filter_map(|pair| pair.split('=').next());
+    SUB_RESOURCES.contains(&name.as_ref()) && further.any(|name| SUB_RESOURCES.contains(&name))
+}
+
 /// The access key, expiry time and signature of a presigned URL.
 fn claim<'q>(query: &'q [Pair<'_>]) -> S3Result<[&'q str; 3]> {
     for name in PARAMETERS {
@@ -232,8 +239,8 @@ fn signed_headers(headers: &HeaderMap, query: &[Pair<'_>]) -> S3Result<Headers> 
             continue;
         }
         // A line break would inject another header into the signed text.
-        if value.contains(char::is_control) {
-            return Err(invalid("InvalidArgument", format!("{name} is not a valid header value")));
+        if value.contains(char::is_control) || HeaderName::from_bytes(name.as_bytes()).is_err() {
+            return Err(invalid("InvalidArgument", format!("{name:?} is not a valid header")));
         }
         if signed.insert(name.clone(), value.to_string()).is_some() {
             return Err(twice(&name));
