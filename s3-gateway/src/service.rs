@@ -543,6 +543,7 @@ impl GatewayService {
         identity: VerifiedRequest,
         request_info: &Arc<RequestInfo>,
     ) -> S3Result<(Response<s3s::Body>, OwnedSemaphorePermit)> {
+        validation::refuse_unsigned_body(parts, &identity)?;
         let VerifiedRequest { caller, access_key, payload, .. } = identity;
         let (inner, timers) = (&*self.inner, &request_info.activity.timers);
         let turn = inner.admission.turn(parts, timers, inner.holder(&caller)).await?;

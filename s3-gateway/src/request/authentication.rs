@@ -43,11 +43,13 @@ pub(crate) struct Covered {
     /// The resource that a Version 2 signature names instead of a host and path.
     /// [`crate::request::validation`] compares it with the request's resource.
     pub(crate) resource: Option<Resource>,
+    /// Whether a Version 4 signature covers the SHA-256 of the body.
+    pub(crate) body: bool,
 }
 
 impl FromIterator<String> for Covered {
     fn from_iter<I: IntoIterator<Item = String>>(headers: I) -> Self {
-        Self { headers: headers.into_iter().collect(), resource: None }
+        Self { headers: headers.into_iter().collect(), resource: None, body: false }
     }
 }
 
@@ -153,15 +155,17 @@ pub(crate) async fn verify(
     let (caller, secret) = signer(users, access_key, token).await?;
     let SignedRequest { claim, date, .. } = &signed;
     let key = SigningKey::new(&secret, claim.day, claim.region, claim.service);
-    if !is_true(parts, host, query, &signed, &key) {
+    let Some(signed_hash) = signed_payload(parts, host, query, &signed, &key) else {
         return Err(mismatch(parts, host, query, &signed, &key));
-    }
+    };
     let chain = || Chain::new(key.clone(), date, claim.signature);
     let payload = payload(signed.payload, chain);
     let signature = Signature(claim.signature.to_ascii_lowercase());
     let access_key = access_key.to_owned();
     let facts = signed.facts(query);
-    let covered = signed.claim.headers.into_iter().collect();
+    let is_hash_signed = signed_hash != UNSIGNED_PAYLOAD || !facts.omits_payload;
+    let body = is_hash_signed && matches!(payload, Payload::Hashed(_));
+    let covered = Covered { headers: signed.claim.headers, resource: None, body };
     Ok(VerifiedRequest { access_key, covered, payload, signature, signed: facts, caller })
 }
 
@@ -337,8 +341,9 @@ fn by_query<'r>(
     claim.is_of(day).map_err(malformed)?;
     check_life(day, expires, now)?;
     let said = value(query, "X-Amz-Content-Sha256");
-    let payload =
-        headers.get(CONTENT_HASH).map(|value| value.to_str().unwrap_or_default()).or(said);
+    let sent = headers.get(CONTENT_HASH).map(|value| value.to_str().unwrap_or_default());
+    // The header need not be signed, so it must not replace a hash in the URL.
+    let payload = said.filter(|said| *said != UNSIGNED_PAYLOAD).or(sent).or(said);
     Ok(SignedRequest { location: SignatureLocation::Query, claim, date: day.to_owned(), payload })
 }
 
@@ -409,16 +414,17 @@ fn payload(name: Option<&str>, chain: impl Fn() -> Chain) -> Payload {
     }
 }
 
-/// Whether the signature matches the request. A presigned URL may be signed with the payload's hash
-/// or with `UNSIGNED-PAYLOAD`, because the body is usually unknown when a URL is signed.
-fn is_true(
+/// The payload hash with which the signature matches the request; `None` if it does not match. A
+/// presigned URL may be signed with the payload's hash or with `UNSIGNED-PAYLOAD`, because the body
+/// is usually unknown when a URL is signed.
+fn signed_payload<'r>(
     parts: &Parts,
     host: &str,
     query: &[Pair<'_>],
-    signed: &SignedRequest<'_>,
+    signed: &SignedRequest<'r>,
     key: &SigningKey,
-) -> bool {
-    let Some(headers) = covered(&parts.headers, host, query, &signed.claim) else { return false };
+) -> Option<&'r str> {
+    let headers = covered(&parts.headers, host, query, &signed.claim)?;
     let query = signed_query(query);
     let mut sent = sent(parts, &query, headers, "", &signed.date);
     let is_read = parts.method.is_safe();
@@ -429,10 +435,11 @@ fn is_true(
             || (is_read && sent.is_signed_as_bytes(raw_query, key, &signed.claim))
     };
     let said = signed.payload.unwrap_or(UNSIGNED_PAYLOAD);
-    is_signed(said)
-        || (signed.location == SignatureLocation::Query
-            && said != UNSIGNED_PAYLOAD
-            && is_signed(UNSIGNED_PAYLOAD))
+    if is_signed(said) {
+        return Some(said);
+    }
+    let may_omit = signed.location == SignatureLocation::Query && said != UNSIGNED_PAYLOAD;
+    (may_omit && is_signed(UNSIGNED_PAYLOAD)).then_some(UNSIGNED_PAYLOAD)
 }
 
 type HeaderValues<'r> = Vec<(&'r str, &'r [u8])>;

@@ -2,6 +2,7 @@
 //!
 //! - requests with an `x-amz-*` or `x-minio-*` header that the signature does not cover, because
 //!   the holder of a presigned PUT could add `x-amz-copy-source` and read what the signer may read;
+//! - presigned URLs whose unsigned body would say what is deleted, or who gets access;
 //! - requests without a bucket whose operation needs one;
 //! - headers whose features are not implemented, because ignoring them would falsely report
 //!   success.
@@ -9,10 +10,11 @@
 //! [`crate::request::allow_list`] checks unknown headers and the query's parameters once s3s has
 //! routed the request.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, request::Parts};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header, request::Parts};
 use s3s::{S3Error, S3Result};
 
 use crate::{
+    admission::has_body,
     body::integrity_headers,
     context::Resource,
     error::{coded, denied, header_not_implemented, invalid},
@@ -29,6 +31,14 @@ use crate::{
 /// Headers that proxies and browsers may add after signing, and that cannot change the operation.
 /// The payload is compared with its hash whether or not the hash is signed.
 const MAY_BE_UNSIGNED: [&str; 3] = ["x-amz-content-sha256", "x-amz-user-agent", "x-amz-cf-id"];
+
+/// Holdfast's headers that change what a request reads or stores. The holder of a presigned URL
+/// must not add them. Caches add the other `x-holdfast-*` headers, or they only set conditions.
+const SIGNED_IN_URLS: [&str; 3] =
+    ["x-holdfast-policy-rules", "x-holdfast-record", "x-holdfast-source"];
+
+/// The subresources of an object whose body protects it or grants access.
+const PROTECTIONS: [&str; 3] = ["acl", "legal-hold", "retention"];
 
 /// Headers other than `x-amz-*` that signers move into the query of a URL (AWS SDK for JavaScript
 /// 2). A moved content length is ignored, because there is no body yet when a URL is signed.
@@ -67,7 +77,15 @@ pub(crate) fn check(
         check_signed_resource(signed, &address.resource, query)?;
     }
     refuse_unrouted(query)?;
-    move_query_to_headers(parts, query)?;
+    let signs_md5 = identity.covers("content-md5")
+        || query.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-md5"));
+    move_query_to_headers(parts, query, identity)?;
+    // The checksum is signed like every `x-amz-*` header. Admin requests verify neither digest.
+    let has_digest = (signs_md5 && parts.headers.contains_key("content-md5"))
+        || parts.headers.contains_key("x-amz-checksum-sha256");
+    if address.resource.is_admin() || (!has_digest && has_decisive_body(&address.resource, query)) {
+        refuse_unsigned_body(parts, identity)?;
+    }
     ignored::remove(parts, &address.resource, query);
     if parts.method.is_safe() && address.resource.key().is_some() && !address.resource.is_admin() {
         // Neither `Signature` nor `events` means anything for an object. s3s would try to verify a
@@ -125,9 +143,38 @@ pub(crate) fn may_create_bucket(parts: &Parts) -> bool {
 fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<()> {
     let mut names = headers.keys().map(HeaderName::as_str);
     let unsigned = names.find(|name| {
-        is_s3_header(name) && !identity.covers(name) && !MAY_BE_UNSIGNED.contains(name)
+        let must_be_signed = (is_s3_header(name) && !MAY_BE_UNSIGNED.contains(name))
+            || (SIGNED_IN_URLS.contains(name) && identity.signed.is_presigned());
+        must_be_signed && !identity.covers(name)
     });
     unsigned.map_or(Ok(()), |name| Err(not_signed(name)))
+}
+
+/// Whether the body of a write names the objects to delete, or is a bucket's setting or one of an
+/// object's [`PROTECTIONS`]. Other bodies only fill the object that the URL names.
+fn has_decisive_body(resource: &Resource, query: &[Pair<'_>]) -> bool {
+    query.iter().any(|(name, value)| match resource.key() {
+        Some(_) => PROTECTIONS.contains(&name.as_ref()),
+        None => is_subresource_of_write(name, value),
+    })
+}
+
+/// Refuses a presigned URL that comes with a body whose SHA-256 it does not sign.
+///
+/// # Errors
+/// When the URL's holder could have chosen the body.
+pub(crate) fn refuse_unsigned_body(parts: &Parts, identity: &VerifiedRequest) -> S3Result<()> {
+    if !identity.signed.is_presigned() || identity.covered.body || !has_body(&parts.method) {
+        return Ok(());
+    }
+    let length = parts.headers.get(header::CONTENT_LENGTH);
+    let is_empty = length.map_or(parts.version < Version::HTTP_2, |length| length == "0");
+    if is_empty && !parts.headers.contains_key(header::TRANSFER_ENCODING) {
+        return Ok(());
+    }
+    let detail = "this presigned URL does not sign its body, so its holder could send any; sign \
+                  the request in its headers, or sign X-Amz-Content-Sha256 or, for S3, Content-MD5";
+    Err(denied("AccessDenied", None, &[("Detail", detail)]))
 }
 
 /// Checks that a Version 2 signature names the request's resource. Admin requests are refused,
@@ -193,9 +240,13 @@ pub(crate) fn ambiguous_host() -> S3Error {
 
 /// Removes the signature's parameters from the query, and converts the headers that SDKs moved
 /// there back into headers. The signature of a presigned URL covers these moved headers. A real
-/// header takes precedence. Checksums of an empty body are dropped, because SDKs add them when they
-/// sign a URL without having the body.
-fn move_query_to_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<()> {
+/// header takes precedence only if it is signed too. Checksums of an empty body are dropped,
+/// because SDKs add them when they sign a URL without having the body.
+fn move_query_to_headers(
+    parts: &mut Parts,
+    query: &mut Vec<Pair<'_>>,
+    identity: &VerifiedRequest,
+) -> S3Result<()> {
     let is_version_2 = version_2::is_claimed(query);
     let is_presigned = is_version_2 || value(query, "X-Amz-Signature").is_some();
     let writes = parts.method == Method::PUT || parts.method == Method::POST;
@@ -211,6 +262,9 @@ fn move_query_to_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Resu
             continue;
         }
         let counts = if is_moved { writes && lower != "content-length" } else { is_meant(&lower) };
+        if is_moved && counts && !identity.covers(&lower) {
+            parts.headers.remove(&lower);
+        }
         let is_nothing = integrity_headers::is_empty_body_checksum(&lower, &value);
         if !counts || is_nothing || parts.headers.contains_key(&lower) {
             continue;
