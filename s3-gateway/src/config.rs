@@ -22,6 +22,9 @@ pub(crate) const HELD_BYTES_MAX_DEFAULT: usize = 256 << 20;
 /// The default limit on client connections.
 pub(crate) const CONNECTIONS_MAX_DEFAULT: usize = 16_384;
 
+/// The default limit on the lifetime of temporary credentials, which is AWS's limit too.
+const SESSION_SECONDS_MAX_DEFAULT: u64 = 12 * 60 * 60;
+
 /// The default length of a day in lifecycle rules.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -85,6 +88,8 @@ pub struct GatewayConfig {
     pub web_identity: Option<Arc<dyn WebIdentity>>,
     /// The LDAP server whose users may sign in.
     pub ldap: Option<Arc<dyn LdapDirectory>>,
+    /// The longest lifetime of temporary credentials.
+    pub session_seconds_max: u64,
     /// The ID and name under which root appears as an owner.
     pub owner: OwnerName,
     /// The clock.
@@ -135,6 +140,7 @@ impl GatewayConfig {
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,
             ldap: None,
+            session_seconds_max: SESSION_SECONDS_MAX_DEFAULT,
             owner: OwnerName::default(),
             activity: Activity::new(clock.clone(), String::new()),
             clock,

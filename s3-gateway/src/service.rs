@@ -133,6 +133,7 @@ pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService
         clock: config.clock.clone(),
         random: config.random.clone(),
         web: config.web_identity,
+        seconds_max: config.session_seconds_max,
         ldap: config.ldap.map(sts::LdapSignIn::new),
     };
     let inner = GatewayParts {

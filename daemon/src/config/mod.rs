@@ -65,7 +65,7 @@ use self::{
     kms::KmsSettings,
     numbers::{
         parse_arbiters, parse_memory, parse_plain_http, parse_read_cache, parse_requests,
-        parse_runtimes, parse_scale, parse_uploads_expiry,
+        parse_runtimes, parse_scale, parse_sts_duration, parse_uploads_expiry,
     },
     secrets::{cluster_secret, root_keys},
 };
@@ -167,6 +167,8 @@ pub struct Config {
     pub openid: Vec<OpenIdSettings>,
     /// The LDAP server whose users may sign in.
     pub ldap: Option<LdapSettings>,
+    /// The longest lifetime of temporary credentials; `None` for the default.
+    pub sts_duration_max: Option<Duration>,
     /// The receivers of the audit log.
     pub audit: AuditSettings,
     /// The notification targets that variables define.
@@ -241,8 +243,7 @@ impl Config {
             cache_free_percent: disk_cache::read_free_percent(env)?,
             cache_name: env("HOLDFAST_CACHE_NAME").map(str::to_owned),
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
-            uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
-                .map_or(Ok(None), parse_uploads_expiry)?,
+            uploads_expiry: parse_uploads_expiry(env("HOLDFAST_STALE_UPLOADS_EXPIRY"))?,
             secret_files: secrets::files(env, &openid),
             metrics_are_public: env("HOLDFAST_METRICS").map_or(Ok(false), public::parse_metrics)?,
             bucket_metrics_are_public: env("MINIO_PROMETHEUS_AUTH_TYPE") == Some("public"),
@@ -253,6 +254,7 @@ impl Config {
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
             openid,
             ldap: ldap::read(env)?,
+            sts_duration_max: parse_sts_duration(env("HOLDFAST_STS_MAX_DURATION"))?,
             audit: AuditSettings::read(env, base)?,
             event_targets,
             outbound: parse_outbound(env("HOLDFAST_OUTBOUND_ALLOW").unwrap_or_default())?,

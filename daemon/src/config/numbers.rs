@@ -1,6 +1,6 @@
 //! Parses numbers and switches. Each error names the setting and suggests valid values.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use holdfast_node::failure::FatalError;
 use holdfast_provision::parse_quantity;
@@ -10,6 +10,9 @@ use crate::system::runtimes::RUNTIMES_MAX;
 
 /// The highest value of `HOLDFAST_ARBITERS`, which exceeds any node's number of drives.
 const ARBITERS_MAX: usize = 256;
+
+/// The lifetimes that a session token can have.
+const STS_SECONDS: RangeInclusive<u64> = 900..=365 * 86_400;
 
 /// A node needs at least this much memory.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
@@ -68,8 +71,8 @@ pub(super) fn parse_read_cache(text: &str) -> Result<u64, FatalError> {
 }
 
 /// Reads the expiry of abandoned uploads; `None` when it is off or zero.
-pub(super) fn parse_uploads_expiry(text: &str) -> Result<Option<Duration>, FatalError> {
-    let text = text.trim();
+pub(super) fn parse_uploads_expiry(text: Option<&str>) -> Result<Option<Duration>, FatalError> {
+    let Some(text) = text.map(str::trim) else { return Ok(None) };
     if text == "0" || text.eq_ignore_ascii_case("off") {
         return Ok(None);
     }
@@ -80,6 +83,18 @@ pub(super) fn parse_uploads_expiry(text: &str) -> Result<Option<Duration>, Fatal
         )
     })?;
     Ok(Some(expiry).filter(|expiry| !expiry.is_zero()))
+}
+
+/// Reads the longest lifetime of temporary credentials.
+pub(super) fn parse_sts_duration(text: Option<&str>) -> Result<Option<Duration>, FatalError> {
+    let Some(text) = text.map(str::trim) else { return Ok(None) };
+    let duration = parse_duration(text).filter(|it| STS_SECONDS.contains(&it.as_secs()));
+    duration.map(Some).ok_or_else(|| {
+        FatalError::new(
+            format!("invalid settings: HOLDFAST_STS_MAX_DURATION is {text}"),
+            "use a duration from 15m to 365d, such as 7d",
+        )
+    })
 }
 
 pub(super) fn parse_plain_http(text: &str) -> Result<bool, FatalError> {

@@ -19,7 +19,6 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         arbiters,
         memory_bytes,
         requests,
-        scale,
         audit,
         allows_public,
         trusted_proxies,
@@ -70,8 +69,9 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
             "HOLDFAST_TRUSTED_PROXIES",
             Some(trusted_proxies.to_string()).filter(|all| !all.is_empty()),
         ),
+        ("HOLDFAST_STS_MAX_DURATION", config.sts_duration_max.map(|time| format!("{time:?}"))),
         ("HOLDFAST_STALE_UPLOADS_EXPIRY", config.uploads_expiry.map(|time| format!("{time:?}"))),
-        ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
+        ("HOLDFAST_SCALE", (config.scale != 1).then(|| config.scale.to_string())),
     ];
     let all = all.into_iter().chain(config.console.redacted()).chain(config.kms.redacted());
     let all = all.chain(config.disk_cache.iter().flat_map(super::disk_cache::redacted));

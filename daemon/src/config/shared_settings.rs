@@ -24,6 +24,7 @@ impl Config {
             ("HOLDFAST_ENCRYPTION", format!("{:?}", self.kms.mode)),
             ("HOLDFAST_LDAP_*", self.ldap.as_ref().map(super::ldap::shared).unwrap_or_default()),
             ("HOLDFAST_PUBLIC_ACCESS", self.allows_public.to_string()),
+            ("HOLDFAST_STS_MAX_DURATION", format!("{:?}", self.sts_duration_max)),
             ("MINIO_NOTIFY_*", format!("{targets:?}")),
             ("HOLDFAST_SCALE", self.scale.to_string()),
         ]);

@@ -69,6 +69,9 @@ impl Process {
         config.allows_public = self.config.allows_public;
         config.ignores_acls = self.config.ignores_acls;
         config.web_identity = openid.for_sts();
+        if let Some(duration) = self.config.sts_duration_max {
+            config.session_seconds_max = duration.as_secs();
+        }
         if let Some(client) = self.ldap_client() {
             config.ldap = Some(Arc::new(client));
         }

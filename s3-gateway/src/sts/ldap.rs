@@ -16,7 +16,7 @@ use http::StatusCode;
 use s3s::{S3Error, S3Result};
 use tokio::sync::Mutex;
 
-use super::{TokenService, answer::StsResult, check_admitted, duration};
+use super::{TokenService, answer::StsResult, check_admitted};
 use crate::{
     activity::{ANONYMOUS, RequestActivity, Requester},
     error::{coded, invalid, not_implemented, s3_error},
@@ -98,7 +98,7 @@ impl TokenService {
             field("LDAPUsername").zip(field("LDAPPassword")).ok_or_else(|| {
                 invalid("MissingParameter", "LDAPUsername and LDAPPassword must not be empty")
             })?;
-        let seconds = duration(field)?;
+        let seconds = self.duration(field, 0)?;
         let client = facts.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let user = ldap.verify(name, password, client, &*self.clock).await?;
         activity.introduce(Requester { identity: ANONYMOUS, user: user.dn.key() });

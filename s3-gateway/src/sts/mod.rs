@@ -130,6 +130,8 @@ pub(crate) struct TokenService {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) ldap: Option<LdapSignIn>,
     pub(crate) web: Option<Arc<dyn WebIdentity>>,
+    /// The longest lifetime of a session.
+    pub(crate) seconds_max: u64,
 }
 
 impl TokenService {
@@ -230,7 +232,7 @@ impl TokenService {
             Caller::Anonymous => return Err(unsigned()),
         };
         let now = self.clock.wall_micros();
-        let seconds = duration(field)?;
+        let seconds = self.duration(field, 0)?;
         let mut request = SessionRequest {
             parent,
             policy: field("Policy").map(str::to_owned),
@@ -246,6 +248,29 @@ impl TokenService {
         let (keys, expires_micros) = self.issue(&request).await?;
         let role = AssumedRole::new(field("RoleArn"), field("RoleSessionName"), &keys.access_key);
         Ok(StsResult::Role { keys, expires_micros, role })
+    }
+
+    /// The lifetime that a request gets, in seconds. A [`SESSION_SECONDS`] above the limit is
+    /// refused, unless the request has a token that is valid for `token_seconds` and outlasts the
+    /// limit. MinIO's SDKs request their token's lifetime, and renew the session with that token.
+    fn duration<'f>(
+        &self,
+        field: &impl Fn(&str) -> Option<&'f str>,
+        token_seconds: u64,
+    ) -> S3Result<u64> {
+        let limit = self.seconds_max;
+        let Some(text) = field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) else {
+            return Ok(SECONDS_DEFAULT.min(limit));
+        };
+        let may_shorten = field(SESSION_SECONDS).is_none() || token_seconds > limit;
+        let seconds = text.parse::<u64>().ok().filter(|seconds| may_shorten || *seconds <= limit);
+        seconds.map(|seconds| seconds.min(limit)).ok_or_else(|| {
+            let message = format!(
+                "DurationSeconds must be from 900 to {limit}; for longer sessions, raise \
+                 HOLDFAST_STS_MAX_DURATION on all nodes"
+            );
+            invalid("ValidationError", message)
+        })
     }
 
     /// Fails if a policy explicitly denies `action`. Requesting temporary credentials needs no
@@ -382,15 +407,6 @@ fn no_sessions() -> s3s::S3Error {
     let detail = "AssumeRole requires the user's own credentials, not an additional access key or \
          temporary credentials";
     denied("AccessDenied", None, &[("Detail", detail)])
-}
-
-fn duration<'f>(field: &impl Fn(&str) -> Option<&'f str>) -> S3Result<u64> {
-    let Some(text) = field(SESSION_SECONDS).or(field(SESSION_SECONDS_MAX)) else {
-        return Ok(SECONDS_DEFAULT);
-    };
-    let seconds = text.parse::<u64>().ok().filter(|seconds| *seconds <= 365 * 86_400);
-    seconds
-        .ok_or_else(|| invalid("ValidationError", "DurationSeconds must be from 900 to 31536000"))
 }
 
 async fn read(mut body: RequestBody) -> S3Result<String> {

@@ -8,7 +8,7 @@ use s3s::S3Result;
 
 use super::{
     SESSION_SECONDS, SESSION_SECONDS_MAX, TokenService, answer::StsResult, check_admitted,
-    duration, role::AssumedRole,
+    role::AssumedRole,
 };
 use crate::{
     activity::{ANONYMOUS, RequestActivity, Requester},
@@ -40,9 +40,9 @@ impl TokenService {
         facts: &RequestFacts,
         activity: &Arc<RequestActivity>,
     ) -> S3Result<StsResult> {
-        let (user, said) = self.verify_token(field).await?;
+        let (user, said, seconds) = self.verify_token(field).await?;
         let now = self.clock.wall_micros();
-        let asked = now + duration(field)? * 1_000_000;
+        let asked = now + seconds * 1_000_000;
         activity.introduce(Requester { identity: ANONYMOUS, user: user.clone() });
         let mut request = SessionRequest {
             parent: Parent::Federated(user.into()),
@@ -69,12 +69,13 @@ impl TokenService {
         Ok(StsResult::Federated { keys, expires_micros, role, subject, audience })
     }
 
-    /// Verifies the request's token, and returns the user's name and claims. The user's sessions
-    /// and access keys get the policies of their newest token, even if that token has no policies.
+    /// Verifies the request's token, and returns the user's name, their claims and the session's
+    /// lifetime in seconds. The user's sessions and access keys get the policies of their newest
+    /// token, even if that token has no policies.
     async fn verify_token<'f>(
         &self,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
-    ) -> S3Result<(String, WebClaims)> {
+    ) -> S3Result<(String, WebClaims, u64)> {
         let provider = self.web.as_ref();
         let provider = provider.ok_or_else(|| {
             not_implemented("AssumeRoleWithWebIdentity without HOLDFAST_OPENID_CONFIG_URL")
@@ -93,9 +94,11 @@ impl TokenService {
         let mut said = said.map_err(|error| invalid(error_code(&error), error.to_string()))?;
         said.claims.insert(ExternalUser::CLIENT_CLAIM.to_owned(), said.audience.clone());
         let user = format!("{}/{}", said.provider, said.subject);
-        self.record_token(&user, &said, duration(field)?).await?;
+        let token_seconds = said.expires.saturating_sub(self.clock.wall_micros() / 1_000_000);
+        let seconds = self.duration(field, token_seconds)?;
+        self.record_token(&user, &said, seconds).await?;
         self.check_policies(&said.policies).await?;
-        Ok((user, said))
+        Ok((user, said, seconds))
     }
 
     /// Records a token that is used for a session of `seconds` seconds. Fails if the token is

@@ -285,6 +285,12 @@ const ACCESS: SettingGroup = SettingGroup {
         )
         .minio(&["MINIO_API_CORS_ALLOW_ORIGIN"]),
         Setting::new(
+            "HOLDFAST_STS_MAX_DURATION",
+            "`12h`",
+            "The longest lifetime of temporary credentials, and of SSO and LDAP console sessions: \
+             `15m` to `365d`",
+        ),
+        Setting::new(
             "HOLDFAST_TRUSTED_PROXIES",
             NONE,
             "Comma-separated addresses and networks of \
