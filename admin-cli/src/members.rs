@@ -72,6 +72,13 @@ async fn run_on_drive(
         DriveCommand::Replace { options, .. } => {
             confirm_removal(view, found, options.yes || options.dry_run)?;
             let mut losses = LossList::new(*options, json);
+            let is_only_drive = view.sets.iter().any(|it| it.set == found.set && it.drives == 1);
+            if is_only_drive && !found.state.serves() {
+                losses.add_unnamed("all objects of the drive, which has their only copy")?;
+                let effect = "The new drive starts empty. If the old one had the buckets and \
+                              users, they are lost too.";
+                return losses.carry_out(effect, LossPrompt::Always, send).await;
+            }
             if found.state.serves() {
                 losses.add_set(client, found.set, "needing", &found.drive).await?;
             }

@@ -43,6 +43,21 @@ pub(crate) fn lacks_drives(cluster: &ClusterView, set: u32) -> bool {
     drives_of(cluster, set).any(|it| !it.state.serves() && !it.has_cause(DriveCause::LostWrites))
 }
 
+/// What to do before a drive's disk is swapped, if objects would be lost without that drive.
+pub(crate) fn before_swapping(cluster: &ClusterView, drive: &DriveView) -> Option<&'static str> {
+    let set = cluster.sets.iter().find(|set| set.set == drive.set)?;
+    if set.drives == 1 {
+        return Some(
+            "keep this disk, which has the only copy of its objects, until you have stopped the \
+             node and copied its files to a new disk, or added parity with `adminctl pool widen`",
+        );
+    }
+    (drive.state.counts() && matches!(set.read_failures_left, None | Some(0))).then_some(
+        "keep this disk, which its set cannot spare, until the other drives are back and healed, \
+         or you have stopped the node and copied its files to a new disk",
+    )
+}
+
 pub(crate) fn drives_of(cluster: &ClusterView, set: u32) -> impl Iterator<Item = &DriveView> {
     cluster.drives.iter().filter(move |drive| drive.set == set)
 }

@@ -9,7 +9,7 @@ use holdfast_types::{
 
 use crate::{
     Reports,
-    cluster::{drives_of, is_unreachable},
+    cluster::{before_swapping, drives_of, is_unreachable},
     codes::MISSING_DRIVE_SYMPTOMS,
     fix::Fix,
     problem::{Problem, codes, join, problem},
@@ -46,7 +46,8 @@ pub(crate) fn find(Reports { cluster, nodes, .. }: &Reports<'_>) -> Vec<Problem>
         if !is_explained && !drive.detail.is_empty() && !is_unreachable(cluster, &drive.node) {
             let code = if drive.state == DriveState::Suspect { DRIVE_SLOW } else { DRIVE_WARNING };
             let what = format!("drive {}{}: {}", drive.node, drive.path, drive.detail);
-            let warning = problem(code, what, Fix::hardware("")).on_drive(drive);
+            let fix = Fix::hardware(before_swapping(cluster, drive).unwrap_or_default());
+            let warning = problem(code, what, fix).on_drive(drive);
             found.push(warning.explaining(symptoms));
         }
     }
@@ -85,8 +86,9 @@ fn describe_disk(
         join(faults.map(|(number, noun)| count(number, noun))),
         ago(disk.seconds_since_fault)
     );
-    let advice = "swap the disk; if you have fixed another cause, such as a cable,";
-    let fix = clearing(Fix::hardware(""), advice, &[&node.node, path]);
+    let step = before_swapping(cluster, drive).unwrap_or("swap the disk");
+    let advice = format!("{step}; if you have fixed another cause, such as a cable,");
+    let fix = clearing(Fix::hardware(""), &advice, &[&node.node, path]);
     Some(problem(DISK_FAILING, what, fix).on_drive(drive).explaining(&[DRIVE_SLOW, DRIVE_WARNING]))
 }
 
@@ -128,8 +130,10 @@ fn find_slow(
         own / 1000,
         usual.div_ceil(1000)
     );
-    let fix = "check the kernel log, its SMART values and other programs that use its disk, and \
-               swap the disk if it stays slow";
+    let fix = format!(
+        "check the kernel log, its SMART values and other programs that use its disk, and {}",
+        before_swapping(cluster, drive).unwrap_or("swap the disk if it stays slow")
+    );
     Some(problem(DRIVE_SLOW, what, Fix::hardware(fix)).on_drive(drive))
 }
 
@@ -181,6 +185,33 @@ mod tests {
              most recently 3 hours ago: swap the disk; if you have fixed another cause, such as a \
              cable, run `adminctl cluster clear-faults a /d1`"
         );
+    }
+
+    #[test]
+    fn a_disk_that_its_set_needs_is_kept() {
+        let advice = |drives, spare| {
+            let left = Some(spare);
+            let set = SetView {
+                drives,
+                read_failures_left: left,
+                write_failures_left: Some(1),
+                ..Default::default()
+            };
+            let drives = vec![drive("a", DriveState::Healthy, "")];
+            let cluster = ClusterView { drives, sets: vec![set], ..ClusterView::default() };
+            let disk = FailingDiskView {
+                path: "/d".to_owned(),
+                drives: vec!["d".to_owned()],
+                bad_sectors: 1,
+                corrupt_shards: 0,
+                flaps: 0,
+                seconds_since_fault: 0,
+            };
+            describe_disk(&cluster, &NodeConditionView::default(), &disk).unwrap().cure
+        };
+        assert!(advice(1, 0).starts_with("keep this disk, which has the only copy"));
+        assert!(advice(16, 0).starts_with("keep this disk, which its set cannot spare"));
+        assert!(advice(16, 1).starts_with("swap the disk"));
     }
 
     #[test]

@@ -57,6 +57,8 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
         "bring the nodes back (`journalctl -u holdfast` there shows why they stopped); if their \
          drives are permanently lost, see `adminctl set list`"
             .to_owned()
+    } else if let Some(drive) = only_drive(cluster, sets[0]) {
+        format!("{}; keep its disk, because it has the only copy of the store", drive.detail)
     } else if let [only] = sets[..] {
         only.cure.clone()
     } else {
@@ -85,7 +87,9 @@ fn fix_for_set(cluster: &ClusterView, set: &SetView) -> Fix {
     let SetView { pool, set: index, dead_drives, .. } = set;
     let gone = drives_of(cluster, *index).filter(|drive| !drive.state.serves()).count() as u32;
     let repair = Fix::hardware("");
-    if set.drives.saturating_sub(gone) < set.quorum().read().into() {
+    if let Some(drive) = only_drive(cluster, set) {
+        repair.or_run(&format!("drive replace {}", drive.drive)).losing_data()
+    } else if set.drives.saturating_sub(gone) < set.quorum().read().into() {
         repair.or_run(&format!("pool abandon {pool} --set {index}")).losing_data()
     } else if !dead_drives.is_empty() {
         let dead = dead_drives.join(" ");
@@ -95,6 +99,14 @@ fn fix_for_set(cluster: &ClusterView, set: &SetView) -> Fix {
     } else {
         repair
     }
+}
+
+/// The failed drive of a store that began with one drive. Its set has the buckets and users, and so
+/// cannot be abandoned.
+fn only_drive<'a>(cluster: &'a ClusterView, set: &SetView) -> Option<&'a DriveView> {
+    let is_store = set.drives == 1 && (set.set == 0 || cluster.sets.len() == 1);
+    let has_failed = |it: &&DriveView| !it.state.serves() && it.has_cause(DriveCause::Other);
+    drives_of(cluster, set.set).find(has_failed).filter(|_| is_store)
 }
 
 const fn lacks_space(drive: &DriveView) -> bool {

@@ -39,6 +39,13 @@ const COMMANDS = {
   ],
 };
 
+const ONLY_DRIVE_LOSS = "It has the only copy of its objects, so the new drive starts empty.";
+
+/** @param {ClusterView} cluster @param {DriveView} drive */
+function isOnlyDrive(cluster, drive) {
+  return cluster.sets.some((set) => set.set === drive.set && set.drives === 1);
+}
+
 /** @param {Page} page */
 export default async function render(page) {
   const content = h("div");
@@ -174,7 +181,9 @@ function confirmCommand(cluster, drive, name, onDone) {
     notify(await command(`/_admin/v1/drive/${name}`, options));
     onDone();
   }
-  const content = [h("p", {}, mono(place(drive))), h("p", {}, effect), note];
+  const isLoss = name === "replace" && isOnlyDrive(cluster, drive);
+  const outcome = isLoss ? warning(ONLY_DRIVE_LOSS) : h("p", {}, effect);
+  const content = [h("p", {}, mono(place(drive))), outcome, note];
   if (name === "replace" && levelOf(drive.state) !== "bad") {
     const query = { set: drive.set, scope: "needing", drives: drive.drive };
     content.push(lossList("set", query, `drive replace ${drive.drive}`));
@@ -194,6 +203,7 @@ function showDrive(cluster, drive, mayManage) {
     drive.moved_from && ["Moved from", mono(drive.moved_from)],
     ["ID", mono(drive.drive)],
     ["Erasure set", drive.set],
+    isOnlyDrive(cluster, drive) && ["Parity", "None. Copy its files before you swap its disk."],
     hasSpace && ["Space", `${bytes(drive.used_bytes)} used, ${bytes(drive.free_bytes)} free`],
     hasSpace && [
       "Since opened",

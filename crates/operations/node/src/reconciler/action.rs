@@ -11,6 +11,7 @@
 //! | has a replaced drive, and that drive's successor was last here | as for an amnesic drive |
 //! | has had bad sectors for long | as for an amnesic drive, once the rest of its set is healthy |
 //! | is blank, or has only leftover files | replace a drive that is in no directory, if any |
+//! | is blank, and the missing drive is its set's only one | report it; an operator decides |
 //! | has no disk, is hidden by a mount, or is inaccessible | report it; open it when it is back |
 //! | has a drive that failed to open | retry with growing pauses, unless the cause is lasting |
 //! | has a drive of another cluster | report it, and leave it alone (`late_disks`) |
@@ -162,9 +163,7 @@ impl ObservedState<'_> {
             DirectoryContents::Blank
             | DirectoryContents::Proposed(_)
             | DirectoryContents::Remains => {
-                let reason =
-                    "it was wiped while it was online; it is being replaced with a new drive";
-                fail(reason.to_owned())
+                fail("it was wiped while it was online".to_owned())
             }
             DirectoryContents::Missing(why) => fail(format!("it has disappeared: {why}")),
             // If the device is failing, the drive's own reads and writes report that.
@@ -290,6 +289,14 @@ impl ObservedState<'_> {
             return SeatAction::Explain(free.to_owned());
         };
         let gone = set.drives[at].drive;
+        // INV-MEMBER-5: nothing can rebuild a set's only drive. If its slot is being rebuilt, an
+        // operator has given the data up already.
+        if set.drives.len() == 1 && !set.drives[at].rebuilding {
+            return SeatAction::Explain(format!(
+                "the drive is not in {path}, and no other drive has its objects; mount its disk or \
+                 a copy of it there, or give the objects up with `adminctl drive replace {gone}`"
+            ));
+        }
         let last = self.incarnations.place_of(self.layout, gone).map_or(self.me, |(last, _)| last);
         let url = |node: NodeIndex| &self.layout.nodes[node.get()].url;
         if inventory.silent().any(|node| node == last) {
