@@ -4,7 +4,8 @@
 //! name is listening. All directories are inspected, listed and confirmed before the first file is
 //! deleted. Files that Holdfast did not create are kept. So are the marker files beside the mount
 //! points (docs/internals/format/identity.md), because the disks are still meant to be mounted
-//! there.
+//! there. The lines that name the cluster are removed from them and from the cluster record, so
+//! that the node can form a new cluster.
 
 mod files;
 mod peers;
@@ -20,7 +21,7 @@ use std::{
 use files::{DirectoryInventory, remove, survey};
 use holdfast_preflight::{
     Computer, NamedNode,
-    gather::mounts::{MountTables, marker_paths},
+    gather::mounts::{CLUSTER_LINE, MountTables, cluster_record_path, marker_paths},
     text::{decimal, printable},
 };
 use holdfast_types::drive_path::volume_of;
@@ -90,6 +91,9 @@ fn confirm_and_wipe(
             return Err("none of the volumes' directories exists on this machine; check --volumes"
                 .to_owned());
         }
+        if let Some(cluster) = named {
+            forget(cluster, &directories)?;
+        }
         let text =
             "nothing to wipe: the volumes' directories on this machine contain no Holdfast files";
         return Ok(if json { as_json(&drives) } else { text.to_owned() });
@@ -115,6 +119,7 @@ fn confirm_and_wipe(
         );
     }
     agree(&cluster, named)?;
+    forget(&cluster, &directories)?;
     for drive in &drives {
         remove(Path::new(&drive.path), &drive.inventory).map_err(|error| {
             format!("{}: {error}. Run the command again; it continues where it stopped", drive.path)
@@ -132,6 +137,26 @@ fn confirm_and_wipe(
         format!("cluster {cluster} was removed from {} directories on this machine", drives.len())
     };
     Ok(if json { as_json(&drives) } else { text() })
+}
+
+/// Removes this machine's records that it belongs to `cluster`.
+fn forget(cluster: &str, directories: &BTreeSet<&str>) -> Result<(), String> {
+    let mut records = BTreeSet::from([cluster_record_path()]);
+    for directory in directories.iter().filter_map(|it| Path::new(it).canonicalize().ok()) {
+        records.extend(directory.ancestors().flat_map(marker_paths));
+    }
+    let prefix = format!("{CLUSTER_LINE}{} ", cluster.trim());
+    for path in records {
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let kept: String =
+            text.split_inclusive('\n').filter(|it| !it.starts_with(&prefix)).collect();
+        if kept != text {
+            std::fs::write(&path, kept).map_err(|error| {
+                format!("cannot change {}: {error}; run the command as root", path.display())
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// Fails if a directory is empty only because its disk is not mounted. Such a disk is known from

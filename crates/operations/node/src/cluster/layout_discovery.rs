@@ -38,6 +38,7 @@ use crate::{
         widening_check::WideningQuery,
     },
     drives::{
+        cluster_record::check_new_cluster,
         directories::DriveDirectories,
         directory_contents::{DirectoryContents, REMAINS, SurveyedDirectory},
         incarnations::Incarnations,
@@ -193,7 +194,9 @@ impl Startup for LocalStartup {
         }
         let propose = move |directories: &DriveDirectories| match pool {
             Some(pool) => directories.propose_pool(&document, pool, me),
-            None => directories.propose(&document),
+            None => check_new_cluster(directories)
+                .map_err(|failure| failure.line())
+                .and_then(|()| directories.propose(&document)),
         };
         self.blocking(propose).await.map_err(conflict)
     }
@@ -510,6 +513,9 @@ pub async fn find_layout(
             BootstrapStep::Form(document) => {
                 let others = survey_unlisted(unlisted).await;
                 check_not_member(&nodes[me], &others)?;
+                if let StartupNode::Me(local) = &members[me] {
+                    local.blocking(check_new_cluster).await?;
+                }
                 let formed = match away(&others) {
                     Some(away) => Err(format!("{away} calls this node, and may have its store")),
                     None => form(members, levels, &nodes, document).await,

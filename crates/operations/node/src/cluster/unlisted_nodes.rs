@@ -2,7 +2,8 @@
 //!
 //! That happens if the volumes were not updated after the cluster grew, and all nodes that they
 //! name have lost their disks. The other nodes keep connecting, and their layout has this node.
-//! If they start late, this node has created a store by then, and must stop serving it.
+//! If they start late, and this node has lost its cluster record too, it has created a store by
+//! then, and must stop serving it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -88,8 +89,9 @@ pub(super) fn check_not_member(own: &NodeSurvey, others: &[NodeSurvey]) -> Resul
                     node.url, ours.layout.cluster
                 ),
                 format!(
-                    "move the files on this node's drives aside, and start it {all_volumes}; to \
-                     keep the separate store instead, stop the nodes of cluster {cluster}"
+                    "move the files on this node's drives aside, start it {all_volumes}, and copy \
+                     any objects from those files with `holdfastd salvage`; to keep the separate \
+                     store instead, stop the nodes of cluster {cluster}"
                 ),
             ),
             _ => continue,

@@ -61,14 +61,15 @@ pub fn awaited(ground: &DirectoryLocation, planned: &[Planned]) -> Option<Expect
 }
 
 /// Writes the marker for a drive's mount point, so that a later start notices a missing disk.
+/// `clusters` has the marker's lines from [`super::cluster_record`].
 ///
 /// # Errors
 /// When the marker cannot be written in any of its locations. Only fstab can then reveal a missing
 /// disk.
-pub(crate) fn write_mount_marker(ground: &DirectoryLocation) -> io::Result<()> {
+pub(crate) fn write_mount_marker(ground: &DirectoryLocation, clusters: &str) -> io::Result<()> {
     let text = format!(
         "A drive of Holdfast is mounted at {}. When nothing is mounted there, the node waits for it and makes no new drive in its \
-         place. Remove this file when no drive belongs there any more.\n{MOUNTED}{}\n",
+         place. Remove this file when no drive belongs there any more.\n{MOUNTED}{}\n{clusters}",
         ground.point.display(),
         ground.mounted().display()
     );
@@ -82,7 +83,8 @@ pub(crate) fn write_mount_marker(ground: &DirectoryLocation) -> io::Result<()> {
     kept
 }
 
-fn keep(note: &Path, text: &str) -> io::Result<()> {
+/// Writes a file outside the drives, unless it has this text already.
+pub(super) fn keep(note: &Path, text: &str) -> io::Result<()> {
     if fs::read_to_string(note).is_ok_and(|known| known == text) {
         return Ok(());
     }
@@ -140,11 +142,11 @@ mod tests {
 
         for place in ["c", "d/holdfast", "e/deep/down"] {
             let point = at(place.split('/').next().expect("a name"));
-            write_mount_marker(&ground(place, point.clone())).expect("kept");
+            write_mount_marker(&ground(place, point.clone()), "").expect("kept");
             let awaits = awaited(&unmounted(place), &[]).map(|awaited| awaited.point);
             assert_eq!(awaits, Some(point), "{place}");
         }
-        write_mount_marker(&ground("", PathBuf::from("/"))).expect("the root is always there");
+        write_mount_marker(&ground("", PathBuf::from("/")), "").expect("the root is always there");
     }
 
     /// Goal: a container that restarts without its disk notices that. Method: a marker, seen from
@@ -162,7 +164,7 @@ mod tests {
             disk: String::new(),
         };
         assert_eq!(previous_host_directory(&at("/minio", "")), None, "no drive was there");
-        write_mount_marker(&at("/minio", "d1")).expect("kept");
+        write_mount_marker(&at("/minio", "d1"), "").expect("kept");
         for below in ["", "d2"] {
             assert_eq!(previous_host_directory(&at("/minio", below)), None);
             assert_eq!(
@@ -170,7 +172,7 @@ mod tests {
                 Some("/minio")
             );
         }
-        write_mount_marker(&at("/data/minio", "")).expect("kept");
+        write_mount_marker(&at("/data/minio", ""), "").expect("kept");
         assert_eq!(previous_host_directory(&at("/data/minio", "")), None, "it is there now");
     }
 }

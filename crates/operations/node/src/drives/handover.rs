@@ -266,7 +266,7 @@ mod tests {
             device: 1,
             disk: String::new(),
         };
-        expected_mounts::write_mount_marker(&ground).expect("kept");
+        expected_mounts::write_mount_marker(&ground, "").expect("kept");
         assert!(note.exists(), "{}", note.display());
     }
 }

@@ -36,10 +36,11 @@ use holdfast_types::{DriveId, NodeIndex};
 use ring::digest::{SHA256, digest};
 
 use crate::drives::{
+    cluster_record,
     directories::DriveDirectories,
     directory_contents::{DirectoryContents, survey_directory},
     disk_locations::{DiskLocation, DiskLocations},
-    expected_mounts::write_mount_marker,
+    expected_mounts::{self, write_mount_marker},
     file_names::INCARNATIONS,
     mounts::is_memory,
     path_checks::needs_note,
@@ -213,25 +214,37 @@ impl Incarnations {
         }
     }
 
-    /// Records the disks that this node's drives are on, and writes their mount markers. Blocks.
+    /// Records the disks that this node's drives are on, and writes their mount markers and the
+    /// cluster record. Blocks.
     pub fn see(&self, storage: &dyn Storage, own: &[(DriveId, Incarnation)]) {
         let Some(mounts) = storage.mounts() else { return };
         let find = |(drive, open): &(DriveId, Incarnation)| {
             let path = &open.place.as_ref()?.path;
             let ground = mounts.locate(Path::new(path))?;
             // Something may have been mounted over the drive since it was opened.
-            let is_there = matches!(
-                survey_directory(storage, path),
-                DirectoryContents::Formatted { drive: found, .. } if found == *drive
-            );
-            is_there.then_some((*drive, open.count, ground))
+            match survey_directory(storage, path) {
+                DirectoryContents::Formatted { drive: found, cluster, .. } if found == *drive => {
+                    Some((*drive, open.count, cluster, ground))
+                }
+                _ => None,
+            }
         };
         let found: Vec<_> = own.iter().filter_map(find).collect();
-        for (drive, count, ground) in &found {
+        if found.is_empty() {
+            return;
+        }
+        let served: Vec<_> = found.iter().map(|(_, _, cluster, at)| (*cluster, at)).collect();
+        let has_record = cluster_record::of_service(&served)
+            .is_some_and(|(path, text)| expected_mounts::keep(&path, &text).is_ok());
+        for (drive, count, _, ground) in &found {
+            let clusters = match has_record {
+                true => String::new(),
+                false => cluster_record::marker_lines(&served, &ground.point),
+            };
             // Failing to write the marker is not worth a warning if several drives share the file
             // system. That setup was allowed, and those drives go missing together.
             let is_alone = found.iter().filter(|(.., it)| it.point == ground.point).count() == 1;
-            if let Err(error) = write_mount_marker(ground)
+            if let Err(error) = write_mount_marker(ground, &clusters)
                 && is_alone
             {
                 self.tell_unnoted(&ground.point, &error);

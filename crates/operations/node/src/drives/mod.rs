@@ -15,6 +15,7 @@
 //! | [`handover`] | giving a container's drives to the user that the node runs as |
 //! | [`mounts`] | finding the file system of a directory |
 //! | [`expected_mounts`] | mount points whose disks are not mounted |
+//! | `cluster_record` | the node's cluster, recorded outside its drives |
 //! | [`layout_document`] | the layout together with its encoded bytes |
 //! | [`incarnations`] | how often each drive of the cluster was opened, and where last |
 //! | [`stale_drives`] | how far each drive has written, which reveals a rollback |
@@ -24,6 +25,7 @@
 //! | [`quarantine_file`] | the stored list of object versions that cannot be restored |
 
 pub mod bucket_directories;
+pub(crate) mod cluster_record;
 pub mod covering_mounts;
 pub mod directories;
 pub mod directory_contents;

@@ -162,9 +162,7 @@ impl ObservedState<'_> {
             )),
             DirectoryContents::Blank
             | DirectoryContents::Proposed(_)
-            | DirectoryContents::Remains => {
-                fail("it was wiped while it was online".to_owned())
-            }
+            | DirectoryContents::Remains => fail("it was wiped while it was online".to_owned()),
             DirectoryContents::Missing(why) => fail(format!("it has disappeared: {why}")),
             // If the device is failing, the drive's own reads and writes report that.
             DirectoryContents::Unusable(_) => SeatAction::Nothing,
@@ -199,6 +197,10 @@ impl ObservedState<'_> {
             }
             DirectoryContents::Missing(why) | DirectoryContents::Unusable(why) => {
                 SeatAction::Explain(why.clone())
+            }
+            // The node has tried to form another cluster, and a peer has refused that.
+            DirectoryContents::Proposed(other) if other.layout.cluster != self.layout.cluster => {
+                self.vacant(&seat.path, true)
             }
             DirectoryContents::Proposed(_) => SeatAction::Nothing,
         }

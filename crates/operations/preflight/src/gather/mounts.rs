@@ -102,10 +102,22 @@ impl MountTables {
 pub fn marker_paths(point: &Path) -> Vec<PathBuf> {
     let Some(name) = point.file_name() else { return Vec::new() };
     let beside = point.with_file_name(format!(".holdfast-{}", name.to_string_lossy()));
-    // systemd sets the variable for `StateDirectory=`.
-    let state = PathBuf::from(env::var_os("STATE_DIRECTORY").unwrap_or("/var/lib/holdfast".into()));
-    let below = state.join("mounts").join(beside.strip_prefix("/").unwrap_or(&beside));
+    let below = state_directory().join("mounts").join(beside.strip_prefix("/").unwrap_or(&beside));
     [beside, below].into_iter().filter(|note| !note.starts_with(point)).collect()
+}
+
+/// The prefix of the lines that name a node's cluster, in its mount markers and its cluster record.
+pub const CLUSTER_LINE: &str = "Cluster: ";
+
+/// The file in which a service records its cluster (docs/internals/format/identity.md).
+#[must_use]
+pub fn cluster_record_path() -> PathBuf {
+    state_directory().join("cluster")
+}
+
+fn state_directory() -> PathBuf {
+    // systemd sets the variable for `StateDirectory=`.
+    PathBuf::from(env::var_os("STATE_DIRECTORY").unwrap_or("/var/lib/holdfast".into()))
 }
 
 pub(crate) fn is_below(directory: &str, point: &str) -> bool {
