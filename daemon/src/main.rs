@@ -4,7 +4,7 @@ use std::{collections::HashMap, ffi::OsString, path::Path, process::ExitCode, sy
 
 use holdfast_daemon::{
     config::{
-        Config, DEFAULT_DATA,
+        Config, DEFAULT_DATA, bitnami,
         cache::CacheSettings,
         cli::{CacheArgs, Cli, DaemonCommand, SalvageArgs},
         environment::Environment,
@@ -157,6 +157,7 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
         std::env::current_dir().map_err(|e| machine("cannot read the working directory", e))?;
     let is_folder = |name: &str| Path::new(name).is_dir();
     let config = Config::read(cli, &settled.settings, &base.to_string_lossy(), &is_folder)?;
+    bitnami::check(&config, |name| translated.get(name))?;
     let provision = ProvisionSettings::load(&settled.settings);
     let commit = env!("BUILD_COMMIT");
     Ok((settled, Config { is_for_minio: translated.is_used(), provision, commit, ..config }))

@@ -4,6 +4,7 @@
 mod address;
 mod arguments;
 pub mod audit;
+pub mod bitnami;
 pub mod cache;
 mod certificates;
 pub mod cli;

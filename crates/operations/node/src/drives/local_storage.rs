@@ -14,7 +14,7 @@ use holdfast_types::drive_path::{pool_directory, pool_of_directory, volume_of};
 
 use crate::{
     drives::{
-        bucket_directories,
+        bitnami_volume, bucket_directories,
         covering_mounts::{self, KnownLocations},
         directory_contents::{DirectoryContents, survey_directory},
         file_names::{ASIDE, SPEED_TEST, is_harmless, is_ours},
@@ -147,6 +147,7 @@ impl Storage for LocalStorage {
         paths: &[String],
         rules: DirectoryRules,
     ) -> Result<BTreeSet<String>, FatalError> {
+        bitnami_volume::check(self, paths)?;
         // A node without drives fails below if a disk is missing and waiting cannot help. A node
         // that has a drive starts without its missing drives.
         let has_requests =

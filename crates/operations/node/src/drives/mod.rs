@@ -11,6 +11,7 @@
 //! | [`bucket_directories`] | empty directories that request buckets, as with MinIO |
 //! | [`path_checks`] | whether a new drive may be created in an empty directory |
 //! | [`covering_mounts`] | file systems that hide a drive or are in memory |
+//! | `bitnami_volume` | a volume that was mounted for Bitnami's image, and would not be used |
 //! | [`permissions`] | why this user cannot access a drive's files |
 //! | [`handover`] | giving a container's drives to the user that the node runs as |
 //! | [`mounts`] | finding the file system of a directory |
@@ -24,6 +25,7 @@
 //! | [`fault_history`] | the faults of this node's disks, and its crashes |
 //! | [`quarantine_file`] | the stored list of object versions that cannot be restored |
 
+mod bitnami_volume;
 pub mod bucket_directories;
 pub(crate) mod cluster_record;
 pub mod covering_mounts;
