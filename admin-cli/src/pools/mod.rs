@@ -80,7 +80,7 @@ pub(crate) enum PoolSubcommand {
     },
     /// Weight the pools by their usable size, and move objects to match.
     Rebalance {
-        /// Set a pool's weight instead. Other pools keep theirs, and automatic rebalancing stops.
+        /// Set a pool's weight instead. Repeat it for every pool. Automatic rebalancing stops.
         #[arg(long = "weight", value_name = "POOL=WEIGHT")]
         weights: Vec<String>,
         #[command(flatten)]

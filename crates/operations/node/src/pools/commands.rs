@@ -61,11 +61,13 @@ impl PoolControl for PoolManager {
                 self.reweigh(&layout, &change, options).await
             }
             PoolCommand::Rebalance(weights) => {
+                let layout = self.changeable_layout().await?;
+                check_all_named(&layout, &weights)?;
                 let change = match weights.is_empty() {
                     true => PoolChange::Rebalance,
                     false => PoolChange::Weights(weights),
                 };
-                self.reweigh(&self.changeable_layout().await?, &change, options).await
+                self.reweigh(&layout, &change, options).await
             }
             PoolCommand::Cancel(name) => self.cancel(name.as_deref(), options).await,
             PoolCommand::Abandon(name, set) => {
@@ -279,5 +281,20 @@ fn summary(change: &PoolChange, plan: &PoolPlan, spaces: &[PoolSpace]) -> String
         PoolChange::Keep(pool) => format!("pool {pool} stays; about {bytes} will move"),
         PoolChange::Cancel => format!("the previous weights apply; about {bytes} will move back"),
         _ => format!("the pools get new weights; about {bytes} will move"),
+    }
+}
+
+/// Fails if `weights` leave out a pool that is in use. That pool would keep its weight, which may
+/// be thousands of times larger, and so get nearly all objects.
+fn check_all_named(layout: &Layout, weights: &[(usize, u64)]) -> Result<(), StoreError> {
+    let goal = layout.goal_map();
+    let is_left_out =
+        |pool: &usize| goal.weight(*pool) > 0 && weights.iter().all(|(named, _)| named != pool);
+    match (0..layout.pools.len()).find(is_left_out) {
+        Some(pool) if weights.iter().any(|(_, weight)| *weight > 0) => Err(refused(format!(
+            "weights are relative, and pool {pool} has none in this command; add --weight \
+             {pool}=WEIGHT"
+        ))),
+        _ => Ok(()),
     }
 }
