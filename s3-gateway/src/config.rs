@@ -28,6 +28,19 @@ const SESSION_SECONDS_MAX_DEFAULT: u64 = 12 * 60 * 60;
 /// The default length of a day in lifecycle rules.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The buckets in which public ACLs have no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum IgnoredAcls {
+    /// All buckets, whatever their own settings say.
+    Everywhere,
+    /// New buckets, until their owners turn `IgnorePublicAcls` off. Applications that were written
+    /// for MinIO send `public-read` for objects that must stay private.
+    #[default]
+    InNewBuckets,
+    /// Only the buckets whose owners turn `IgnorePublicAcls` on.
+    OnRequest,
+}
+
 /// How listings name the owner of buckets and objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnerName {
@@ -78,8 +91,8 @@ pub struct GatewayConfig {
     pub encryption: EncryptionConfig,
     /// Whether buckets and objects can be public at all.
     pub allows_public: bool,
-    /// Whether ACLs grant nothing in any bucket, as in MinIO.
-    pub ignores_acls: bool,
+    /// The buckets in which public ACLs have no effect.
+    pub ignored_acls: IgnoredAcls,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
     pub cors_origins: Vec<String>,
     /// Proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted.
@@ -135,7 +148,7 @@ impl GatewayConfig {
             deployment_id: String::new(),
             encryption: EncryptionConfig::default(),
             allows_public: true,
-            ignores_acls: false,
+            ignored_acls: IgnoredAcls::default(),
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,

@@ -118,7 +118,7 @@ pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService
         store: store.clone(),
         rules: RuleCache::default(),
         allows_public: config.allows_public,
-        ignores_acls: config.ignores_acls,
+        ignored_acls: config.ignored_acls,
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });

@@ -46,6 +46,7 @@ const NOT_IN_MINIO: [&str; 2] = ["ownershipControls", "cors"];
 
 const NOTIFICATION: &str = "notification";
 const PUBLIC_ACCESS_BLOCK: &str = "publicAccessBlock";
+const IGNORE_ACLS: &str = "IgnorePublicAcls";
 const POLICY: &str = "policy";
 const QUOTA: &str = "quota";
 const QUOTA_PATH: &str = "/minio/admin/v3/get-bucket-quota";
@@ -164,9 +165,13 @@ impl SettingsPass<'_> {
         if !self.adapt(name, &mut wanted) {
             return Ok(());
         }
+        let stored = XmlElement::parse(&self.of_destination(name).await?).unwrap_or_default();
+        if stored.text_of(IGNORE_ACLS) == "true" && wanted.child(IGNORE_ACLS).is_none() {
+            // A source that does not mention the switch may ignore ACLs, as MinIO does.
+            wanted.children.push(ignore_acls_element());
+        }
         let text = wanted.to_xml();
         let meaning = meaning_of_xml(wanted);
-        let stored = XmlElement::parse(&self.of_destination(name).await?).unwrap_or_default();
         if meaning == meaning_of_xml(stored) {
             return Ok(());
         }
@@ -181,17 +186,15 @@ impl SettingsPass<'_> {
     /// ignores it, so applications may send it for objects that must stay private. The source has
     /// no such setting, so the report does not count this as a changed setting.
     async fn ignore_public_acls(&self, root: &str) -> Result<(), CallError> {
-        const SWITCH: &str = "IgnorePublicAcls";
         let stored = self.of_destination(PUBLIC_ACCESS_BLOCK).await?;
         let mut block = XmlElement::parse(&stored).unwrap_or_default();
         let message = "it honours public ACLs, which MinIO ignores; `run` sets IgnorePublicAcls";
-        if block.text_of(SWITCH) == "true" || !self.report.difference(self.subject(), message) {
+        if block.text_of(IGNORE_ACLS) == "true" || !self.report.difference(self.subject(), message) {
             return Ok(());
         }
         root.clone_into(&mut block.name);
-        block.children.retain(|child| child.name != SWITCH);
-        let text = "true".to_owned();
-        block.children.push(XmlElement { name: SWITCH.to_owned(), text, children: Vec::new() });
+        block.children.retain(|child| child.name != IGNORE_ACLS);
+        block.children.push(ignore_acls_element());
         self.put(PUBLIC_ACCESS_BLOCK, block.to_xml().into()).await
     }
 
@@ -400,6 +403,10 @@ impl SettingsPass<'_> {
             text => text,
         }
     }
+}
+
+fn ignore_acls_element() -> XmlElement {
+    XmlElement { name: IGNORE_ACLS.to_owned(), text: "true".to_owned(), children: Vec::new() }
 }
 
 /// The quota in bytes, from either of the two fields of MinIO's document; 0 if there is no quota.

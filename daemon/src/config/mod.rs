@@ -151,8 +151,8 @@ pub struct Config {
     pub bucket_metrics_are_public: bool,
     /// Whether buckets and objects can be public.
     pub allows_public: bool,
-    /// Whether ACLs grant nothing in any bucket, as in MinIO.
-    pub ignores_acls: bool,
+    /// The buckets in which public ACLs have no effect.
+    pub ignored_acls: holdfast_s3_gateway::IgnoredAcls,
     /// Origins whose scripts may use buckets without CORS rules; `None` when it is not set.
     pub cors_origins: Option<Vec<String>>,
     /// The buckets and users to create at startup. The caller sets this field, because files must
@@ -249,7 +249,7 @@ impl Config {
             metrics_are_public: env("HOLDFAST_METRICS").map_or(Ok(false), public::parse_metrics)?,
             bucket_metrics_are_public: env("MINIO_PROMETHEUS_AUTH_TYPE") == Some("public"),
             allows_public: env("HOLDFAST_PUBLIC_ACCESS").map_or(Ok(true), public::parse_access)?,
-            ignores_acls: env("HOLDFAST_PUBLIC_ACCESS") == Some(public::IGNORE_ACLS),
+            ignored_acls: public::ignored_acls(env("HOLDFAST_PUBLIC_ACCESS")),
             cors_origins: env("HOLDFAST_CORS_ALLOW_ORIGIN").map(cors::parse).transpose()?,
             provision: provision::ProvisionSettings::default(),
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,

@@ -1,9 +1,31 @@
 //! Parses the settings for anonymous access.
 
 use holdfast_node::failure::FatalError;
+use holdfast_s3_gateway::IgnoredAcls;
 
 /// The value of `HOLDFAST_PUBLIC_ACCESS` with which only bucket policies give public access.
-pub(super) const IGNORE_ACLS: &str = "ignore-acls";
+const IGNORE_ACLS: &str = "ignore-acls";
+
+/// The value of `HOLDFAST_PUBLIC_ACCESS` with which new buckets honour public ACLs.
+const ALLOW_ACLS: &str = "allow-acls";
+
+/// The buckets that ignore public ACLs under this value of `HOLDFAST_PUBLIC_ACCESS`.
+pub(super) fn ignored_acls(value: Option<&str>) -> IgnoredAcls {
+    match value {
+        Some(IGNORE_ACLS) => IgnoredAcls::Everywhere,
+        Some(ALLOW_ACLS) => IgnoredAcls::OnRequest,
+        _ => IgnoredAcls::InNewBuckets,
+    }
+}
+
+/// The value of `HOLDFAST_PUBLIC_ACCESS` that selects `ignored`; `None` for the default.
+pub(super) const fn acls_value(ignored: IgnoredAcls) -> Option<&'static str> {
+    match ignored {
+        IgnoredAcls::Everywhere => Some(IGNORE_ACLS),
+        IgnoredAcls::InNewBuckets => None,
+        IgnoredAcls::OnRequest => Some(ALLOW_ACLS),
+    }
+}
 
 /// Whether metrics are public. `jwt` is MinIO's word for private.
 pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
@@ -20,12 +42,13 @@ pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
 /// Whether buckets and objects can be public.
 pub(super) fn parse_access(text: &str) -> Result<bool, FatalError> {
     match text {
-        "on" | IGNORE_ACLS => Ok(true),
+        "on" | IGNORE_ACLS | ALLOW_ACLS => Ok(true),
         "off" => Ok(false),
         _ => Err(FatalError::new(
             format!("invalid settings: HOLDFAST_PUBLIC_ACCESS is {text}"),
             "use off to block public access to all buckets and objects, ignore-acls to allow it \
-             only through bucket policies, or on to let their owners decide",
+             only through bucket policies, on to let their owners decide, or allow-acls to also \
+             honour public ACLs in new buckets",
         )),
     }
 }

@@ -25,11 +25,8 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         openid,
         ..
     } = config;
-    let public = if *allows_public {
-        config.ignores_acls.then_some(super::public::IGNORE_ACLS)
-    } else {
-        Some("off")
-    };
+    let public =
+        if *allows_public { super::public::acls_value(config.ignored_acls) } else { Some("off") };
     let (volumes, nodes) = match role {
         Role::Server { pools, .. } => {
             let all = pools.iter().flat_map(|pool| &pool.endpoints).map(ToString::to_string);

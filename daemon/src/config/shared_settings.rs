@@ -28,8 +28,8 @@ impl Config {
             ("MINIO_NOTIFY_*", format!("{targets:?}")),
             ("HOLDFAST_SCALE", self.scale.to_string()),
         ]);
-        if self.ignores_acls {
-            settings.insert("HOLDFAST_PUBLIC_ACCESS", super::public::IGNORE_ACLS.to_owned());
+        if let Some(value) = super::public::acls_value(self.ignored_acls) {
+            settings.insert("HOLDFAST_PUBLIC_ACCESS", value.to_owned());
         }
         settings.extend(openid::shared(&self.openid));
         SharedSettings(settings)

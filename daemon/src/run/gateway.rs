@@ -67,7 +67,7 @@ impl Process {
         config.deployment_id = holdfast_admin::uuid(&cluster);
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
-        config.ignores_acls = self.config.ignores_acls;
+        config.ignored_acls = self.config.ignored_acls;
         config.web_identity = openid.for_sts();
         if let Some(duration) = self.config.sts_duration_max {
             config.session_seconds_max = duration.as_secs();

@@ -54,7 +54,7 @@ impl Process {
         // Provision after the import, because the provisioning file may refer to imported users,
         // and takes precedence over imported settings.
         provision(self, running).await?;
-        running.create_requested_buckets().await;
+        running.create_requested_buckets(self.config.ignored_acls).await;
         running.router.set_importing(false);
         running.check_secret().await;
         if let Some(problem) = running.router.secret_problem() {

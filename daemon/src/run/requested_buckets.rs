@@ -3,16 +3,18 @@
 
 use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_node::drives::bucket_directories;
+use holdfast_s3_gateway::{IgnoredAcls, new_bucket_settings};
 
 use super::Running;
 
 impl Running {
     /// Creates a bucket with the name of each empty directory that was found. If a bucket cannot be
     /// created, the next start tries again.
-    pub(super) async fn create_requested_buckets(&self) {
+    pub(super) async fn create_requested_buckets(&self, ignored_acls: IgnoredAcls) {
         for path in &self.asking {
             for name in blocking(path, |path| bucket_directories::requested(&path)).await {
-                match self.engine.store.create_bucket(&name, "").await {
+                let settings = new_bucket_settings(ignored_acls);
+                match self.engine.store.create_bucket_with(&name, "", settings).await {
                     Ok(_) => tracing::info!(
                         "created bucket {name} because {path} contained an empty directory with \
                          that name"

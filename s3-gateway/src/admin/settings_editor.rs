@@ -12,7 +12,7 @@ use super::{
     bucket_documents::{BucketDocuments, KEPT},
     error::{AdminResult, not_implemented},
 };
-use crate::ops::Operations;
+use crate::ops::{Operations, public_access::new_bucket_settings};
 
 /// Converts the documents of bucket settings to their stored form.
 pub struct SettingsEditor {
@@ -22,6 +22,12 @@ pub struct SettingsEditor {
 }
 
 impl SettingsEditor {
+    /// The settings that a new bucket starts with.
+    #[must_use]
+    pub fn new_bucket_settings(&self) -> BTreeMap<String, String> {
+        new_bucket_settings(self.permissions.0.authorizer.ignored_acls)
+    }
+
     /// Stores `document` in `texts` as the setting that `mc`'s export archives call `file`. Without
     /// a document, removes that setting.
     ///

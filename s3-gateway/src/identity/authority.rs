@@ -33,6 +33,7 @@ pub(crate) use self::authorizer::Authorizer;
 use self::{found::FoundObject, last_allowed::LastAllowed};
 use crate::{
     activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
+    config::IgnoredAcls,
     identity::{
         Caller,
         asks::RequiredAction,
@@ -508,10 +509,7 @@ impl RequestAuthorizer {
         }
         // An ACL cannot allow what the policy of an access key or session leaves out.
         let is_limited = effect == Effect::Unmentioned && matches!(why, DecisionReason::Policy(_));
-        let lists_count = effect != Effect::Denied
-            && !is_limited
-            && !rules.is_owner_enforced
-            && !block.ignore_acls;
+        let lists_count = effect != Effect::Denied && !is_limited && !rules.is_owner_enforced;
         let by_bucket = allows(rules.acl, asked, is_anonymous)
             || self.is_acl_of_public_upload(asked, rules.acl);
         let list = match object.filter(|_| asked.reads_object()) {
@@ -523,12 +521,14 @@ impl RequestAuthorizer {
             _ => None,
         };
         let (effect, why) = match list.filter(|_| lists_count) {
-            Some(why) => (Effect::Allowed, why),
-            None if is_restricted => {
+            Some(why) if !block.ignore_acls => (Effect::Allowed, why),
+            _ if is_restricted => {
                 let why = "public access to the bucket is blocked".to_owned();
                 (Effect::Unmentioned, DecisionReason::Text(why))
             }
-            None => (effect, why),
+            // A user's error shows the reason, and must not reveal that an object exists.
+            Some(DecisionReason::List(..)) if is_anonymous => (effect, DecisionReason::IgnoredAcl),
+            _ => (effect, why),
         };
         let is_by_minio_rules = is_by_minio_rules && effect == Effect::Denied;
         AccessVerdict { effect, why, wants_tags: wants.get(), is_by_minio_rules }
@@ -544,7 +544,7 @@ impl RequestAuthorizer {
     /// The effective public access block, from the bucket's setting and the cluster's.
     pub(crate) fn block(&self, rules: &BucketRules) -> PublicAccessBlock {
         match self.authorizer.allows_public {
-            true if self.authorizer.ignores_acls => {
+            true if self.authorizer.ignored_acls == IgnoredAcls::Everywhere => {
                 PublicAccessBlock { ignore_acls: true, ..rules.block }
             }
             true => rules.block,

@@ -27,6 +27,8 @@ pub(crate) enum DecisionReason {
     BucketPolicy(Reason),
     /// An ACL. The string is `bucket` or `object`.
     List(&'static str, Acl),
+    /// An ACL would allow the action, but the bucket ignores it.
+    IgnoredAcl,
     /// The sender owns the object.
     Writer,
     /// Root needs no policy.
@@ -55,6 +57,10 @@ impl fmt::Display for DecisionReason {
         match self {
             Self::Policy(reason) | Self::BucketPolicy(reason) => reason.fmt(f),
             Self::List(of, acl) => write!(f, "the {of}'s ACL is {}", acl.name()),
+            Self::IgnoredAcl => f.write_str(
+                "public ACLs are ignored; set a bucket policy, or turn off the bucket's \
+                 IgnorePublicAcls",
+            ),
             Self::Writer => f.write_str(
                 "the user uploaded the object with write access granted only by the bucket",
             ),

@@ -141,10 +141,10 @@ async fn first_settings(
         (names::OWNER_SINCE, since),
         (names::ACL, acl.is_public().then(|| acl.name().to_owned())),
         (names::OWNERSHIP, public_access::of_new_bucket(ownership, acl)?),
-        (names::PUBLIC_ACCESS_BLOCK, public_access::first_block(gateway).await?),
     ];
-    let settings = settings.into_iter();
-    Ok(settings.filter_map(|(name, text)| Some((name.to_owned(), text?))).collect())
+    let mut all = public_access::new_bucket_settings(gateway.authority.authorizer.ignored_acls);
+    all.extend(settings.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
+    Ok(all)
 }
 
 /// Decides the response to CreateBucket for a bucket that exists. As in us-east-1, creating one's

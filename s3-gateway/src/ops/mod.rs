@@ -27,7 +27,7 @@ pub(crate) mod object_lock;
 pub(crate) mod object_metadata;
 mod parts;
 mod policy;
-mod public_access;
+pub(crate) mod public_access;
 mod put;
 mod read;
 mod replica;

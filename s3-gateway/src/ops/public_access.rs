@@ -1,10 +1,13 @@
 //! The settings that keep a bucket from becoming public: S3's Block Public Access, and Object
 //! Ownership, which can disable ACLs.
 
+use std::collections::BTreeMap;
+
 use holdfast_engine_api::StoreError;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
+    config::IgnoredAcls,
     error::{invalid, rejected, s3_error},
     identity::rules::{Acl, BucketRules, PublicAccessBlock, names},
     ops::{Gateway, setting_version},
@@ -13,23 +16,29 @@ use crate::{
 /// The ownership setting that disables ACLs.
 pub(crate) const ENFORCED: &str = ObjectOwnership::BUCKET_OWNER_ENFORCED;
 
-/// The public access block of a new bucket. Applications that come from MinIO send public ACLs for
-/// objects that must stay private, so their buckets ignore ACLs, like the imported ones.
-pub(crate) async fn first_block(gateway: &Gateway) -> S3Result<Option<String>> {
-    let is_minio = gateway.authority.is_imported_caller().await.map_err(s3_error)?;
+/// The settings that every new bucket starts with, however it is created.
+#[must_use]
+pub fn new_bucket_settings(ignored: IgnoredAcls) -> BTreeMap<String, String> {
+    if ignored == IgnoredAcls::OnRequest {
+        return BTreeMap::new();
+    }
     let block = PublicAccessBlock { ignore_acls: true, ..PublicAccessBlock::default() };
-    Ok(is_minio.then(|| serde_json::to_string(&block).expect("the setting serializes to JSON")))
+    let text = serde_json::to_string(&block).expect("the setting serializes to JSON");
+    BTreeMap::from([(names::PUBLIC_ACCESS_BLOCK.to_owned(), text)])
 }
 
+/// A request that omits `IgnorePublicAcls` keeps its value. Otherwise turning on another switch
+/// would publish every object that was uploaded with a public ACL.
 pub(crate) async fn put_block(
     gateway: &Gateway,
     request: S3Request<PutPublicAccessBlockInput>,
 ) -> S3Result<S3Response<PutPublicAccessBlockOutput>> {
     let input = request.input;
     let asked = input.public_access_block_configuration;
+    let stored = gateway.rules(&input.bucket).await?.block;
     let block = PublicAccessBlock {
         block_acls: asked.block_public_acls.unwrap_or(false),
-        ignore_acls: asked.ignore_public_acls.unwrap_or(false),
+        ignore_acls: asked.ignore_public_acls.unwrap_or(stored.ignore_acls),
         block_policy: asked.block_public_policy.unwrap_or(false),
         restrict_buckets: asked.restrict_public_buckets.unwrap_or(false),
     };

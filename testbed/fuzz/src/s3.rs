@@ -66,6 +66,7 @@ fn gateway(store: &StubStore) -> GatewayService {
     let random = Arc::new(SeededRandom::new(1));
     let mut config = GatewayConfig::new(clock.clone(), random.clone());
     config.tls = true;
+    config.ignored_acls = holdfast_s3_gateway::IgnoredAcls::OnRequest;
     config.owner.id = "owner".to_owned();
     config.domains = vec!["s3.test".to_owned()];
     config.website_domain = Some("web.test".to_owned());

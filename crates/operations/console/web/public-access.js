@@ -12,7 +12,7 @@ import { all, element, text } from "./xml.js";
 
 const BLOCKS = [
   ["BlockPublicAcls", "Reject new public ACLs"],
-  ["IgnorePublicAcls", "Ignore existing public ACLs"],
+  ["IgnorePublicAcls", "Ignore public ACLs"],
   ["BlockPublicPolicy", "Reject new public policies"],
   ["RestrictPublicBuckets", "Ignore an existing public policy"],
 ];
@@ -41,7 +41,9 @@ export async function publicAccessSection(bucket, policy, allowed) {
     ),
   );
   const isBlocked = block && BLOCKS.every(([name]) => text(block.xml, name) === "true");
-  const source = publicGrants(policy).length ? "policy" : acl && isPublicAcl(acl) && "ACL";
+  const ignoresAcls = block && text(block.xml, "IgnorePublicAcls") === "true";
+  const isPublicByAcl = !ignoresAcls && acl && isPublicAcl(acl);
+  const source = publicGrants(policy).length ? "policy" : isPublicByAcl && "ACL";
   function state() {
     if (isBlocked)
       return [
@@ -50,6 +52,11 @@ export async function publicAccessSection(bucket, policy, allowed) {
       ];
     if (source)
       return [badge("warn", "Public"), ` The bucket's ${source} allows access without keys.`];
+    if (ignoresAcls)
+      return [
+        badge("idle", "Private"),
+        " Only signed requests have access. Public ACLs are ignored.",
+      ];
     if (!acl) return [badge("idle", "Unknown"), ` ${UNKNOWN_ACL}`];
     return [
       badge("idle", "Private"),

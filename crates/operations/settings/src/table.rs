@@ -276,7 +276,8 @@ const ACCESS: SettingGroup = SettingGroup {
             "HOLDFAST_PUBLIC_ACCESS",
             "`on`",
             "`off` disables all [anonymous access](users.md#anonymous-public-access) to buckets \
-             and objects; `ignore-acls` allows it only through bucket policies, as MinIO does",
+             and objects; `ignore-acls` allows it only through bucket policies; with `allow-acls`, \
+             new buckets honour [public ACLs](minio.md#public-acls)",
         ),
         Setting::new(
             "HOLDFAST_CORS_ALLOW_ORIGIN",

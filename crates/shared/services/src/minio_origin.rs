@@ -1,7 +1,7 @@
 //! Whether the cluster has taken over from MinIO.
 //!
-//! The applications of such a cluster expect MinIO's rules for what they create later too: buckets
-//! that ignore ACLs, and session policies. Other clusters follow AWS's rules for both.
+//! The applications of such a cluster expect MinIO's rules for their session policies, which are
+//! not stored and so cannot be imported. Other clusters follow AWS's rules.
 
 use bytes::Bytes;
 use holdfast_engine_api::{ObjectStore, StoreError, api::Document};

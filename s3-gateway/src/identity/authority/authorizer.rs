@@ -4,9 +4,12 @@ use std::{borrow::Cow, sync::Arc};
 
 use holdfast_engine_api::ObjectStore;
 
-use crate::identity::{
-    Users,
-    rules::{BucketRules, RuleCache},
+use crate::{
+    config::IgnoredAcls,
+    identity::{
+        Users,
+        rules::{BucketRules, RuleCache},
+    },
 };
 
 /// The users, store and configuration on which authorization decisions are based.
@@ -17,8 +20,8 @@ pub(crate) struct Authorizer {
     pub(crate) rules: RuleCache,
     /// Whether buckets and objects can be public at all.
     pub(crate) allows_public: bool,
-    /// Whether ACLs grant nothing in any bucket, as in MinIO.
-    pub(crate) ignores_acls: bool,
+    /// The buckets in which public ACLs have no effect.
+    pub(crate) ignored_acls: IgnoredAcls,
     /// Root's owner ID.
     pub(crate) owner: String,
     /// The cluster's region.

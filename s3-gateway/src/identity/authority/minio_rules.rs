@@ -4,7 +4,6 @@
 
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_iam::Effect;
-use holdfast_services::minio_origin;
 
 use super::RequestAuthorizer;
 use crate::identity::{asks::RequiredAction, verdict::AccessVerdict};
@@ -35,14 +34,6 @@ impl RequestAuthorizer {
     /// Whether the request is authorized for a public ACL on its new object.
     pub(crate) fn may_store_acl(&self) -> bool {
         self.asked.iter().any(RequiredAction::sets_object_acl)
-    }
-
-    /// Whether MinIO's rules allow the creation of a bucket, in a cluster that has imported from
-    /// MinIO. Root needs no policy, so it does not count.
-    pub(crate) async fn is_imported_caller(&self) -> Result<bool, StoreError> {
-        let Some(asked) = self.asked.first() else { return Ok(false) };
-        let verdict = self.decide(asked, &BucketSettings::default(), None).await?;
-        Ok(verdict.is_by_minio_rules && minio_origin::is_recorded(&self.authorizer.users).await?)
     }
 
     async fn is_acl_ignored(&self) -> Result<bool, StoreError> {

@@ -107,6 +107,7 @@ impl Harness {
         let clock: Arc<dyn Clock> = Arc::new(manual.clone());
         let root = RootCredentials::new(root_name, SECRET_KEY);
         let mut config = GatewayConfig::new(clock, Arc::new(SeededRandom::new(8)));
+        config.ignored_acls = holdfast_s3_gateway::IgnoredAcls::OnRequest;
         change(&mut config);
         let mut admin = AdminConfig::new(store.clone(), &config);
         change_admin(&mut admin);

@@ -60,7 +60,7 @@ impl BucketPlan {
     ) -> Result<Self, ProvisionError> {
         let name = spec.name.value.as_str();
         let is_new = stored.is_none();
-        let old = stored.unwrap_or_default();
+        let old = stored.unwrap_or_else(|| admin.settings_editor.new_bucket_settings());
         let mut plan = Self { name: name.to_owned(), is_new, new: old.clone(), old };
         for setting in &spec.settings {
             match plan.set(admin, &setting.value).await {

@@ -214,7 +214,9 @@ impl Buckets {
     pub(crate) async fn settings_in_force(&self, name: &str) -> Result<BucketSettings, StoreError> {
         let record = self.checked(name).await?;
         let settings = record.settings();
-        if settings.id != OperationId::NIL && record.phase() == BucketPhase::Live {
+        // Until the first change, every stamp of the bucket stands for its initial settings.
+        let was_changed = record.registration().settings != OperationId::NIL;
+        if was_changed && record.phase() == BucketPhase::Live {
             let sets = self.sets.all().iter();
             let installs =
                 sets.map(|set| install(&set.drives, record.stamp(), set.quorum().read()));
