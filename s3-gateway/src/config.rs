@@ -93,6 +93,8 @@ pub struct GatewayConfig {
     pub allows_public: bool,
     /// The buckets in which public ACLs have no effect.
     pub ignored_acls: IgnoredAcls,
+    /// The bucket of the model hub. Root owns it, whoever has created it.
+    pub hub_bucket: Option<String>,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
     pub cors_origins: Vec<String>,
     /// Proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted.
@@ -149,6 +151,7 @@ impl GatewayConfig {
             encryption: EncryptionConfig::default(),
             allows_public: true,
             ignored_acls: IgnoredAcls::default(),
+            hub_bucket: None,
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,

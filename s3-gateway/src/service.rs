@@ -119,6 +119,7 @@ pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService
         rules: RuleCache::default(),
         allows_public: config.allows_public,
         ignored_acls: config.ignored_acls,
+        hub_bucket: config.hub_bucket.clone(),
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });

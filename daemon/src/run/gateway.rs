@@ -68,6 +68,7 @@ impl Process {
         config.trusted_proxies = self.config.trusted_proxies.clone();
         config.allows_public = self.config.allows_public;
         config.ignored_acls = self.config.ignored_acls;
+        config.hub_bucket.clone_from(&self.config.hub_bucket);
         config.web_identity = openid.for_sts();
         if let Some(duration) = self.config.sts_duration_max {
             config.session_seconds_max = duration.as_secs();

@@ -424,7 +424,8 @@ impl RequestAuthorizer {
             Caller::Anonymous => Sender::ANONYMOUS,
             Caller::Key(_) | Caller::Session(_) => return None,
         };
-        Some(self.of(asked, rules, object, (sender, &rules.owner), &[], &[]))
+        let owner = self.authorizer.owner_name(&asked.bucket, rules);
+        Some(self.of(asked, rules, object, (sender, owner), &[], &[]))
     }
 
     fn of_user(
@@ -440,9 +441,9 @@ impl RequestAuthorizer {
         };
         // A new user with the name of a deleted one does not inherit that user's buckets.
         let made = directory.user(caller.user).map(|user| user.created_micros);
-        let is_other =
-            rules.owner == caller.user && rules.owner_since.is_some_and(|at| made != Some(at));
-        let owner = if is_other { "" } else { &rules.owner };
+        let owner = self.authorizer.owner_name(&asked.bucket, rules);
+        let is_other = owner == caller.user && rules.owner_since.is_some_and(|at| made != Some(at));
+        let owner = if is_other { "" } else { owner };
         let decide = |caller: &DirectoryCaller<'_>| {
             let policies: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
             let sender = Sender::of(&self.caller, caller, directory);
@@ -479,7 +480,8 @@ impl RequestAuthorizer {
         // A user whose name later became root's access key does not own root's buckets.
         let root =
             Some(self.authorizer.users.root()).filter(|root| principal != Principal::User(root));
-        let owner = if rules.owner.is_empty() { root.unwrap_or_default() } else { owner };
+        let is_of_root = self.authorizer.owner_name(&asked.bucket, rules).is_empty();
+        let owner = if is_of_root { root.unwrap_or_default() } else { owner };
         let object_tags = object.map(|object| &object.tags[..]);
         let wants = Cell::new(false);
         let facts = DecisionFacts {

@@ -65,8 +65,9 @@ pub(crate) struct BucketRules {
     pub(crate) is_owner_enforced: bool,
     pub(crate) block: PublicAccessBlock,
     pub(crate) cors: CorsRules,
-    /// The name of the user who owns the bucket; empty if root owns it.
-    pub(crate) owner: String,
+    /// The name of the user who created the bucket; empty for root. That user is its owner, unless
+    /// `Authorizer::owner_name` says otherwise.
+    pub(crate) creator: String,
     pub(crate) owner_since: Option<u64>,
     /// Why a setting cannot be parsed. If this is set, only root and the other site of a primary
     /// and standby pair have access.
@@ -106,7 +107,7 @@ impl BucketRules {
             Some(block) => block.unwrap_or(PublicAccessBlock::ALL),
         };
         rules.cors = cors.and_then(|rules| serde_json::from_value(rules).ok()).unwrap_or_default();
-        rules.owner = get(names::OWNER).unwrap_or_default().to_owned();
+        rules.creator = get(names::OWNER).unwrap_or_default().to_owned();
         rules.owner_since = get(names::OWNER_SINCE).and_then(|text| text.parse().ok());
         rules.is_local = get(SITE_LOCAL).is_some();
         rules.flaw = (!flaws.is_empty()).then(|| flaws.join("; "));

@@ -21,7 +21,7 @@ pub(crate) async fn of_bucket(
     request: S3Request<GetBucketAclInput>,
 ) -> S3Result<S3Response<GetBucketAclOutput>> {
     let rules = gateway.rules(&request.input.bucket).await?;
-    let owner = gateway.owner_for_user(&rules.owner);
+    let owner = gateway.owner_by_rules(&request.input.bucket, &rules);
     let grants = Some(grants::of(effective_acl(&rules, rules.acl), &owner));
     Ok(S3Response::new(GetBucketAclOutput { grants, owner: Some(owner) }))
 }
@@ -36,7 +36,7 @@ pub(crate) async fn of_object(
     let get = api::GetObject { bucket, key, version, ..Default::default() };
     let meta = gateway.store.head_object(get).await.map_err(s3_error)?.info.meta;
     let rules = gateway.known_rules(&input.bucket).await?;
-    let owner = gateway.owner_for_user(&rules.owner);
+    let owner = gateway.owner_by_rules(&input.bucket, &rules);
     let grants = Some(grants::of(effective_acl(&rules, meta.acl), &owner));
     Ok(S3Response::new(GetObjectAclOutput { grants, owner: Some(owner), request_charged: None }))
 }

@@ -140,7 +140,7 @@ impl RequestAuthorizationHook {
             return Ok(());
         }
         let rules = authorizer.rules.of(settings);
-        match NamedAcl::of_headers(&facts.headers, &authorizer.owner_of(&rules))? {
+        match NamedAcl::of_headers(&facts.headers, &authorizer.owner_of(bucket, &rules))? {
             Some(named) => named.check(&rules, self.authority.block(&rules)),
             None => Ok(()),
         }

@@ -80,7 +80,8 @@ pub(crate) async fn create(
             "the location constraint is not a valid region",
         ));
     }
-    let mut settings = first_settings(gateway, &request.headers, input.object_ownership).await?;
+    let ownership = input.object_ownership;
+    let mut settings = first_settings(gateway, &input.bucket, &request.headers, ownership).await?;
     if let Some(NewBucketTags(tags)) = request.extensions.get() {
         let text = tagging::bucket_setting(Tagging { tag_set: tags.clone() })?;
         settings.insert(names::TAGGING.to_owned(), text);
@@ -118,10 +119,12 @@ async fn user(gateway: &Gateway) -> S3Result<Option<String>> {
 /// The owner, ACL, object ownership and public access block of a new bucket, as settings.
 async fn first_settings(
     gateway: &Gateway,
+    bucket: &str,
     headers: &HeaderMap,
     ownership: Option<ObjectOwnership>,
 ) -> S3Result<BTreeMap<String, String>> {
-    let user = user(gateway).await?;
+    let is_of_root = gateway.authority.authorizer.is_kept_for_root(bucket);
+    let user = user(gateway).await?.filter(|_| !is_of_root);
     let owner = gateway.authority.authorizer.owner_id(user.as_deref().unwrap_or_default());
     let named = NamedAcl::of_headers(headers, &owner).map_err(s3_error)?;
     let rules = BucketRules::default();
@@ -160,7 +163,8 @@ async fn check_own(
     let differs = |name: &str| has.get(name) != asked.get(name).map(String::as_str);
     // A new user with the name of a deleted one does not inherit that user's buckets.
     let is_later_user = has.get(names::OWNER_SINCE).is_some() && differs(names::OWNER_SINCE);
-    if differs(names::OWNER) || is_later_user {
+    let is_of_root = gateway.authority.authorizer.is_kept_for_root(bucket);
+    if !is_of_root && (differs(names::OWNER) || is_later_user) {
         return Err(exists(String::new()));
     }
     if asked.contains_key(OBJECT_LOCK) && has.get(OBJECT_LOCK).is_none() {

@@ -112,7 +112,13 @@ impl Gateway {
 
     /// The owner of a bucket, who is also shown as the owner of its objects.
     pub(crate) async fn owner_of(&self, bucket: &str) -> S3Result<Owner> {
-        Ok(self.owner_for_user(&self.known_rules(bucket).await?.owner))
+        let rules = self.known_rules(bucket).await?;
+        Ok(self.owner_by_rules(bucket, &rules))
+    }
+
+    /// As [`Self::owner_of`], for settings that have been read.
+    pub(crate) fn owner_by_rules(&self, bucket: &str, rules: &BucketRules) -> Owner {
+        self.owner_for_user(self.authority.authorizer.owner_name(bucket, rules))
     }
 
     /// The value of `x-amz-expiration` for the request's object. If the settings are unavailable,

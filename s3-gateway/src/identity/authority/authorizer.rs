@@ -22,6 +22,8 @@ pub(crate) struct Authorizer {
     pub(crate) allows_public: bool,
     /// The buckets in which public ACLs have no effect.
     pub(crate) ignored_acls: IgnoredAcls,
+    /// The bucket of the model hub.
+    pub(crate) hub_bucket: Option<String>,
     /// Root's owner ID.
     pub(crate) owner: String,
     /// The cluster's region.
@@ -29,9 +31,20 @@ pub(crate) struct Authorizer {
 }
 
 impl Authorizer {
+    /// Whether root owns the bucket, whoever has created it. The hub's bucket holds the models of
+    /// all users, so its creator must not get an owner's permissions.
+    pub(crate) fn is_kept_for_root(&self, bucket: &str) -> bool {
+        self.hub_bucket.as_deref() == Some(bucket)
+    }
+
+    /// The name of the user who owns a bucket; empty if root owns it.
+    pub(crate) fn owner_name<'a>(&self, bucket: &str, rules: &'a BucketRules) -> &'a str {
+        if self.is_kept_for_root(bucket) { "" } else { &rules.creator }
+    }
+
     /// The owner ID of a bucket.
-    pub(crate) fn owner_of<'a>(&'a self, rules: &'a BucketRules) -> Cow<'a, str> {
-        self.owner_id(&rules.owner)
+    pub(crate) fn owner_of<'a>(&'a self, bucket: &str, rules: &'a BucketRules) -> Cow<'a, str> {
+        self.owner_id(self.owner_name(bucket, rules))
     }
 
     /// The owner ID of a user; root's if `name` is empty.

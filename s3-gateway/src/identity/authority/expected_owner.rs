@@ -21,7 +21,7 @@ pub(super) fn check(
         facts.headers.get("x-amz-source-expected-bucket-owner").filter(|_| is_source()),
     ];
     let mut expected = expected.into_iter().flatten();
-    if expected.all(|name| is_owner(authorizer, name.as_bytes(), settings)) {
+    if expected.all(|name| is_owner(authorizer, name.as_bytes(), bucket, settings)) {
         return Ok(());
     }
     let why = "the bucket owner does not match the expected owner";
@@ -35,8 +35,9 @@ pub(super) fn check(
 
 /// Whether `name` identifies the bucket's owner. Root has two names: its owner ID and its access
 /// key. Policies and STS use the access key as root's account name.
-fn is_owner(authorizer: &Authorizer, name: &[u8], settings: &BucketSettings) -> bool {
+fn is_owner(authorizer: &Authorizer, name: &[u8], bucket: &str, settings: &BucketSettings) -> bool {
     let rules = authorizer.rules.of(settings);
-    let is_account = rules.owner.is_empty() && name == authorizer.users.root().as_bytes();
-    is_account || name == authorizer.owner_of(&rules).as_bytes()
+    let is_of_root = authorizer.owner_name(bucket, &rules).is_empty();
+    let is_account = is_of_root && name == authorizer.users.root().as_bytes();
+    is_account || name == authorizer.owner_of(bucket, &rules).as_bytes()
 }
