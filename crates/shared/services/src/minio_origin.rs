@@ -10,7 +10,10 @@ use holdfast_types::OperationId;
 use crate::Users;
 
 /// The document that exists once an import from MinIO has started.
-const DOCUMENT: &str = "minio-origin";
+pub const DOCUMENT: &str = "minio-origin";
+
+/// The content of [`DOCUMENT`].
+pub const CONTENT: &[u8] = b"{}";
 
 /// Records that the cluster imports from MinIO.
 ///
@@ -18,7 +21,7 @@ const DOCUMENT: &str = "minio-origin";
 /// When the document cannot be written.
 pub async fn record(store: &dyn ObjectStore) -> Result<(), StoreError> {
     // The write is refused only if the document exists.
-    store.replace_document(DOCUMENT, OperationId::NIL, Bytes::from_static(b"{}")).await.map(drop)
+    store.replace_document(DOCUMENT, OperationId::NIL, Bytes::from_static(CONTENT)).await.map(drop)
 }
 
 /// Whether the cluster of these users has imported from MinIO.

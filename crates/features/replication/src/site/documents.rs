@@ -9,6 +9,7 @@ use holdfast_engine_api::{StoreError, api::Document};
 use holdfast_iam::directory::{Directory, SealingKeys, change_log};
 use holdfast_services::{
     events::targets,
+    minio_origin,
     users::{self, fill},
 };
 use holdfast_types::OperationId;
@@ -77,6 +78,7 @@ pub(super) fn reencrypt(
         targets::DOCUMENT => {
             Ok(targets::encrypt_all(&targets::decrypt_all(stored, from)?, to, &*site.random))
         }
+        minio_origin::DOCUMENT => Ok(minio_origin::CONTENT.to_vec()),
         _ if name == site.config.provisioning.name => {
             let opened = stored.and_then(|sealed| from.open_value(name, sealed));
             let plain = opened.as_ref().map_or(&site.config.provisioning.empty, |(plain, _)| plain);

@@ -14,6 +14,7 @@ use holdfast_engine_api::{
 use holdfast_iam::directory::{Directory, SealingKeys};
 use holdfast_macros::dyn_async;
 use holdfast_services::{
+    minio_origin,
     site::{SiteRevocation, SiteState},
     users,
 };
@@ -162,8 +163,11 @@ async fn note_users_arrived(site: &LocalSite, before: &SiteState) -> Result<(), 
 async fn summary(site: &LocalSite, state: &SiteState) -> Result<StandbySummary, StoreError> {
     let buckets = buckets::list(site).await?;
     let revisions: Vec<_> = buckets.iter().map(|(name, it)| (name, source_of(it))).collect();
+    let mut documents = site.progress.read(state.term).await?.documents;
+    // The primary sends this document only to a standby that lists it.
+    documents.entry(minio_origin::DOCUMENT.to_owned()).or_insert(OperationId::NIL);
     Ok(StandbySummary {
-        documents: site.progress.read(state.term).await?.documents,
+        documents,
         buckets: link::revisions_digest(&revisions),
         kms_keys: compare::kms_keys(site).await?,
         revocations: revocations::sort_out(site, state).await?,

@@ -15,7 +15,7 @@ use holdfast_engine_api::{
     StoreError,
     shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
 };
-use holdfast_services::{site::SiteState, users};
+use holdfast_services::{minio_origin, site::SiteState, users};
 use holdfast_types::OperationId;
 
 use super::{
@@ -36,6 +36,10 @@ pub(super) async fn send_all(site: &LocalSite, peer: &SitePeer) -> Result<(), St
     for name in documents::shared(site).into_iter().filter(|name| *name != users::DOCUMENT) {
         let sent = summary.documents.get(name).copied();
         outcome = outcome.and(send_document(site, peer, name, sent).await);
+    }
+    // This document counts by its existence, so it is sent only once it has been written.
+    if let Some(sent) = summary.documents.get(minio_origin::DOCUMENT) {
+        outcome = outcome.and(send_document(site, peer, minio_origin::DOCUMENT, Some(*sent)).await);
     }
     outcome = outcome.and(send_kms_keys(site, peer, &summary.kms_keys).await);
     outcome.and(send_buckets(site, peer, &summary.buckets).await)
