@@ -75,8 +75,10 @@ pub use config::{GatewayConfig, IgnoredAcls, OwnerName};
 pub use context::{InternalCaller, is_bucket_name};
 pub use holdfast_jobs::bucket_names;
 pub use holdfast_services::{ClusterSecrets, CredentialSource, RootCredentials};
+pub use identity::rules::bucket_grantees;
 pub use ops::{
-    bucket::is_new_bucket_name, content_id::EqualObjects, public_access::new_bucket_settings, replica_headers, replica_record,
+    bucket::is_new_bucket_name, content_id::EqualObjects, public_access::new_bucket_settings,
+    replica_headers, replica_record,
 };
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;

@@ -189,7 +189,8 @@ impl SettingsPass<'_> {
         let stored = self.of_destination(PUBLIC_ACCESS_BLOCK).await?;
         let mut block = XmlElement::parse(&stored).unwrap_or_default();
         let message = "it honours public ACLs, which MinIO ignores; `run` sets IgnorePublicAcls";
-        if block.text_of(IGNORE_ACLS) == "true" || !self.report.difference(self.subject(), message) {
+        if block.text_of(IGNORE_ACLS) == "true" || !self.report.difference(self.subject(), message)
+        {
             return Ok(());
         }
         root.clone_into(&mut block.name);

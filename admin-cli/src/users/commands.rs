@@ -30,6 +30,9 @@ pub(crate) enum UserCommand {
         /// Group to add the user to. Can be given up to 1,000 times.
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
+        /// Accept the access that buckets already grant to this name, or to a new group's.
+        #[arg(long)]
+        inherit: bool,
     },
     /// Change a user's secret key. Their additional access keys are not affected.
     SetPassword {
@@ -103,6 +106,9 @@ pub(crate) enum GroupCommand {
         /// User names.
         #[arg(required = true)]
         users: Vec<String>,
+        /// Accept the access that bucket policies already grant to a new group's name.
+        #[arg(long)]
+        inherit: bool,
     },
     /// Remove users from a group. Without user names, delete the group, which must be empty.
     Remove {
@@ -133,9 +139,8 @@ pub(crate) enum PolicyCommand {
         /// Policy name.
         name: String,
     },
-    /// Create a policy, or replace it everywhere it is attached. An unchanged document keeps its
-    /// rules. A changed one follows AWS's rules unless you give --minio, even if it replaces a
-    /// policy from MinIO.
+    /// Create a policy, or replace it everywhere it is attached. A new policy follows AWS's rules,
+    /// and a replaced one keeps its rules.
     Set {
         /// Policy name.
         name: String,
@@ -144,7 +149,7 @@ pub(crate) enum PolicyCommand {
         /// Evaluate the policy by MinIO's rules, as `mc admin policy create` does.
         #[arg(long)]
         minio: bool,
-        /// Evaluate the policy by AWS's rules, even if it is an unchanged policy from MinIO.
+        /// Evaluate the policy by AWS's rules, even if it replaces a policy from MinIO.
         #[arg(long, conflicts_with = "minio")]
         aws: bool,
     },

@@ -36,6 +36,9 @@ const ALREADY: &str = "XMinioAdminPolicyChangeAlreadyApplied";
 /// The parameter that asks for the result of a change as JSON.
 const JSON_FORMAT: (&str, &str) = ("format", "json");
 
+/// The parameter that lets a new user or group have the access that buckets grant to its name.
+const INHERIT: (&str, &str) = ("inherit", "true");
+
 /// If a change takes longer than this, the command explains the wait.
 const QUIET_MAX: Duration = Duration::from_secs(1);
 
@@ -63,12 +66,12 @@ pub(crate) async fn user(
             let has_failed = entries.iter().any(|entry| entry.outcome == "failed");
             return if has_failed { Err(ClientError::PartlyDone(report)) } else { Ok(report) };
         }
-        UserCommand::Add { name, secret, policies, groups } => {
-            let may_something = !policies.is_empty() || !groups.is_empty();
+        UserCommand::Add { name, secret, policies, groups, inherit } => {
+            let may_something = inherit || !policies.is_empty() || !groups.is_empty();
             let secret_key = input::secret(&secret, &name)?;
             let order =
                 UserAdminCommand::AddUser { user: name.clone(), secret_key, policies, groups };
-            let confirmation = send(client, &order, json).await?;
+            let confirmation = send_with(client, &order, inherit.then_some(INHERIT), json).await?;
             if json || may_something {
                 return Ok(confirmation);
             }
@@ -144,7 +147,10 @@ pub(crate) async fn group(
             let group = find(groups, |group| group.group == name, "group", &name)?;
             return print(json, &group, || tables::groups(std::slice::from_ref(&group)));
         }
-        GroupCommand::Add { name, users } => UserAdminCommand::AddMembers { group: name, users },
+        GroupCommand::Add { name, users, inherit } => {
+            let order = UserAdminCommand::AddMembers { group: name, users };
+            return send_with(client, &order, inherit.then_some(INHERIT), json).await;
+        }
         GroupCommand::Remove { name, users } if users.is_empty() => {
             UserAdminCommand::RemoveGroup { group: name }
         }
@@ -180,9 +186,6 @@ pub(crate) async fn policy(
         PolicyCommand::Show { name } => {
             let policies: Vec<PolicyView> = list_named(client, "policies", &name).await?;
             let policy = find(policies, |policy| policy.policy == name, "policy", &name)?;
-            if policy.is_minio && !policy.is_built_in && !json {
-                eprintln!("this policy follows MinIO's rules; `policy set --minio` keeps them");
-            }
             let shown = print(json, &policy, || policy.document.clone())?;
             return Ok(tables::printable_json(&shown));
         }
@@ -205,7 +208,8 @@ pub(crate) async fn policy(
             UserAdminCommand::SetMinioPolicy { policy: name, document: input::text(&file)? }
         }
         PolicyCommand::Set { name, file, aws, .. } => {
-            return set_policy(client, &name, input::text(&file)?, aws, json).await;
+            let order = UserAdminCommand::SetPolicy { policy: name, document: input::text(&file)? };
+            return send_with(client, &order, aws.then_some(("rules", "aws")), json).await;
         }
         PolicyCommand::Remove { name } => UserAdminCommand::RemovePolicy { policy: name },
         PolicyCommand::Attach { policies, to, to_group } => {
@@ -298,45 +302,24 @@ fn note_narrowed(view: &PolicyView) {
     }
 }
 
-/// Stores a policy. Warns if the old policy followed MinIO's rules and the new one follows AWS's,
-/// unless `--aws` asked for that.
-async fn set_policy(
-    client: &Client,
-    name: &str,
-    document: String,
-    is_aws: bool,
-    json: bool,
-) -> Result<String, ClientError> {
-    // A caller may be allowed to set policies and not to list them.
-    let follows_minio = || async {
-        let policies: Vec<PolicyView> = list_named(client, "policies", name).await.ok()?;
-        Some(policies.iter().any(|known| known.policy == name && known.is_minio))
-    };
-    let before = follows_minio().await;
-    let body =
-        serde_json::to_vec(&UserAdminCommand::SetPolicy { policy: name.to_owned(), document })?;
-    let query = is_aws.then_some(("rules", "aws")).into_iter().chain(json.then_some(JSON_FORMAT));
-    let query = Vec::from_iter(query);
-    let response =
-        waiting(client.post_with_body(&call("users"), query.as_slice(), body.into())).await?;
-    if !is_aws && before == Some(true) && follows_minio().await != Some(true) {
-        eprintln!(
-            "warning: policy {name} followed MinIO's rules, and its replacement follows AWS's: \
-             BUCKET/* does not cover the bucket itself, so a Deny may cover less. To keep MinIO's \
-             rules, run the command again with --minio."
-        );
-    }
-    describe_change(&response, json)
-}
-
 /// Sends a change, and returns the node's confirmation or the new secret key.
 async fn send(
     client: &Client,
     order: &UserAdminCommand,
     json: bool,
 ) -> Result<String, ClientError> {
+    send_with(client, order, None, json).await
+}
+
+/// As [`send`], with one more query parameter.
+async fn send_with(
+    client: &Client,
+    order: &UserAdminCommand,
+    parameter: Option<(&str, &str)>,
+    json: bool,
+) -> Result<String, ClientError> {
     let body: Bytes = serde_json::to_vec(order)?.into();
-    let query = json.then_some(JSON_FORMAT);
+    let query = Vec::from_iter(parameter.into_iter().chain(json.then_some(JSON_FORMAT)));
     let answer = match waiting(client.post_with_body(&call("users"), query.as_slice(), body)).await
     {
         // The requested state already exists, which scripts expect to count as success.

@@ -104,7 +104,7 @@ impl BucketDocuments<'_> {
         text: &[u8],
         dialect: Dialect,
     ) -> AdminResult<()> {
-        self.set(bucket, kept.setting, text, dialect).await.map_err(AdminError)
+        self.set(bucket, kept.setting, text, Some(dialect)).await.map_err(AdminError)
     }
 
     /// As [`Self::write`], but stores nothing. The bucket does not have to exist.
@@ -245,12 +245,14 @@ impl BucketDocuments<'_> {
         self.operations.create_bucket(asked).await.map(drop)
     }
 
-    async fn set_policy(&self, name: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
+    async fn set_policy(&self, name: &str, text: &[u8], dialect: Option<Dialect>) -> S3Result<()> {
         let policy = String::from_utf8(text.to_vec());
         let policy = policy.map_err(|_| invalid("MalformedPolicy", "it is not UTF-8"))?;
         let input = PutBucketPolicyInput { bucket: name.to_owned(), policy, ..Default::default() };
         let mut asked = self.asking("PutBucketPolicy", name, input)?;
-        asked.extensions.insert(dialect);
+        if let Some(dialect) = dialect {
+            asked.extensions.insert(dialect);
+        }
         self.operations.put_bucket_policy(asked).await.map(drop)
     }
 
@@ -334,7 +336,14 @@ impl BucketDocuments<'_> {
         self.operations.put_object_lock_configuration(asked).await.map(drop)
     }
 
-    async fn set(&self, name: &str, setting: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
+    /// Sets a setting. Without `dialect`, a bucket policy keeps its own.
+    pub(super) async fn set(
+        &self,
+        name: &str,
+        setting: &str,
+        text: &[u8],
+        dialect: Option<Dialect>,
+    ) -> S3Result<()> {
         let s3 = self.operations;
         let bucket = name.to_owned();
         let (checksum_algorithm, content_md5, expected_bucket_owner) = (None, None, None);

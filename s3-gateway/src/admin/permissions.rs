@@ -209,13 +209,6 @@ impl Permissions {
         })
     }
 
-    /// Whether a bucket's policy refers to a user by name.
-    #[must_use]
-    pub fn bucket_policy_names(&self, settings: &BucketSettings, user: &str) -> bool {
-        let rules = self.0.authorizer.rules.of(settings);
-        rules.policy.as_ref().is_some_and(|policy| policy.names(user))
-    }
-
     /// The dialect, AWS's or MinIO's, in which a bucket's policy is evaluated; `None` if the bucket
     /// has no readable policy.
     #[must_use]

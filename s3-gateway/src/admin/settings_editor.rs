@@ -3,14 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_iam::Dialect;
 use holdfast_macros::dyn_async;
 use parking_lot::Mutex;
 
 use super::{
     Permissions,
     bucket_documents::{BucketDocuments, KEPT},
-    error::{AdminResult, not_implemented},
+    error::{AdminError, AdminResult, not_implemented},
 };
 use crate::ops::{Operations, public_access::new_bucket_settings};
 
@@ -50,7 +49,7 @@ impl SettingsEditor {
         let draft = Arc::new(Mutex::new(texts.clone()));
         let operations = self.operations.with_draft(draft.clone());
         let documents = BucketDocuments { operations: &operations, permissions: &self.permissions };
-        documents.write(bucket, kept, document.as_bytes(), Dialect::Aws).await?;
+        documents.set(bucket, kept.setting, document.as_bytes(), None).await.map_err(AdminError)?;
         texts.clone_from(&draft.lock());
         Ok(())
     }

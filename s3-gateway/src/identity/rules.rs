@@ -7,7 +7,7 @@ use std::{
 
 pub(crate) use holdfast_engine_api::attributes::Acl;
 use holdfast_engine_api::{settings::BucketSettings, shared_settings::SITE_LOCAL};
-use holdfast_iam::Policy;
+use holdfast_iam::{Grantee, Policy, directory::UserOrGroup};
 use holdfast_services::settings_cache::SettingsCache;
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +113,21 @@ impl BucketRules {
         rules.flaw = (!flaws.is_empty()).then(|| flaws.join("; "));
         rules
     }
+}
+
+/// The users and groups who get access to a bucket with these settings by their names alone.
+#[must_use]
+pub fn bucket_grantees(settings: &BTreeMap<String, String>) -> Vec<UserOrGroup> {
+    let BucketRules { policy, creator, owner_since, .. } = BucketRules::of(settings);
+    let grantees = policy.iter().flat_map(Policy::grantees).map(|grantee| match grantee {
+        Grantee::User(name) => UserOrGroup::User(name.to_owned()),
+        Grantee::Group(name) => UserOrGroup::Group(name.to_owned()),
+    });
+    let mut grantees = Vec::from_iter(grantees);
+    if owner_since.is_none() && !creator.is_empty() {
+        grantees.push(UserOrGroup::User(creator));
+    }
+    grantees
 }
 
 /// Caches the parsed rules of the buckets that requests have used.

@@ -34,22 +34,33 @@ pub(crate) async fn put(
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 
-/// Parses the policy that replaces `previous`. An unchanged document keeps its dialect, unless the
-/// request names another.
+/// Parses the policy that replaces `previous`. It keeps the dialect, unless the request names
+/// another.
 fn parse(request: &S3Request<PutBucketPolicyInput>, previous: Option<&Policy>) -> S3Result<Policy> {
     let text = &request.input.policy;
     let kind = PolicyKind::Bucket(&request.input.bucket);
-    // The extensions have a dialect if the policy comes from an archive or a provisioning file.
+    // The extensions have a dialect if the policy comes from an archive.
     let imported = request.extensions.get::<Dialect>();
     let rules = request.headers.get(RULES_HEADER).map(HeaderValue::as_bytes);
     let parsed = match (imported, rules, previous) {
         (Some(dialect), ..) => Policy::parse_as(*dialect, text, kind),
-        (_, Some(b"keep"), Some(previous)) => previous.edited(text, kind),
-        (_, None, Some(previous)) if previous.has_document(text) => previous.edited(text, kind),
+        (_, None | Some(b"keep"), Some(previous)) => previous.edited(text, kind),
         (_, None | Some(b"keep" | b"aws"), _) => Policy::parse(text, kind),
         _ => return Err(invalid("InvalidArgument", format!("{RULES_HEADER} must be keep or aws"))),
     };
-    parsed.map_err(|error| invalid("MalformedPolicy", error.to_string()))
+    let policy = parsed.map_err(|error| invalid("MalformedPolicy", error.to_string()))?;
+    // Such a policy would be accepted, and would not restrict the users that it was written for.
+    let is_misleading = policy.dialect() == Dialect::Minio
+        && previous.is_some_and(|previous| policy.adds_rules_for_users(previous));
+    if is_misleading && imported.is_none() && rules.is_none() {
+        let message = format!(
+            "the bucket's policy follows MinIO's rules, so the new Deny or principal would not \
+             apply to users; for AWS's rules, delete the policy first or send the header \
+             `{RULES_HEADER}: aws`, or send the value `keep` to keep MinIO's"
+        );
+        return Err(invalid("MalformedPolicy", message));
+    }
+    Ok(policy)
 }
 
 /// Returns the policy as it was written.

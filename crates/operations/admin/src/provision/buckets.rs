@@ -161,6 +161,11 @@ impl BucketPlan {
         Ok(())
     }
 
+    /// Whether this plan replaces or removes the policy of `bucket`.
+    pub(super) fn changes_policy_of(&self, bucket: &str) -> bool {
+        self.name == bucket && self.old.get(POLICY.setting) != self.new.get(POLICY.setting)
+    }
+
     fn starts_to_drop_slashes(&self) -> bool {
         self.new.contains_key(LEADING_SLASH) && !self.old.contains_key(LEADING_SLASH)
     }

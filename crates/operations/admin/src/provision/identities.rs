@@ -242,7 +242,8 @@ impl IdentityEditor<'_> {
         self.change(&format!("{verb} {}", names.join(", ")), change(names))
     }
 
-    /// Makes a change that replaces the policy `old`, unless `new` means the same.
+    /// Makes a change that replaces the policy `old`, unless `new` means the same. The policy keeps
+    /// its dialect, because the same statements can allow more in the other one.
     fn change_document(
         &mut self,
         action: &str,
@@ -250,10 +251,11 @@ impl IdentityEditor<'_> {
         old: Option<&Policy>,
         new: &PolicyText,
     ) -> Result<(), ChangeError> {
-        let dialect = if new.is_minio { Dialect::Minio } else { Dialect::Aws };
-        if old.is_some_and(|old| old.dialect() == dialect && old.has_document(&new.json)) {
+        if old.is_some_and(|old| old.has_document(&new.json)) {
             return Ok(());
         }
+        let written = if new.is_minio { Dialect::Minio } else { Dialect::Aws };
+        let dialect = old.map_or(written, Policy::dialect);
         let changed = self.directory.change_in_batch(dialect, change, self.now_micros)?;
         self.removes_permissions |= changed.removes_permissions;
         self.needs_space |= old.is_none_or(|old| old.text().len() < new.json.len());

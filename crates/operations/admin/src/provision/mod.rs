@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `buckets` | the differences of one bucket, and their write |
 //! | `identities` | the differences of policies, users, groups and access keys |
+//! | `new_names` | the access that new users and groups would inherit by their names |
 //! | `edits` | the part of a file that is applied at startup |
 //! | `grants` | the access that remains from fields that a file no longer has |
 //! | `ledger` | the files that were applied, and the node that applies one now |
@@ -20,8 +21,7 @@ mod error;
 mod grants;
 mod identities;
 mod ledger;
-
-use std::sync::Arc;
+mod new_names;
 
 use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName};
@@ -124,8 +124,10 @@ async fn apply_part(
         let reduced = edits.map(|edits| edits.identities(manifest, directory));
         identities::edit(directory, reduced.as_ref().unwrap_or(manifest), now)
     };
-    let mut directory = Arc::unwrap_or_clone(admin.users.directory().await?);
+    let stored = admin.users.directory().await?;
+    let mut directory = Directory::clone(&stored);
     let (mut of_users, _) = edit_users(&mut directory, admin.clock.wall_micros())?;
+    new_names::check(admin, manifest, &buckets, &stored, &directory).await?;
     check_level_for_ldap(admin, manifest).await?;
     if !is_dry_run {
         // Buckets come first, because their policies may deny something to the new users.

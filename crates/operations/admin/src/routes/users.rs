@@ -141,16 +141,9 @@ pub(crate) async fn order(
     request: &AdminRequest<'_>,
     asked: UserAdminCommand,
 ) -> AdminResult<Response<AdminBody>> {
-    let removed = match &asked {
-        UserAdminCommand::RemoveUser { user } => Some(user.clone()),
-        _ => None,
-    };
     let (order, made) = order_of(users, request, asked).await?;
     let mut message = order.to_string();
     let not_arrived_at = users.authorize_and_apply(request, order).await?.not_arrived_at;
-    if let Some(user) = removed {
-        message.push_str(&leftover_policy_note(users, request, &user).await);
-    }
     let warning = (!not_arrived_at.is_empty()).then(|| {
         format!(
             "this has not arrived at the other site ({}), which may still grant the old access; \
@@ -221,12 +214,16 @@ async fn order_of(
             Change::EnableGroup { group, is_enabled }
         }
         UserAdminCommand::RemoveGroup { group } => Change::RemoveGroup { group },
-        UserAdminCommand::SetPolicy { policy, document } => {
-            return Ok((set_policy(users, request, policy, document).await?, None));
+        UserAdminCommand::SetPolicy { policy, document } if request.value("rules") == "aws" => {
+            let change = Change::PutPolicy { policy, text: document };
+            return Ok((DirectoryTransaction::switching_to(change, Dialect::Aws), None));
+        }
+        UserAdminCommand::SetPolicy { policy, document: text } => {
+            Change::PutPolicy { policy, text }
         }
         UserAdminCommand::SetMinioPolicy { policy, document } => {
             let change = Change::PutPolicy { policy, text: document };
-            return Ok((DirectoryTransaction::of_minio(change), None));
+            return Ok((DirectoryTransaction::switching_to(change, Dialect::Minio), None));
         }
         UserAdminCommand::RemovePolicy { policy } => Change::RemovePolicy { policy },
         UserAdminCommand::Attach { policies, holder } => {
@@ -256,23 +253,6 @@ fn check_new_user_size(user: &str, groups: &[String]) -> AdminResult<()> {
     }
     let Err(why) = limits::check_access_key_length(user) else { return Ok(()) };
     Err(refusal(ChangeError::InvalidAccessKey { access_key: user.to_owned(), why }.into()))
-}
-
-/// An unchanged document keeps its dialect (AWS or MinIO), unless the request has `rules=aws`.
-async fn set_policy(
-    users: &UserAdmin,
-    request: &AdminRequest<'_>,
-    policy: String,
-    text: String,
-) -> AdminResult<DirectoryTransaction> {
-    let directory = users.directory().await?;
-    let dialect = match directory.policy(&policy) {
-        Some(old) if request.value("rules") != "aws" && old.policy.has_document(&text) => {
-            old.policy.dialect()
-        }
-        _ => Dialect::Aws,
-    };
-    Ok(DirectoryTransaction::in_dialect(Change::PutPolicy { policy, text }, dialect))
 }
 
 /// Returns the given secret key. If it is empty, generates a secret key, and also returns a view
@@ -308,22 +288,6 @@ async fn new_key(
     };
     let (order, made) = users.new_access_key(request, key, Dialect::Aws).await?;
     Ok((order, Some(made)))
-}
-
-/// A clause for the response that lists the buckets whose policies still name a removed user; empty
-/// if there are none.
-async fn leftover_policy_note(users: &UserAdmin, request: &AdminRequest<'_>, user: &str) -> String {
-    match users.buckets_naming(&request.permissions, user).await {
-        Ok(buckets) if buckets.is_empty() => String::new(),
-        Ok(buckets) => format!(
-            "; the policies of these buckets still refer to this user name, and would apply to a \
-             new user with the same name: {}",
-            buckets.join(", ")
-        ),
-        Err(error) => {
-            format!("; could not check whether bucket policies still refer to this user: {error}")
-        }
-    }
 }
 
 fn put_user(user: &str, secret: Secret) -> Change {

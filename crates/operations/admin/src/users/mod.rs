@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`change_authorization`] | the authorization of changes, and of access to keys |
 //! | [`order`] | a list of changes that is applied atomically |
+//! | [`namesakes`] | the access that a new user or group would inherit by its name |
 //! | [`external`] | the LDAP and OpenID users that requests name |
 //! | [`import`] | exporting and importing users |
 //! | [`source_ldap`] | how the source of an import used LDAP |
@@ -21,6 +22,7 @@ pub(crate) mod change_authorization;
 pub(crate) mod decision;
 pub(crate) mod external;
 pub(crate) mod import;
+pub(crate) mod namesakes;
 pub(crate) mod order;
 pub(crate) mod reach;
 mod reset;
@@ -29,7 +31,6 @@ pub(crate) mod views;
 
 use std::sync::Arc;
 
-use futures::future::join_all;
 use holdfast_engine_api::{ObjectStore, StoreError, settings::BucketSettings};
 use holdfast_iam::{
     Dialect,
@@ -42,7 +43,6 @@ use holdfast_s3_gateway::{
         AdminRequest, Permissions,
         error::{AdminError, AdminResult, coded, denied, invalid},
     },
-    bucket_names,
     identity::{Caller, LdapDirectory, Users},
 };
 use holdfast_services::{
@@ -50,7 +50,6 @@ use holdfast_services::{
     users::UsersError,
 };
 use holdfast_types::{
-    limits::PAGE_KEYS_MAX,
     seam::{Clock, Random},
     view::{CreatedKeyView, SecretText},
 };
@@ -118,6 +117,9 @@ impl UserAdmin {
         let directory = self.directory().await?;
         let permissions = &request.permissions.about(&order);
         let order = change_authorization::check_order(permissions, &directory, order).await?;
+        if !request.is_true("inherit") {
+            namesakes::check_new_names(&*self.store, &directory, &order.changes).await?;
+        }
         self.replay_guard.admit_request(request).await?;
         let users = &self.users;
         let author = permissions.caller().kind_and_user(&directory).map(|(_, user)| user);
@@ -214,29 +216,6 @@ impl UserAdmin {
         Ok((order, made))
     }
 
-    /// The buckets whose policies name a user.
-    pub(crate) async fn buckets_naming(
-        &self,
-        permissions: &Permissions,
-        user: &str,
-    ) -> Result<Vec<String>, StoreError> {
-        let mut naming = Vec::new();
-        for names in bucket_names(&*self.store).await?.chunks(PAGE_KEYS_MAX) {
-            let settings = names.iter().map(|name| self.store.known_settings(name));
-            for (name, settings) in names.iter().zip(join_all(settings).await) {
-                let settings = match settings {
-                    // It was removed meanwhile.
-                    Err(StoreError::NoSuchBucket { .. }) => continue,
-                    settings => settings?,
-                };
-                if permissions.bucket_policy_names(&settings, user) {
-                    naming.push(name.clone());
-                }
-            }
-        }
-        Ok(naming)
-    }
-
     /// The caller's name, for logs and responses.
     fn name_of<'a>(&'a self, permissions: &'a Permissions, directory: &'a Directory) -> &'a str {
         match permissions.caller() {
@@ -294,6 +273,8 @@ fn code_of(error: &ChangeError) -> (&'static str, StatusCode) {
         | ChangeError::ExpiresTooLate => ("InvalidArgument", S::BAD_REQUEST),
         ChangeError::KeysOfOtherClient { .. } => ("AccessDenied", S::FORBIDDEN),
         ChangeError::PolicyInUse { .. }
+        | ChangeError::DenyInUse { .. }
+        | ChangeError::GroupDenies { .. }
         | ChangeError::PolicyBuiltIn { .. }
         | ChangeError::TooManyKeys { .. }
         | ChangeError::Full => ("InvalidRequest", S::BAD_REQUEST),

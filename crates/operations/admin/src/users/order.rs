@@ -15,8 +15,11 @@ pub(crate) struct DirectoryTransaction {
     pub(super) expected: Vec<TransactionPrecondition>,
     /// The name and the record of the external user who gets a new access key.
     pub(super) external_owner: Option<(String, ExternalUser)>,
-    /// The dialect (AWS's or MinIO's rules) of the policy documents in the changes.
+    /// The dialect (AWS's or MinIO's rules) of new policies in the changes.
     dialect: Dialect,
+    /// Whether a policy that replaces another gets `dialect` too. Otherwise it keeps its dialect,
+    /// because the same statements can allow more in the other one.
+    switches_dialect: bool,
 }
 
 /// A condition that is checked again when the changes are applied, because the directory may change
@@ -37,16 +40,27 @@ pub(crate) enum TransactionPrecondition {
 
 impl DirectoryTransaction {
     pub(crate) fn new(changes: Vec<Change>, expected: Vec<TransactionPrecondition>) -> Self {
-        Self { changes, expected, external_owner: None, dialect: Dialect::Aws }
+        Self {
+            changes,
+            expected,
+            external_owner: None,
+            dialect: Dialect::Aws,
+            switches_dialect: false,
+        }
     }
 
-    /// A change whose policy document is in MinIO's dialect.
+    /// A change whose policy, if it is new, is in MinIO's dialect.
     pub(crate) fn of_minio(change: Change) -> Self {
         Self::in_dialect(change, Dialect::Minio)
     }
 
     pub(crate) fn in_dialect(change: Change, dialect: Dialect) -> Self {
         Self { dialect, ..change.into() }
+    }
+
+    /// A change whose policy is in `dialect`, even if it replaces one in the other dialect.
+    pub(crate) fn switching_to(change: Change, dialect: Dialect) -> Self {
+        Self { dialect, switches_dialect: true, ..change.into() }
     }
 
     /// Applies the changes. After an error, `directory` may be partly changed and must be dropped.
@@ -65,7 +79,9 @@ impl DirectoryTransaction {
         }
         let mut all = Changed::default();
         for change in &self.changes {
-            let changed = directory.change_as(self.dialect, change.clone(), now)?;
+            directory.check_denials_stay(change, now)?;
+            let kept = directory.replaced_dialect(change).filter(|_| !self.switches_dialect);
+            let changed = directory.change_as(kept.unwrap_or(self.dialect), change.clone(), now)?;
             all.removes_permissions |= changed.removes_permissions;
             all.policies.extend(changed.policies);
         }

@@ -212,6 +212,30 @@ pub enum ChangeError {
         /// One of the users or groups that it is attached to.
         holder: UserOrGroup,
     },
+    /// The policy has a Deny that restricts a user who has it from an OpenID provider.
+    #[error(
+        "remove policy `{policy}`: its Deny restricts the OpenID user `{user}`; replace it with a \
+         document without a Deny first, or remove the user"
+    )]
+    DenyInUse {
+        /// The policy.
+        policy: String,
+        /// One of the users.
+        user: String,
+    },
+    /// Disabling the group would give a member more permissions.
+    #[error(
+        "disable group `{group}`: user `{user}` has other policies, and would lose the Deny of \
+         policy `{policy}`; disable the user, or first take the user or that policy from the group"
+    )]
+    GroupDenies {
+        /// The group.
+        group: String,
+        /// One of its policies with a Deny.
+        policy: String,
+        /// One of its members.
+        user: String,
+    },
     /// The policy is built in.
     #[error("change policy `{policy}`: it is built in; create a policy with another name")]
     PolicyBuiltIn {

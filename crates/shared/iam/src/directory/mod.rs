@@ -34,6 +34,7 @@
 //! | [`caller`] | The signer of a request, and their policies |
 //! | [`change`] | The possible changes and their errors |
 //! | `apply`, `size_checks` | Applying changes, and checking the size limits |
+//! | `lifted_denials` | Changes that would lift a Deny as a side effect |
 //! | `views` | Lists and lookups for administrators |
 //! | [`sealing`] | Secrets, and the keys that encrypt them |
 //! | `stored`, `fields`, `read_error` | The stored form: docs/internals/format/directory.md |
@@ -52,6 +53,7 @@ mod external;
 mod external_changes;
 mod external_stored;
 mod fields;
+mod lifted_denials;
 pub mod limits;
 mod log_position;
 mod read_error;

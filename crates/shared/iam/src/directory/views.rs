@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Directory, ExternalUser, ExternalUsers,
+    Change, Directory, ExternalUser, ExternalUsers,
     external::ExternalRecord,
     record_map::RecordReference,
     records::{AccessKey, Group, NamedPolicy, Parent, User, UserOrGroup},
 };
+use crate::Dialect;
 
 impl Directory {
     /// The user with this name.
@@ -97,6 +98,18 @@ impl Directory {
 
     pub(super) fn is_in_use(&self, name: &str, record: &ExternalRecord, now_micros: u64) -> bool {
         record.sessions_end_micros > now_micros || self.has_keys_or_settings(name)
+    }
+
+    /// The dialect of the stored policy that `change` would replace, if there is one.
+    #[must_use]
+    pub fn replaced_dialect(&self, change: &Change) -> Option<Dialect> {
+        match change {
+            Change::PutPolicy { policy, .. } => Some(self.policy(policy)?.policy.dialect()),
+            Change::UpdateKey { access_key, .. } => {
+                Some(self.key(access_key)?.policy.as_ref()?.dialect())
+            }
+            _ => None,
+        }
     }
 
     /// Each owner with revoked sessions, and a time. The owner's sessions that were issued before

@@ -16,12 +16,14 @@
 //! | `action_rules` | Requests that can be allowed or denied through another action |
 //! | `stored` | How the dialect is stored with the document |
 //! | `principals` | The principals of a bucket policy |
+//! | `grantees` | The users and groups that gain from a bucket policy by their names |
 //! | `names` | The buckets, prefixes and keys that a policy mentions |
 //! | `narrowed` | What a policy allows in MinIO, but not here |
 //! | `public` | Whether a bucket policy is public by S3's definition |
 
 mod action_rules;
 mod check;
+mod grantees;
 mod names;
 mod narrowed;
 mod principals;
@@ -30,6 +32,8 @@ mod reading;
 mod statement;
 mod stored;
 mod targets;
+
+use std::collections::BTreeSet;
 
 use crate::{
     Dialect,
@@ -40,6 +44,7 @@ use reading::{UnsupportedParts, take_text, wrong};
 use statement::ReadOptions;
 use stored::PolicyRevision;
 
+pub use grantees::Grantee;
 pub(crate) use statement::Statement;
 pub(crate) use targets::ResolvedQuery;
 
@@ -180,11 +185,18 @@ impl Policy {
         self.statements.iter().any(|statement| statement.denies)
     }
 
-    /// Whether any statement of this bucket policy, Allow or Deny, names `user` as a principal.
+    /// Whether this bucket policy has rules for users of a kind that `previous` did not have: its
+    /// first Deny, or a further user as a principal.
     #[must_use]
-    pub fn names(&self, user: &str) -> bool {
-        let mut principals = self.statements.iter().filter_map(|one| one.principals.as_ref());
-        principals.any(|principals| principals.names(user))
+    pub fn adds_rules_for_users(&self, previous: &Self) -> bool {
+        let known: BTreeSet<&str> = previous.named_users().collect();
+        (self.has_deny() && !previous.has_deny())
+            || self.named_users().any(|user| !known.contains(user))
+    }
+
+    fn named_users(&self) -> impl Iterator<Item = &str> {
+        let principals = self.statements.iter().filter_map(|one| one.principals.as_ref());
+        principals.flat_map(principals::Principals::users)
     }
 
     /// The first Deny that applies to the request if `denies` is set, otherwise the first Allow.

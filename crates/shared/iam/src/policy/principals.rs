@@ -73,7 +73,17 @@ impl Principals {
 
     /// Whether the element names this user, by a user's or an account's ARN, or by the bare name.
     pub fn names(&self, name: &str) -> bool {
-        self.users.iter().chain(&self.accounts).any(|user| user == name)
+        self.users().any(|user| user == name)
+    }
+
+    /// The users that the element names.
+    pub(crate) fn users(&self) -> impl Iterator<Item = &str> {
+        self.users.iter().chain(&self.accounts).map(String::as_str)
+    }
+
+    /// Whether the element is `NotPrincipal`.
+    pub(crate) const fn is_negated(&self) -> bool {
+        self.is_negated
     }
 
     /// Whether an account is given by its name.

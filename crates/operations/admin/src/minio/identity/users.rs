@@ -36,11 +36,13 @@ pub(crate) async fn add(
 ) -> AdminResult<ResponseForm> {
     let new: NewUser = opened(admin, request, body).await?;
     let is_enabled = Some(&new.status).filter(|status| !status.is_empty());
-    let change = Change::PutUser {
-        user: request.value("accessKey").to_owned(),
-        secret: Some(new.secret_key).filter(|secret| !secret.is_empty()).map(Secret::new),
-        is_enabled: is_enabled.map(|status| self::is_enabled(status)).transpose()?,
-    };
+    let is_enabled = is_enabled.map(|status| self::is_enabled(status)).transpose()?;
+    let secret = Some(new.secret_key).filter(|secret| !secret.is_empty()).map(Secret::new);
+    // `mc admin user add` always sends `enabled`. A script that repeats it must not bring back a
+    // disabled user with all their access keys, and a new user is enabled anyway.
+    let is_enabled = is_enabled.filter(|is_enabled| !is_enabled || secret.is_none());
+    let user = request.value("accessKey").to_owned();
+    let change = Change::PutUser { user, secret, is_enabled };
     admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
