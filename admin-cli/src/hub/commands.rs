@@ -156,8 +156,8 @@ pub(crate) struct HubPullArgs {
 
 #[derive(Args)]
 pub(crate) struct HubPushArgs {
-    /// Symbolic links are followed. .git, .cache/huggingface and files that Git ignores are
-    /// left out.
+    /// Symbolic links are followed. .git, files that Git ignores, and hidden files that clients do
+    /// not need are left out.
     pub(super) directory: PathBuf,
     /// The repository.
     #[arg(value_name = "ORG/NAME", value_parser = parse_repository)]
@@ -168,6 +168,9 @@ pub(crate) struct HubPushArgs {
     /// Also publish the files that the directory's .gitignore files leave out.
     #[arg(long)]
     pub(super) no_ignore: bool,
+    /// Also publish the hidden files and directories that match. Can be repeated.
+    #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
+    pub(super) hidden: Vec<Pattern>,
     /// Point to equal files of earlier commits instead of copying them. This saves space, but
     /// s3:// readers then need `hub materialize`.
     #[arg(long)]

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Display, fs, io::ErrorKind, path::Path};
 
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
-use holdfast_hub_format::{CommitFile, CommitList};
+use holdfast_hub_format::{CommitFile, CommitList, is_git_path};
 use holdfast_hub_source::{ContentSource, ContentStream, HashingReader, blob_hash};
 use holdfast_remote::s3::CallError;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -21,8 +21,22 @@ const POINTER_BYTES_MAX: u64 = 1_024;
 
 const READ_BYTES: usize = 1 << 20;
 
-/// The metadata directories of `git clone` and `hf download`, which are never published.
-const LEFT_OUT: [&str; 2] = [".git", ".cache/huggingface"];
+/// The metadata directory of `hf download`, which is never published.
+const DOWNLOAD_METADATA: &str = ".cache/huggingface";
+
+/// The hidden names that are published, because Hugging Face's clients, Zarr or PyTorch's
+/// distributed checkpoints read them. Others, such as `.env`, often contain secrets.
+const HIDDEN_IN_USE: [&str; 9] = [
+    ".gitattributes",
+    ".gitignore",
+    ".huggingface.yaml",
+    ".eval_results",
+    ".zarray",
+    ".zattrs",
+    ".zgroup",
+    ".zmetadata",
+    ".metadata",
+];
 
 pub(super) struct LocalDirectory<'a>(pub(super) &'a HubPushArgs);
 
@@ -50,10 +64,12 @@ impl LocalDirectory<'_> {
             let entry = entry.map_err(|why| unreadable(&directory, why))?;
             let on_disk = entry.path();
             let path = format!("{prefix}{}", entry.file_name().to_string_lossy());
-            if LEFT_OUT.iter().any(|name| Path::new(&path).ends_with(name)) {
+            if is_git_path(&path) || Path::new(&path).ends_with(DOWNLOAD_METADATA) {
                 note(&format!("left out {path}"));
             } else if is_ignored(&rules, &path, on_disk.is_dir()) {
                 note(&format!("left out {path}, which Git ignores; --no-ignore includes it"));
+            } else if self.is_hidden(&path) {
+                note(&format!("left out {path}, which is hidden; --hidden '{path}' includes it"));
             } else if on_disk.is_symlink() && self.is_loop(&path) {
                 note(&format!("left out {path}, which links to a directory that contains it"));
             } else if on_disk.is_dir() {
@@ -89,6 +105,15 @@ impl LocalDirectory<'_> {
             rules.add_line(None, line).map_err(invalid)?;
         }
         rules.build().map_err(|why| unreadable(&file, why))
+    }
+
+    /// Whether the last element of `path` is a hidden name that is not published.
+    fn is_hidden(&self, path: &str) -> bool {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        let directory = format!("{path}/");
+        name.starts_with('.')
+            && !HIDDEN_IN_USE.contains(&name)
+            && !self.0.hidden.iter().any(|it| it.matches(path) || it.matches(&directory))
     }
 
     fn is_loop(&self, link: &str) -> bool {

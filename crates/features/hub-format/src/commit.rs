@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sigv4::sign::sha256_hex;
 use serde::{Deserialize, Serialize};
 
-use crate::{ModelMetadata, Repository, is_commit, is_file_path, is_hex};
+use crate::{ModelMetadata, Repository, is_commit, is_hex, is_inner_path};
 
 /// The most files of a revision. Its list is held in memory, and is sent in one response.
 pub const COMMIT_FILES_MAX: usize = 100_000;
@@ -189,7 +189,7 @@ impl CommitList {
             return Err(format!("it has more than {COMMIT_FILES_MAX} files"));
         }
         for (path, file) in &list.files {
-            if !(is_file_path(path) && list.is_valid_file(file)) {
+            if !(is_inner_path(path) && list.is_valid_file(file)) {
                 return Err(format!("the entry {path:?} is not valid"));
             }
         }

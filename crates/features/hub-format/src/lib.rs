@@ -39,7 +39,10 @@ pub use self::{
     eviction::FetchedFiles,
     locks::{CommitHold, is_full},
     metadata::ModelMetadata,
-    names::{RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_hex, is_revision, is_tag},
+    names::{
+        RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_git_path, is_hex,
+        is_inner_path, is_revision, is_tag,
+    },
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
     removal::{PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore, replacing},

@@ -219,9 +219,33 @@ pub fn is_tag(text: &str) -> bool {
     is_revision(text) && !is_commit(text) && text != "HEAD"
 }
 
-/// Whether `path` stays inside its repository, both as a key and on a client's disk.
+/// Whether a new commit or a plain directory may have a file at `path`.
 #[must_use]
 pub fn is_file_path(path: &str) -> bool {
+    is_inner_path(path) && !is_git_path(path)
+}
+
+/// Whether `path` has the element `.git`, in a spelling that any common file system accepts for it.
+/// A download into a checkout would replace that checkout's settings or hooks with such a file.
+#[must_use]
+pub fn is_git_path(path: &str) -> bool {
+    // HFS+ ignores these characters in names.
+    let is_ignored = |it: char| {
+        matches!(it, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{206a}'..='\u{206f}')
+            || it == '\u{feff}'
+    };
+    path.split('/').any(|part| {
+        // Windows ignores a stream's name and trailing dots and spaces, and has short names.
+        let name = part.split(':').next().unwrap_or(part).trim_end_matches(['.', ' ']);
+        let letters = name.chars().filter(|it| !is_ignored(*it)).map(|it| it.to_ascii_lowercase());
+        letters.eq(".git".chars()) || name.eq_ignore_ascii_case("git~1")
+    })
+}
+
+/// Whether `path` stays inside its repository, both as a key and on a client's disk. A stored
+/// commit may have any such path.
+#[must_use]
+pub fn is_inner_path(path: &str) -> bool {
     let has_drive_letter = matches!(path.as_bytes(), [b'a'..=b'z' | b'A'..=b'Z', b':', ..]);
     path.len() <= PATH_BYTES_MAX
         && !has_drive_letter

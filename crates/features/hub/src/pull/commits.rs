@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use holdfast_hub_format::{
-    CommitList, CommitUpstream, HubStore as _, RepoOrigin, Repository, is_commit,
+    CommitList, CommitUpstream, HubStore as _, RepoOrigin, Repository, is_commit, is_git_path,
 };
 use holdfast_hub_source::UpstreamRevision;
 use holdfast_remote::s3::CallError;
@@ -93,6 +93,7 @@ async fn list_files(hub: &HubNode, found: &UpstreamRevision) -> HubResult<Commit
     let json = list.to_json();
     let problem = match CommitList::parse(&json) {
         Err(why) => why,
+        _ if list.files.keys().any(|path| is_git_path(path)) => "it has a .git path".to_owned(),
         // The list can grow by an ETag for each file.
         _ if json.len() > DOCUMENT_BYTES_MAX / 2 => "its paths are too long".to_owned(),
         _ if list.files.len() < found.file_count => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use holdfast_hub_format::{COMMIT_FILES_MAX, CommitFile, is_file_path, is_hex};
+use holdfast_hub_format::{COMMIT_FILES_MAX, CommitFile, is_git_path, is_hex, is_inner_path};
 use holdfast_hub_source::blob_hash;
 use serde::Deserialize;
 
@@ -74,9 +74,12 @@ impl CommitChanges {
             }
             "deletedFolder" => {
                 self.deleted.push(format!("{}/", path.trim_end_matches('/')));
-                return check_path(path.trim_end_matches('/'));
+                return check_inner_path(path.trim_end_matches('/'));
             }
-            "deletedFile" => self.deleted.push(path.clone()),
+            "deletedFile" => {
+                self.deleted.push(path.clone());
+                return check_inner_path(path);
+            }
             "file" => {
                 let text = value.content.as_ref().ok_or_else(|| invalid("has no content"))?;
                 let content = match value.encoding.as_deref() {
@@ -141,8 +144,18 @@ fn first_below<'a>(files: &'a CommitFiles, prefix: &str) -> Option<&'a String> {
     files.range(prefix.to_owned()..).next().map(|it| it.0).filter(|it| it.starts_with(prefix))
 }
 
+/// Checks the path of a file that is added.
 pub(super) fn check_path(path: &str) -> HubResult<()> {
-    is_file_path(path).then_some(()).ok_or_else(|| {
+    if is_git_path(path) {
+        return Err(HubError::bad_request(format!(
+            "{path:?} could overwrite the .git directory of a checkout; leave it out"
+        )));
+    }
+    check_inner_path(path)
+}
+
+fn check_inner_path(path: &str) -> HubResult<()> {
+    is_inner_path(path).then_some(()).ok_or_else(|| {
         HubError::bad_request(format!(
             "{path:?} is not a relative path of up to 720 bytes, without '..', backslashes and \
              control characters"
