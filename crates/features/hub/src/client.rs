@@ -119,11 +119,6 @@ impl HubClient {
         self.request.headers.get(header::RANGE)?.to_str().ok()
     }
 
-    /// The same request without its token.
-    pub(crate) fn anonymous(&self) -> Self {
-        Self { signer: None, may_write: false, ..self.clone() }
-    }
-
     /// The URL of `path` at the address that the client has used.
     pub(crate) fn url(&self, path: &str) -> HubResult<String> {
         let header = |name: &str| self.request.headers.get(name)?.to_str().ok();

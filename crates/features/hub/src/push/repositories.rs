@@ -59,16 +59,17 @@ pub(super) async fn create(
             "{id:?} is not ORG/NAME, each of up to 96 letters, digits, '-', '_' and '.'"
         ))
     })?;
+    if form.private == Some(true) || form.visibility.as_deref() == Some("private") {
+        let message = format!(
+            "{id} cannot be private, because policies decide who reads this hub; limit access to \
+             {} with a policy, and push without `private`",
+            name.prefix()
+        );
+        return Err(HubError::bad_request(message).into());
+    }
     let push = RepoPush::open(node, client, &name).await?;
     if !push.exists {
         create_bucket(&push.client).await?;
-    }
-    let is_private = form.private == Some(true) || form.visibility.as_deref() == Some("private");
-    let main = push.repository.tag_key("main");
-    if is_private && push.client.anonymous().may("s3:GetObject", &main).await? {
-        let message =
-            format!("{id} cannot be private, because the bucket's policy makes it public");
-        return Err(HubError::bad_request(message).into());
     }
     if push.exists {
         let json = json!({ "url": push.url(), "error": format!("{id} exists already") });
