@@ -2,11 +2,6 @@
 
 use std::io::IsTerminal as _;
 
-/// Whether an operator, and not a script, runs the command.
-pub(crate) fn is_interactive() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
-
 /// Prompts the operator, and returns whether they typed `yes`. Returns false without a terminal.
 pub(crate) fn is_confirmed() -> bool {
     if !std::io::stdin().is_terminal() {

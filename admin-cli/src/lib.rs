@@ -305,7 +305,7 @@ enum DriveCommand {
     Offline {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
-        /// Do not ask at a terminal if the drive's erasure set would lose its quorum.
+        /// Do not ask for confirmation if the drive's erasure set would lose its quorum.
         #[arg(long)]
         yes: bool,
     },
@@ -321,8 +321,8 @@ enum DriveCommand {
     Accept(accept::AcceptArgs),
     /// Move a drive's files aside and rebuild it as a new drive in the same directory.
     ///
-    /// First lists the versions that have too few shards without this drive. It asks only at a
-    /// terminal, if there are any or the drive's erasure set would lose its quorum.
+    /// First lists the versions that have too few shards without this drive. It asks for
+    /// confirmation if there are any, or if the drive's erasure set would lose its quorum.
     Replace {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
@@ -342,8 +342,8 @@ enum SetCommand {
     },
     /// Recover an erasure set that has permanently lost more drives than it tolerates.
     ///
-    /// Objects with too few remaining shards are lost. The command lists them first, and asks if
-    /// it runs at a terminal.
+    /// Objects with too few remaining shards are lost. The command lists them first, and asks for
+    /// confirmation.
     Recover {
         /// Index of the erasure set.
         set: u32,

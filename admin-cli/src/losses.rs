@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     client::{Client, ClientError},
-    confirm::{is_confirmed, is_interactive},
+    confirm::is_confirmed,
 };
 
 /// The time limit for a page, which may have to wait for hung drives.
@@ -39,12 +39,12 @@ impl LossOptions {
     }
 }
 
-/// When a command without `--yes` asks for confirmation.
+/// When a command without `--yes` asks for confirmation. Without a terminal, it fails instead.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LossPrompt {
-    /// Always, so it fails without a terminal.
+    /// Always.
     Always,
-    /// At a terminal, if anything was listed. A script continues.
+    /// If anything was listed, or could not be listed.
     IfListed,
 }
 
@@ -143,8 +143,7 @@ impl LossList {
         let has_loss = self.count > 0 || !self.unnamed.is_empty();
         if prompt == LossPrompt::Always || has_loss {
             self.show(&summary)?;
-            let asks = !self.options.yes && (prompt == LossPrompt::Always || is_interactive());
-            if asks && !is_confirmed() {
+            if !self.options.yes && !is_confirmed() {
                 return Err(ClientError::NotConfirmed);
             }
         }

@@ -134,7 +134,7 @@ pub(crate) async fn set(
             let query = [("dead", &*dead.join(",")), ("set", &*set.to_string())];
             let effect = "Versions with too few shards on the other drives are lost for good.";
             let send = client.post("/_admin/v1/set/recover", &query);
-            losses.carry_out(effect, LossPrompt::IfListed, send).await
+            losses.carry_out(effect, LossPrompt::Always, send).await
         }
     }
 }

@@ -5,13 +5,9 @@ use holdfast_types::{
     view::{ClusterView, DriveView, SetView},
 };
 
-use crate::{
-    client::ClientError,
-    confirm::{is_confirmed, is_interactive},
-};
+use crate::{client::ClientError, confirm::is_confirmed};
 
-/// Warns if the drive's set needs it for a quorum, and then asks for confirmation. With `yes` or
-/// without a terminal, the command continues without asking.
+/// Warns if the drive's set needs it for a quorum, and then needs `yes` or a confirmation.
 pub(crate) fn confirm_removal(
     cluster: &ClusterView,
     drive: &DriveView,
@@ -20,7 +16,7 @@ pub(crate) fn confirm_removal(
     let set = cluster.sets.iter().find(|set| set.set == drive.set);
     let Some(loss) = set.and_then(|set| quorum_loss(set, drive.state)) else { return Ok(()) };
     eprintln!("warning: without this drive, set {} {loss} until enough drives are back", drive.set);
-    if yes || !is_interactive() || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
+    if yes || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
 }
 
 /// Describes the quorum that a set would lack without one drive that is in `state`, if any.
