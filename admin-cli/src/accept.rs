@@ -273,10 +273,11 @@ impl AcceptRun {
     }
 
     fn show(&self, text: &str) -> Result<(), ClientError> {
-        match self.json {
-            true => Ok(writeln!(std::io::stderr(), "{text}")?),
-            false => Ok(writeln!(std::io::stdout(), "{text}")?),
-        }
+        let written = match self.json {
+            true => writeln!(std::io::stderr(), "{text}"),
+            false => writeln!(std::io::stdout(), "{text}"),
+        };
+        written.map_err(ClientError::Interrupted)
     }
 }
 

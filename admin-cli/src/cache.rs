@@ -31,9 +31,9 @@ pub(crate) enum CacheCommand {
     /// Fill the disk of every gateway, and of every cache with a key, and wait until each has
     /// everything.
     ///
-    /// Exits with code 1 if there is no such machine, or one lacks a disk cache or space. Machines
-    /// that start or become reachable in the next 24 hours are filled too. Warming continues after
-    /// Ctrl-C.
+    /// Exits with code 1 if there is no such machine, or one is unreachable or lacks a disk cache
+    /// or space. Machines that start or become reachable in the next 24 hours are filled too.
+    /// Warming continues after Ctrl-C.
     Warm(WarmArgs),
     /// Show each machine's cache, and its progress with each request.
     Status,
@@ -130,14 +130,19 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     }
     let (gateways, unreachable) = wait(client, &target, args.only_with_cache).await?;
     notes.extend(BTreeSet::from_iter(gateways.iter().flat_map(|(_, it)| it.notes.clone())));
-    notes.extend(
-        unreachable
-            .iter()
-            .map(|name| format!("machine {name} is unreachable, and is filled if it returns")),
-    );
+    problems.extend(unreachable.iter().map(|name| {
+        format!(
+            "machine {name} is unreachable, and is filled if it returns; if it is gone, run \
+             `adminctl cache forget --machine {name}`"
+        )
+    }));
+    let names = || gateways.iter().map(|(name, _)| name).chain(&unreachable);
+    let unmatched = args.on.iter().filter(|it| !names().any(|name| is_match(it, name)));
+    problems.extend(unmatched.map(|pattern| format!("no machine matches {pattern}")));
+    notes.retain(|note| !problems.contains(note));
     let failed = gateways.iter().filter(|(_, it)| it.state != WarmState::Ready);
     problems.extend(failed.map(|(name, it)| format!("machine {name}: {}", it.error)));
-    if gateways.is_empty() {
+    if gateways.is_empty() && unreachable.is_empty() {
         let which = if args.only_with_cache { " with a disk cache" } else { "" };
         problems.push(format!(
             "there is no machine{which}; a cache needs HOLDFAST_CACHE_ACCESS_KEY to be listed"
@@ -159,6 +164,12 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     };
     let text = print(json, &view, || with_notes(text, &notes))?;
     if is_ready { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
+}
+
+/// Whether a pattern of `--on` selects a machine, by the rule that the nodes apply.
+fn is_match(pattern: &str, machine: &str) -> bool {
+    let host = machine.rsplit_once(':').map_or(machine, |(host, _)| host);
+    glob::Pattern::new(pattern).is_ok_and(|it| it.matches(machine) || it.matches(host))
 }
 
 fn with_notes(text: String, notes: &[String]) -> String {

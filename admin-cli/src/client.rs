@@ -58,7 +58,7 @@ pub(crate) enum ClientError {
     InvalidResponse { detail: String },
     #[error("{0}")]
     Unknown(String),
-    /// A user, group, policy or access key does not exist. The fields are its kind and its name.
+    /// A user, group, policy, access key or target does not exist. These are its kind and name.
     #[error("there is no {0} {1}")]
     Missing(&'static str, String),
     #[error("{0}")]
@@ -77,6 +77,9 @@ pub(crate) enum ClientError {
     NotWritten { path: String, detail: String },
     #[error("cannot write the output: {0}")]
     Output(#[from] std::io::Error),
+    /// Unlike [`Self::Output`], this is a failure even if the reader has only closed the pipe.
+    #[error("the command stopped before its end, because it cannot write its output: {0}")]
+    Interrupted(std::io::Error),
     /// The report of a command that did only part of its work. It is printed as normal output, but
     /// the exit code is 1.
     #[error("{0}")]
@@ -153,10 +156,12 @@ impl ClientError {
             Self::InvalidArguments(_) => "see --help for the expected arguments",
             Self::NotWritten { .. } => "choose another file with --out FILE",
             Self::Output(_) => "redirect the output to a file system with free space",
+            Self::Interrupted(_) => "run the command again, and redirect its output to a file",
             Self::FailedOnSomeNodes(_) => "run the command again when all nodes are online",
             Self::Missing("user", _) => "run `adminctl user list` to see all users",
             Self::Missing("group", _) => "run `adminctl group list` to see all groups",
             Self::Missing("policy", _) => "run `adminctl policy list` to see all policies",
+            Self::Missing("target", _) => "run `adminctl events list` to see all targets",
             Self::Missing(..) => "run `adminctl accesskey list` to see all access keys",
             Self::Unknown(_) => "look it up with `drive list`, `set list` or `quarantine list`",
         }

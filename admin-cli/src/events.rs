@@ -82,6 +82,7 @@ pub(crate) async fn run(
         EventsCommand::Test { target } => ("/_admin/v1/events/test", target),
         EventsCommand::Remove { target } => ("/_admin/v1/events/remove", target),
         EventsCommand::Drop { target, options } => {
+            check_known(client, target).await?;
             let query = [("target", target.as_str())];
             let mut losses = LossList::new(*options, json);
             losses.add(client, "events", &query).await?;
@@ -91,6 +92,17 @@ pub(crate) async fn run(
         }
     };
     client.post(path, &[("target", target)]).await
+}
+
+/// Fails if a target is not configured and no events wait for it. A caller who cannot get the list
+/// of targets passes.
+async fn check_known(client: &Client, target: &str) -> Result<(), ClientError> {
+    // An ARN ends with the target's name, and may have any region.
+    let is_named = |it: &EventTargetView| format!(":{target}").ends_with(&format!(":{}", it.name));
+    match client.view::<Vec<EventTargetView>>("/_admin/v1/events").await {
+        Ok(all) if !all.iter().any(is_named) => Err(ClientError::Missing("target", target.into())),
+        _ => Ok(()),
+    }
 }
 
 fn status(targets: &[EventTargetView]) -> String {

@@ -57,6 +57,8 @@ pub(crate) struct LossList {
     /// Kept only for the JSON output.
     keys: Vec<LossView>,
     unnamed: Vec<String>,
+    /// Whether a request for the list has failed.
+    has_failed: bool,
     /// The buckets and keys that are known to be unreadable, and that no page has listed yet.
     suspects: BTreeSet<(String, String)>,
 }
@@ -69,6 +71,7 @@ impl LossList {
             count: 0,
             keys: Vec::new(),
             unnamed: Vec::new(),
+            has_failed: false,
             suspects: BTreeSet::new(),
         }
     }
@@ -84,8 +87,10 @@ impl LossList {
             return self.add_unnamed("the keys are not listed, because of --no-list");
         }
         match self.add_pages(client, &format!("/_admin/v1/{subject}/losses"), query).await {
-            Err(error) if !matches!(error, ClientError::Output(_)) => {
-                self.add_unnamed(&format!("cannot list all keys: {error}"))
+            Err(error)
+                if !matches!(error, ClientError::Output(_) | ClientError::Interrupted(_)) =>
+            {
+                self.add_failure(&format!("cannot list all keys: {error}"))
             }
             outcome => outcome,
         }
@@ -128,6 +133,18 @@ impl LossList {
         self.show(&format!("not listed: {text}"))
     }
 
+    /// Like [`Self::add_unnamed`], for a failed request. A dry run then exits with code 1.
+    pub(crate) fn add_failure(&mut self, text: &str) -> Result<(), ClientError> {
+        self.has_failed = true;
+        self.add_unnamed(text)
+    }
+
+    /// The result of a dry run, whose only work is the list.
+    pub(crate) fn end_dry_run(&self, output: String) -> Result<String, ClientError> {
+        let output = self.attach_to(output);
+        if self.has_failed { Err(ClientError::PartlyDone(output)) } else { Ok(output) }
+    }
+
     /// Awaits `action` and returns the command's output. Depending on `prompt`, it first prints
     /// `effect` and asks for confirmation. A dry run only returns the key count and `effect`.
     pub(crate) async fn carry_out(
@@ -138,7 +155,7 @@ impl LossList {
     ) -> Result<String, ClientError> {
         let summary = format!("Keys listed: {}. {effect}", self.count);
         if self.options.dry_run {
-            return Ok(self.attach_to(summary));
+            return self.end_dry_run(summary);
         }
         let has_loss = self.count > 0 || !self.unnamed.is_empty();
         if prompt == LossPrompt::Always || has_loss {
@@ -197,7 +214,9 @@ impl LossList {
         match (self.options.dry_run, self.json) {
             (true, true) => Ok(()),
             (true, false) => Ok(writeln!(std::io::stdout(), "{}", printable(text))?),
-            (false, _) => Ok(writeln!(std::io::stderr(), "{}", printable(text))?),
+            (false, _) => {
+                writeln!(std::io::stderr(), "{}", printable(text)).map_err(ClientError::Interrupted)
+            }
         }
     }
 }

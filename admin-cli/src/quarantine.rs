@@ -29,8 +29,12 @@ pub(crate) async fn quarantine(
         QuarantineCommand::List => print(&views),
         QuarantineCommand::Show { bucket, key } => print(&of(&views, bucket, key)?),
         QuarantineCommand::Restore { bucket, key } => {
-            let mut lines = Vec::new();
-            let mut is_done = true;
+            // A node that does not respond may list other versions of the key.
+            let silent = views.iter().filter(|view| !view.error.is_empty());
+            let mut lines = Vec::from_iter(
+                silent.map(|view| format!("no status from {}: {}", view.node, view.error)),
+            );
+            let mut is_done = lines.is_empty();
             for view in of(&views, bucket, key)? {
                 for row in &view.entries {
                     let query = [("register", row.register.as_str())];

@@ -43,6 +43,8 @@ pub(crate) struct Bundle {
 /// The longest that a node may take to show its metrics.
 const METRICS_TIME: Duration = Duration::from_secs(5);
 
+const ERRORS_FILE: &str = "errors.txt";
+
 /// The archive's README.txt.
 const ABOUT: &str =
     "Holdfast support bundle: the cluster as seen by one node, and each node's own report.
@@ -81,10 +83,15 @@ pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, Cl
         path: path.clone(),
         detail: error.to_string(),
     })?;
-    Ok(format!(
+    let text = format!(
         "{path}: {count} files, {}; review the contents before you share it",
         show_bytes(bytes)
-    ))
+    );
+    if entries.iter().any(|entry| entry.name == ERRORS_FILE) {
+        let lack = format!("the archive is incomplete, and its {ERRORS_FILE} says what is missing");
+        return Err(ClientError::PartlyDone(format!("{text}\n{lack}")));
+    }
+    Ok(text)
 }
 
 async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
@@ -110,7 +117,7 @@ async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
     all.metrics(&cluster).await;
     if !all.errors.is_empty() {
         let errors = all.errors.join("\n");
-        all.add("errors.txt", errors);
+        all.add(ERRORS_FILE, errors);
     }
     Ok(all.entries)
 }

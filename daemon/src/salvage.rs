@@ -77,6 +77,10 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
     }
     print(format!("Paths and metadata: {}/objects.jsonl", reports.display()));
     if totals.is_complete() {
+        if !options.prefix.is_empty() && totals.files == 0 {
+            let cause = format!("no object has the prefix {:?}", options.prefix);
+            return Err(FatalError::new(cause, "check the prefix, or omit --prefix"));
+        }
         return Ok(ExitCode::SUCCESS);
     }
     print(format!("The result is incomplete or uncertain: {}/problems.jsonl", reports.display()));

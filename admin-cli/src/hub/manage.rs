@@ -25,6 +25,11 @@ pub(super) async fn list(
     json: bool,
 ) -> Result<String, ClientError> {
     let revisions = bucket.catalog(prefix).await.map_err(failure)?;
+    // The prefix of a single repository has three elements, and that of an organization has two.
+    if let Some(prefix) = prefix.filter(|it| revisions.is_empty() && it.matches('/').count() > 2) {
+        let message = format!("there is no repository in {prefix}; see `adminctl hub list`");
+        return Err(ClientError::Hub(message));
+    }
     tables::print(json, &revisions, || match revisions.as_slice() {
         [] => "no repositories; add one with `adminctl hub import ORG/NAME`".to_owned(),
         revisions => revision_table(revisions) + &damage_lines(revisions),

@@ -251,7 +251,7 @@ async fn abandon(
         None => add_sets(&mut losses, client, Some(pool), "owned").await?,
     }
     if options.dry_run || !plan.has_effect {
-        return Ok(losses.attach_to(print(json, &plan, || tables::plan(&plan))?));
+        return losses.end_dry_run(print(json, &plan, || tables::plan(&plan))?);
     }
     let done = || "abandoned; wipe those drives before reuse".to_owned();
     let start = async { print(json, &send("false").await?, done) };
@@ -273,7 +273,7 @@ async fn add_sets(
             }
             Ok(())
         }
-        Err(error) => losses.add_unnamed(&format!("cannot find the erasure sets: {error}")),
+        Err(error) => losses.add_failure(&format!("cannot find the erasure sets: {error}")),
     }
 }
 
@@ -328,19 +328,26 @@ async fn plan_and_start(
     }
     confirm(&tables::plan(&plan), options.yes)?;
     let plan = send("false").await?;
-    let outcome = match tokio::time::timeout(JOIN_TIMEOUT, wait_for_joining_pool(client)).await {
-        Ok(()) => "started; `adminctl pool status` shows the progress",
-        Err(_) => "the pool has not joined yet; `adminctl pool status` shows why",
+    let has_joined =
+        tokio::time::timeout(JOIN_TIMEOUT, wait_for_joining_pool(client)).await.is_ok();
+    let outcome = match has_joined {
+        true => "started; `adminctl pool status` shows the progress",
+        false => "the pool has not joined yet; `adminctl pool status` shows why",
     };
-    print(json, &plan, || format!("{outcome}\n{}", plan.next_step).trim_end().to_owned())
+    let text =
+        print(json, &plan, || format!("{outcome}\n{}", plan.next_step).trim_end().to_owned())?;
+    if has_joined { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
 }
 
 /// Waits until no pool is joining, so that the cluster accepts the next pool command. Returns at
-/// once if the pools cannot be read, for example because this user lacks the permission.
+/// once if this user may not read the pools.
 async fn wait_for_joining_pool(client: &Client) {
-    let is_joining = |view: PoolsView| view.pools.iter().any(|it| it.state == PoolPhase::Joining);
-    while client.view("/_admin/v1/pools").await.is_ok_and(is_joining) {
-        tokio::time::sleep(JOIN_POLL).await;
+    loop {
+        match client.view::<PoolsView>("/_admin/v1/pools").await {
+            Ok(view) if view.pools.iter().all(|it| it.state != PoolPhase::Joining) => return,
+            Err(ClientError::Refused { code, .. }) if code == "AccessDenied" => return,
+            _ => tokio::time::sleep(JOIN_POLL).await,
+        }
     }
 }
 

@@ -22,6 +22,9 @@ pub(super) async fn explain(
     let found: Vec<serde_json::Value> =
         documents(&client.get("/_admin/v1/nodes/requests", &query).await?)?;
     // For an unreachable node, the response has an error document instead of requests.
+    for silent in found.iter().filter(|found| !found["request_id"].is_string()) {
+        eprintln!("warning: no status from {}: {}", silent["node"], silent["error"]);
+    }
     let requests = found.into_iter().filter(|found| found["request_id"].is_string());
     let requests = requests.map(serde_json::from_value).collect::<Result<Vec<RequestView>, _>>()?;
     match (id, &requests[..]) {
