@@ -158,15 +158,10 @@ pub(crate) async fn run(
         is_verify,
         report,
     };
-    // Read the fingerprints before the verification, so that they cannot include a change that the
-    // verification has missed.
     let fingerprints = match command {
-        ImportCommand::Finish { force: false, .. } => job.read_fingerprints().await?,
-        _ => BTreeMap::new(),
+        ImportCommand::Finish { force: true, .. } => BTreeMap::new(),
+        _ => job.watched_pass(matches!(command, ImportCommand::Finish { .. })).await?,
     };
-    if !matches!(command, ImportCommand::Finish { force: true, .. }) {
-        job.pass().await?;
-    }
     if matches!(command, ImportCommand::Finish { .. }) && job.report.is_clean() {
         job.finish(&fingerprints).await?;
     }
@@ -219,6 +214,23 @@ struct ImportJob<'a> {
 }
 
 impl ImportJob<'_> {
+    /// Runs a pass, which fails if MinIO's drives change meanwhile. For `finish`, it returns the
+    /// fingerprints of the buckets that the pass has verified.
+    async fn watched_pass(&self, is_finish: bool) -> Result<BTreeMap<String, String>, ClientError> {
+        let write_times = || self.drives.as_ref().map(MinioDrives::write_times);
+        let times = write_times();
+        let hashes = if is_finish { self.read_fingerprints().await? } else { BTreeMap::new() };
+        Box::pin(self.pass()).await?;
+        // Some releases of MinIO change an object's metadata in place, which only the hashes show.
+        let needs_hashes = is_finish && self.report.is_clean();
+        if (needs_hashes && self.read_fingerprints().await? != hashes) || write_times() != times {
+            let message = "the drives changed during this command, so MinIO is still running; \
+                           stop it, and repeat `adminctl import run`";
+            self.report.problem(FindingSubject::default(), message);
+        }
+        Ok(hashes)
+    }
+
     async fn pass(&self) -> Result<(), ClientError> {
         let lines = self.args.keys.as_deref().map(read_key_file).transpose()?.unwrap_or_default();
         let source = self.connect().await?;

@@ -6,6 +6,7 @@ use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
+    time::SystemTime,
 };
 
 use rmpv::ValueRef;
@@ -113,6 +114,18 @@ impl MinioDrives {
         naming::check_keys(found.iter().map(|(path, _)| path.as_path()))?;
         drives.check_pools(pools.len())?;
         Ok(drives)
+    }
+
+    /// The modification times of the directories through which MinIO passes what it writes or
+    /// deletes, on every drive. They stay the same while MinIO is stopped.
+    #[must_use]
+    pub fn write_times(&self) -> Vec<Option<SystemTime>> {
+        let drives = self.sets.iter().flat_map(|set| set.drives.values());
+        let paths = drives.flat_map(|drive| {
+            ["tmp", "tmp/.trash", "multipart", "buckets"]
+                .map(|name| drive.join(SYSTEM_BUCKET).join(name))
+        });
+        paths.map(|path| fs::metadata(path).and_then(|it| it.modified()).ok()).collect()
     }
 
     /// Compares the number of pools that were `found` with MinIO's list in `pool.bin`. A
