@@ -1,6 +1,6 @@
 //! One pass over the keys of a bucket. It handles the keys in either side's version listing, then
-//! those of `--keys`, and then those that differ in ListObjectsV2. No state is saved between
-//! passes.
+//! those of `--keys`, those that MinIO hides, and those that differ in ListObjectsV2. No state is
+//! saved between passes.
 //!
 //! A *local source* is MinIO's drives or the output of `holdfastd salvage`.
 
@@ -9,12 +9,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream};
+use futures::{SinkExt, StreamExt, TryFutureExt as _, TryStreamExt, channel::mpsc, stream};
 use holdfast_remote::s3::CallError;
 use holdfast_types::view::ImportedVersion;
 
 use super::{
     destination::DestinationBucket,
+    hidden_keys::ListedKeys,
     key_file::KeyLine,
     listing::{KeyOnBothSides, MergedListing},
     local::BucketInFiles,
@@ -46,6 +47,8 @@ pub(super) struct KeysPass<'a> {
     stored_count: Cell<usize>,
     /// The copied keys that exist at the source although its listing omits them.
     unlisted: RefCell<BTreeSet<String>>,
+    /// Filled only if the source is a running MinIO.
+    listed: RefCell<ListedKeys>,
 }
 
 impl<'a> KeysPass<'a> {
@@ -71,6 +74,7 @@ impl<'a> KeysPass<'a> {
             ),
             stored_count: Cell::new(0),
             unlisted: RefCell::default(),
+            listed: RefCell::default(),
         }
     }
 
@@ -80,10 +84,17 @@ impl<'a> KeysPass<'a> {
         // MinIO has the same keys in both kinds of listing, so a pass at `CompareDepth::Listing`
         // skips ListObjectsV2 if the source is MinIO.
         let is_early = self.options.depth == CompareDepth::Listing && self.source.server.is_minio;
+        let mut searched = ListedKeys::default();
+        if self.source.server.is_minio
+            && self.source.local.is_none()
+            && (!is_early || self.report.mode == PassMode::Plan)
+        {
+            searched = Box::pin(self.hidden_keys(!lines.is_empty())).await?;
+        }
         if self.report.mode != PassMode::Plan && !is_early && self.source.local.is_none() {
             self.visible_keys().await?;
         }
-        self.report_unlisted(has_named_keys);
+        self.report_unlisted(has_named_keys, &searched);
         self.removals.apply(self.stored_count.get()).await
     }
 
@@ -120,6 +131,9 @@ impl<'a> KeysPass<'a> {
         }
         if source.is_empty() && self.unlisted.borrow().len() < UNLISTED_MAX {
             self.unlisted.borrow_mut().insert(key.clone());
+        }
+        if self.source.server.is_minio && !source.is_empty() {
+            self.listed.borrow_mut().add(&key);
         }
         let source = newest_first(source);
         if needs_lookup {
@@ -237,6 +251,40 @@ impl<'a> KeysPass<'a> {
         Ok(true)
     }
 
+    /// Handles the keys that MinIO hides, and returns the keys below which it has searched. If it
+    /// cannot search, a verification needs `--keys` or `--accept-unknown keys`.
+    async fn hidden_keys(&self, has_key_file: bool) -> Result<ListedKeys, CallError> {
+        let listed = self.listed.take();
+        if !self.options.prefix.is_empty() {
+            let message = "with --prefix, the keys that MinIO does not list are left out";
+            self.report.warn(self.subject(""), message);
+            return Ok(ListedKeys::default());
+        }
+        let why = match listed.find_hidden(self.source.server.http()?, self.source.name).await {
+            Ok(hidden) => {
+                let lookups = stream::iter(&hidden).map(Ok);
+                let look_up = |key| self.named_key(String::as_str(key)).map_ok(drop);
+                lookups.try_for_each_concurrent(self.options.workers, look_up).await?;
+                return Ok(listed);
+            }
+            Err(error) if error.has_code("AccessDenied") => {
+                "the source's key lacks admin:InspectData".to_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+        if !has_key_file && self.source.accept_unknown(UnknownKind::Keys).is_err() {
+            let message = format!(
+                "MinIO does not list a key such as a/b while an object a exists, and cannot be \
+                 searched for such keys: {why}. To finish, stop MinIO and use --drives, name them \
+                 with --keys FILE, or pass --accept-unknown keys if there are none"
+            );
+            let is_verify = self.report.mode == PassMode::Verify;
+            let report = if is_verify { ImportReport::problem } else { ImportReport::warn };
+            report(self.report, self.subject(""), &message);
+        }
+        Ok(ListedKeys::default())
+    }
+
     /// Compares the current objects as clients see them. `run` looks up the keys that differ, and
     /// copies them.
     async fn visible_keys(&self) -> Result<(), CallError> {
@@ -262,9 +310,9 @@ impl<'a> KeysPass<'a> {
     }
 
     /// Reports the copied keys that the source's listing omits. Such a listing may also omit keys
-    /// that were never copied. `verify` therefore fails, unless `--keys` names keys for this pass
-    /// or `--accept-unknown keys` is given.
-    fn report_unlisted(&self, has_named_keys: bool) {
+    /// that were never copied. `verify` therefore fails, unless `--keys` names keys for this pass,
+    /// `--accept-unknown keys` is given, or the keys are below those that were `searched`.
+    fn report_unlisted(&self, has_named_keys: bool, searched: &ListedKeys) {
         let unlisted = self.unlisted.take();
         for key in &unlisted {
             let message = "compared by name, because the source has it although it does not list \
@@ -273,7 +321,7 @@ impl<'a> KeysPass<'a> {
         }
         if self.report.mode == PassMode::Verify
             && !has_named_keys
-            && let Some(key) = unlisted.first()
+            && let Some(key) = unlisted.iter().find(|key| !searched.hides(key))
             && let Err(error) = self.source.accept_unknown(UnknownKind::Keys)
         {
             self.report.problem(self.subject(key), &error.to_string());

@@ -19,6 +19,7 @@
 //! | `keys`, `settings`, `users` | one pass over a bucket's keys, its settings, or the users |
 //! | `rows`, `listing`, `lookup`, `order` | both sides' versions of each key |
 //! | `visible`, `key_file` | the keys that clients see, and those of `--keys` |
+//! | `hidden_keys` | the keys that a running MinIO does not list |
 //! | `compare`, `objects` | the steps that make the versions of a key equal |
 //! | `removals`, `replacement` | the checks before a copy is deleted or overwritten |
 //! | `inspect`, `unknown` | tags and locks, and what the source does not show |
@@ -38,6 +39,7 @@ mod documents;
 mod drives;
 mod encoded_words;
 mod finished;
+mod hidden_keys;
 mod identity;
 mod inspect;
 mod key_file;
@@ -266,12 +268,6 @@ impl ImportJob<'_> {
             never = progress_lines::show(&self.report, self.measure(&source, &buckets)) => {
                 match never {}
             }
-        }
-        let hides_keys = source.is_minio && self.drives.is_none();
-        if hides_keys && self.report.mode != PassMode::Run && lines.is_empty() {
-            let message = "MinIO does not list a key such as a/b while an object a exists, so such \
-                           keys were not compared; name them with --keys FILE";
-            self.report.warn(FindingSubject::default(), message);
         }
         if !source.is_minio && self.report.mode != PassMode::Run {
             self.report.warn(FindingSubject::default(), "object ACLs are not imported or compared");

@@ -9,7 +9,7 @@ pub(super) enum UnknownKind {
     Locks,
     /// Import versions without the tags that the source does not show.
     Tags,
-    /// Finish although the source's listing is known to omit keys.
+    /// Finish although the source's listing may omit keys.
     Keys,
     /// Replace a copy with the source's bytes if the ETag confirms neither of them. From
     /// drives or a salvage, also import bytes that do not match their ETag.
@@ -55,7 +55,7 @@ impl UnknownKind {
         match self {
             Self::Locks => "retention and legal holds that cannot be read were left out",
             Self::Tags => "object tags that cannot be read were left out",
-            Self::Keys => "the source's listing omits keys, so some may not have been copied",
+            Self::Keys => "the source's listing may omit keys, which were then not copied",
             Self::Content => "the source's bytes were preferred although no ETag confirms them",
             Self::Leftovers => "it was skipped",
             Self::Stale => "it is imported",
