@@ -141,13 +141,16 @@ mod tests {
     #[test]
     fn uploads_expiry_is_a_duration_or_off() {
         for (text, hours) in [("24h", 24), ("24h0m0s", 24), ("1.5h30m", 2), ("7d", 168)] {
-            assert_eq!(parse_uploads_expiry(text), Ok(Some(Duration::from_secs(hours * 3600))));
+            assert_eq!(
+                parse_uploads_expiry(Some(text)),
+                Ok(Some(Duration::from_secs(hours * 3600)))
+            );
         }
         for text in ["off", "0", "0s"] {
-            assert_eq!(parse_uploads_expiry(text), Ok(None));
+            assert_eq!(parse_uploads_expiry(Some(text)), Ok(None));
         }
         for text in ["24", "-1h", "soon"] {
-            assert!(parse_uploads_expiry(text).is_err(), "{text}");
+            assert!(parse_uploads_expiry(Some(text)).is_err(), "{text}");
         }
     }
 }
