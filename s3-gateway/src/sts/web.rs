@@ -96,9 +96,29 @@ impl TokenService {
         let user = format!("{}/{}", said.provider, said.subject);
         let token_seconds = said.expires.saturating_sub(self.clock.wall_micros() / 1_000_000);
         let seconds = self.duration(field, token_seconds)?;
+        if said.is_open_to_anyone {
+            self.require_condition(&said).await?;
+        }
         self.record_token(&user, &said, seconds).await?;
         self.check_policies(&said.policies).await?;
         Ok((user, said, seconds))
+    }
+
+    /// Refuses a token that anyone can get, unless one of its policies tests a claim.
+    async fn require_condition(&self, said: &WebClaims) -> S3Result<()> {
+        let find = |known: &Directory| {
+            let mut policies = said.policies.iter().filter_map(|name| known.policy(name));
+            policies.any(|it| it.policy.text().to_ascii_lowercase().contains("jwt:")).then_some(())
+        };
+        self.users.find(find).await.map_err(s3_error)?.ok_or_else(|| {
+            let message = format!(
+                "anyone can get a token from {}; name the allowed subjects in \
+                 HOLDFAST_OPENID_SUBJECT_POLICIES, or give the role policy a condition on a claim \
+                 such as jwt:sub",
+                said.provider
+            );
+            invalid("InvalidIdentityToken", message)
+        })
     }
 
     /// Records a token that is used for a session of `seconds` seconds. Fails if the token is

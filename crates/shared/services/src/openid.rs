@@ -22,6 +22,8 @@ pub struct WebClaims {
     pub expires: u64,
     /// When the token was issued, in seconds since 1970; 0 if it does not say.
     pub issued: u64,
+    /// Whether anyone on the internet can get a token with these policies.
+    pub is_open_to_anyone: bool,
 }
 
 impl WebClaims {

@@ -102,6 +102,7 @@ pub(super) fn judge(
         claims: conditions(claims),
         expires,
         issued,
+        is_open_to_anyone: false,
     })
 }
 

@@ -22,7 +22,7 @@ mod settings;
 mod token;
 mod userinfo;
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, slice, sync::Arc, time::Duration};
 
 use holdfast_iam::directory::policies_of_subject;
 use holdfast_remote::HttpClient;
@@ -44,6 +44,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Marks a user whose policies came from the settings, and not from their token.
 const ASSIGNED_CLAIM: &str = "holdfast:assigned";
+
+/// Issuers from which anyone can get a token for an audience of their choice.
+const PUBLIC_ISSUERS: [&str; 3] =
+    ["accounts.google.com", "gitlab.com", "token.actions.githubusercontent.com"];
 
 /// Verifies the tokens of one provider.
 struct OpenId {
@@ -125,6 +129,12 @@ impl OpenId {
         let mut verified = claims::judge(&claims, &expected)?;
         if policies.is_some() {
             verified.claims.insert(ASSIGNED_CLAIM.to_owned(), "true".to_owned());
+            let mut named = self.assigned.iter().filter(|(pattern, _)| pattern != "*");
+            let is_named = named.any(|entry| {
+                policies_of_subject(slice::from_ref(entry), &verified.subject).next().is_some()
+            });
+            verified.is_open_to_anyone =
+                !is_named && PUBLIC_ISSUERS.contains(&verified.provider.as_str());
         }
         let is_pod = self.settings.service_account_dir.is_some();
         if is_pod || (expected.role_policy.is_some() && published.login_endpoints.is_none()) {
