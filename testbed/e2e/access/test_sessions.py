@@ -3,8 +3,12 @@ runs. What is given out by one node is used at the other."""
 
 import http.client
 import json
+import re
+import time
 import urllib.parse
 import uuid
+from datetime import datetime
+from functools import partial
 
 import boto3
 import pytest
@@ -14,6 +18,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from harness import TIMEOUT, shared
 from identity_provider import Provider
+from support.web_identity import call_sts
 
 # Clients must name a role. There are none here.
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "test"}
@@ -189,3 +194,49 @@ def test_role_policy_applies_to_every_token(provider):
             s3 = stock(node, "s3", given["Credentials"])
             s3.put_object(Bucket="drop", Key="k", Body=b"")
             assert refused(s3.get_object, Bucket="drop", Key="k")[0] == "AccessDenied"
+
+
+def hours_of(given):
+    return round((given["Credentials"]["Expiration"].timestamp() - time.time()) / 3600)
+
+
+def test_sessions_last_at_most_12_hours(cluster, provider):
+    sts = stock(cluster, "sts")
+    by_token = partial(sts.assume_role_with_web_identity, WebIdentityToken=provider.token(policy="readonly"))
+    for assume in (sts.assume_role, by_token):
+        assert hours_of(assume(**ROLE, DurationSeconds=43_200)) == 12
+        code, message = refused(assume, **ROLE, DurationSeconds=43_201)
+        assert code == "ValidationError" and "HOLDFAST_STS_MAX_DURATION" in message
+    # MinIO's SDKs request the lifetime of their token.
+    lasting = provider.token(policy="readonly", exp=int(time.time()) + 86_400)
+    assert hours_of(by_token(**ROLE, WebIdentityToken=lasting, DurationSeconds=86_400)) == 12
+    xml = call_sts(cluster.endpoints[0], provider.token(policy="readonly"), MaxDurationSeconds="31536000")
+    ends = datetime.fromisoformat(re.findall("<Expiration>(.*?)<", xml)[0])
+    assert hours_of({"Credentials": {"Expiration": ends}}) == 12
+
+
+def test_a_setting_allows_longer_sessions():
+    with shared(1, 1, env={"HOLDFAST_STS_MAX_DURATION": "7d"}) as node:
+        assume = stock(node, "sts").assume_role
+        assert hours_of(assume(**ROLE, DurationSeconds=604_800)) == 168
+        assert refused(assume, **ROLE, DurationSeconds=604_801)[0] == "ValidationError"
+
+
+def test_a_role_policy_for_a_public_issuer_needs_a_condition(tmp_path):
+    """The provider on loopback only uses the name of GitHub's issuer. It serves the keys itself."""
+    provider = Provider(tmp_path)
+    issuer = provider.discovery["issuer"] = "https://token.actions.githubusercontent.com"
+    settings = {"CONFIG_URL": provider.url, "CLIENT_ID": "store", "ROLE_POLICY": "jobs"}
+    settings["SUBJECT_POLICIES"] = "repo:example/app:*=readonly"
+    with shared(1, 1, env={f"HOLDFAST_OPENID_{name}": value for name, value in settings.items()}) as node:
+
+        def exchange(subject, **statement):
+            (tmp_path / "policy").write_text(reading(**statement))
+            node.adminctl("policy", "set", "jobs", tmp_path / "policy")
+            return call_sts(node.endpoints[0], provider.token(iss=issuer, sub=subject))
+
+        assert "anyone can get a token" in exchange("repo:other/app:main")
+        assert "<Credentials>" in exchange("repo:example/app:main")
+        own = {"StringLike": {"jwt:sub": "repo:example/*"}}
+        assert "<Credentials>" in exchange("repo:example/site:main", Condition=own)
+    provider.server.shutdown()

@@ -246,7 +246,7 @@ def test_urls_as_boto3_signs_them(store):
     ended = urllib3.request("GET", s3.generate_presigned_url("get_object", file, ExpiresIn=-5))
     assert ended.status == 403 and b"Request has expired" in ended.data
     listed = urllib3.request("GET", s3.generate_presigned_url("list_objects_v2", {"Bucket": "old", "Prefix": "ü"}))
-    assert listed.status == 200 and b"<KeyCount>1<" in listed.data
+    assert listed.status == 400 and b"signature_version = s3v4" in listed.data
 
     session = boto3.client("sts", endpoint_url=store.endpoints[0], region_name="us-east-1", **keys(store))
     lent = session.assume_role(RoleArn="arn:aws:iam::000000000000:role/any", RoleSessionName="any")["Credentials"]
