@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} is slower than the other drives'
           description: >-
-            Check the kernel log and the disk's SMART data. Replace the disk if it stays slow.
+            Check the kernel log and the disk's SMART data. `adminctl status` says how to replace it.
 
       - alert: HoldfastBadSectors
         expr: holdfast_drive_bad_sectors > 0
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} has {{ $value }} bad sectors'
           description: >-
-            Their data is healed from other drives. Replace the disk if the number keeps growing.
+            Run `adminctl status`, which says whether the disk can be swapped or must be copied.
 
       - alert: HoldfastDriveFull
         expr: holdfast_drive_free_bytes / holdfast_drive_capacity_bytes < 0.1

@@ -29,7 +29,9 @@ MINIO_VOLUMES=/srv/other
 {ADDRESS}END
 cp /root/holdfast.default /etc/default/holdfast
 chmod 600 /etc/default/holdfast /etc/default/minio
-systemctl restart holdfast
+systemctl stop holdfast
+rm /var/lib/holdfast/cluster
+systemctl start holdfast
 curl --silent --fail-with-body --aws-sigv4 aws:amz:us-east-1:s3 --user 'olduser:old # password' \
     --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://127.0.0.1:9100/
 ls /srv/other

@@ -187,6 +187,7 @@ def test_bad_commands_are_refused_and_format_nothing(make):
         (["decommission", "0", "--yes"], "no pool would be left"),
         (["decommission", "7", "--yes"], "no active pool 7"),
         (["rebalance", "--weight", "0=heavy", "--yes"], "POOL=WEIGHT"),
+        (["rebalance", "--weight", "1=3", "--yes"], "add --weight 0=WEIGHT"),
         (["cancel", "--yes"], "nothing to cancel"),
         (["discard", "0", "--yes"], "not being decommissioned"),
     ]:
