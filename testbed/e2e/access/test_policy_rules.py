@@ -35,7 +35,7 @@ def import_policy(cluster, bucket):
     return user
 
 
-def test_unchanged_bucket_policy_keeps_its_rules(cluster):
+def test_edited_bucket_policy_keeps_its_rules(cluster):
     user = import_policy(cluster, "resaved")
     policy = json.loads(user.get_bucket_policy(Bucket="resaved")["Policy"])
     [deny] = policy["Statement"]
@@ -44,8 +44,22 @@ def test_unchanged_bucket_policy_keeps_its_rules(cluster):
     user.put_object(Bucket="resaved", Key="k")
     deny["Action"] = "s3:PutObject"
     user.put_bucket_policy(Bucket="resaved", Policy=json.dumps(policy))
+    user.put_object(Bucket="resaved", Key="k")
+    deny["Principal"] = {"AWS": "resaved"}
+    with pytest.raises(user.exceptions.ClientError, match="would not apply to users"):
+        user.put_bucket_policy(Bucket="resaved", Policy=json.dumps(policy))
+    user.delete_bucket_policy(Bucket="resaved")
+    user.put_bucket_policy(Bucket="resaved", Policy=json.dumps(policy))
     with pytest.raises(user.exceptions.ClientError, match="AccessDenied"):
         user.put_object(Bucket="resaved", Key="k")
+
+
+def test_provisioning_keeps_the_rules_of_a_bucket_policy(cluster, tmp_path):
+    user = import_policy(cluster, "applied")
+    deny = allow("s3:PutObject", "applied/*", Effect="Deny", Principal="*")
+    (tmp_path / "file").write_text(json.dumps({"buckets": [{"name": "applied", "policy": {"Statement": [deny]}}]}))
+    assert cluster.ask("apply", tmp_path / "file")["changes"]
+    user.put_object(Bucket="applied", Key="k")
 
 
 def test_console_keeps_the_rules_until_they_are_switched(cluster, tabs):

@@ -135,6 +135,15 @@ def test_the_issuer_and_the_client_select_the_provider(cluster, providers, staff
     assert not re.search("OPENID.*(no effect|not a known)", cluster.log(1))
 
 
+def test_a_deny_that_a_token_names_cannot_be_removed(cluster, staff):
+    set_policy(cluster, "no-docs", allow("s3:*", "docs/*", Effect="Deny"))
+    s3 = s3_of(cluster.endpoints[0], staff.token(sub="temp", policy="readonly,no-docs"))
+    assert "restricts the OpenID user" in cluster.adminctl("policy", "remove", "no-docs", check=False).stderr
+    assert not can_read(s3)
+    set_policy(cluster, "no-docs", allow("s3:GetObject", "absent/*"))
+    cluster.adminctl("policy", "remove", "no-docs")
+
+
 @pytest.mark.parametrize(
     ("changes", "cause"),
     [

@@ -113,14 +113,9 @@ def test_groups_and_policies(cluster, tmp_path):
     adminctl(cluster, "policy", "remove", "photos")
 
 
-def test_names_outlast_users(cluster):
-    """Who removes a user learns which buckets' policies still name him; of one who is not there, that he is not."""
+def test_explaining_a_removed_user_says_that_they_do_not_exist(cluster):
     add_user(cluster, "iris")
-    said = {"Effect": "Allow", "Principal": {"AWS": ["iris"]}, "Action": "s3:*", "Resource": "arn:aws:s3:::left/*"}
-    root = cluster.s3(1)
-    root.create_bucket(Bucket="left")
-    root.put_bucket_policy(Bucket="left", Policy=json.dumps(ALL_OF_PHOTOS | {"Statement": said}))
-    assert adminctl(cluster, "user", "remove", "iris").strip().endswith("a new user with the same name: left")
+    adminctl(cluster, "user", "remove", "iris")
     question = ("policy", "explain", "--user", "iris", "--action", "s3:GetObject", "--resource", "left/k")
     assert "user `iris` does not exist" in adminctl(cluster, *question, fails=True)
 

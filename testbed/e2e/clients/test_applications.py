@@ -15,6 +15,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from harness import BIN, client, run, shared
+from support.s3_calls import allow_public_acls
 
 PART = 5 << 20
 XML = {"content-type": "application/xml"}
@@ -58,6 +59,7 @@ def test_mastodon(store, folder):
     batches. It may do all with objects, and nothing with their bucket."""
     root = store.s3()
     root.create_bucket(Bucket="mastodata")
+    allow_public_acls(root, "mastodata")
     of_objects = allow("s3:*", "arn:aws:s3:::mastodata/*")
     s3 = client(store.endpoints[0], *add_user(store, "mastodon", of_objects, folder))
     picture = {"Bucket": "mastodata", "Key": "accounts/avatars/109/001/original/9f8e.png"}

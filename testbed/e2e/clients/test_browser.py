@@ -14,6 +14,7 @@ from urllib.parse import urlencode
 
 import pytest
 from harness import TIMEOUT, Daemon, shared
+from support.s3_calls import allow_public_acls
 
 # Asks its server for orders, and tells what came of each.
 PAGE = """<!DOCTYPE html>
@@ -156,6 +157,7 @@ def s3(request):
 def make_bucket(s3, name, *origins):
     """A bucket whose rules let scripts of these origins read and upload."""
     s3.create_bucket(Bucket=name)
+    allow_public_acls(s3, name)
     rule = {"AllowedOrigins": origins, "AllowedMethods": ["GET", "PUT", "POST"], "AllowedHeaders": ["content-type"]}
     if origins:
         s3.put_bucket_cors(Bucket=name, CORSConfiguration={"CORSRules": [rule | {"ExposeHeaders": ["ETag"]}]})

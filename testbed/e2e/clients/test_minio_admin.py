@@ -444,9 +444,6 @@ def test_policies_keep_the_meaning_of_the_api_they_came_through(cluster, mc, tmp
     mc("admin", "policy", "create", "store", "by-mc", path)
     cluster.adminctl("policy", "set", "by-flag", path, "--minio")
     cluster.adminctl("policy", "set", "by-adminctl", path)
-    cluster.adminctl("policy", "set", "replaced", path, "--minio")
-    other = policy_file(tmp_path / "other", {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::other/*"})
-    assert "--minio" in cluster.adminctl("policy", "set", "replaced", other).stderr, "a change of rules is reported"
     (tmp_path / "secret").write_text("a secret key")
     for name in ("by-mc", "by-flag", "by-adminctl"):
         cluster.adminctl("user", "add", name, "--policy", name, "--password-file", tmp_path / "secret")

@@ -95,6 +95,7 @@ def test_policies_with_aws_rules_gain_nothing(stores, holdfast):
     resources = {"Resource": ["arn:aws:s3:::listed", "arn:aws:s3:::listed/*"]}
     allow = {"Principal": {"AWS": "diagnostics"}, "Action": ["s3:GetObject", "s3:PutObject"]}
     deny = {"Effect": "Deny", "Principal": {"AWS": "app"}, "Action": ["s3:ListBucket", "s3:PutObjectAcl"]}
+    root.delete_bucket_policy(Bucket="listed")
     root.put_bucket_policy(Bucket="listed", Policy=policy(allow | resources, deny | resources))
     try:
         client(store.url, "diagnostics", PASSWORD, ca=store.ca).head_object(Bucket="listed", Key="z")

@@ -11,12 +11,14 @@ from urllib.parse import urlsplit
 
 import pytest
 from console import add_user, allow
-from harness import run, shared, until
+from harness import client, run, shared, until
 from huggingface_hub import HfApi, errors, snapshot_download
 from support.balancer import balancer
 from support.hub_models import push, put, read_files
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 from support.replication import create_versioned, replicate, two_clusters, wait_equal
+from support.s3_calls import error_of
+from support.single_node import SingleNode
 
 TARGET = Path(__file__).parents[3] / "target"
 
@@ -192,6 +194,29 @@ def test_writing_needs_the_scope_and_the_permissions(cluster, hub, api):
     assert commit(HubClient(hub.node, signature), "team/m", change).error == (401, "InvalidToken")
     assert commit(member, "team/m", change, ("lfsFile", {"path": "b", "oid": sha256})).status == 200
     assert hub.files("team/m") == {"a": b"1", "b": b"2"}
+
+
+@pytest.mark.parametrize("way", ["push", "CreateBucket", "before the hub"])
+def test_root_owns_the_bucket_that_a_tenant_has_created(start, folder, way):
+    node = SingleNode(start, folder)
+    node.restart(**{} if way == "before the hub" else SETTINGS)
+    own = {"Statement": [allow("s3:GetObject s3:PutObject s3:ListBucket", "hub/models/tenant/*", "hub")]}
+    user = {"accessKey": "tenant", "secretKey": "a-password", "policy": ["ownbuckets", "own"]}
+    node.apply(json.dumps({"policies": [{"name": "own", "document": own}], "users": [user]}))
+    tenant = client(node.url, "tenant", "a-password")
+    if way == "push":
+        token = node.adminctl("--user", "tenant", "--password", "a-password", "hub", "token", "--write").stdout
+        HfApi(f"{node.url}/_hub", token.strip()).create_repo("tenant/m")
+    else:
+        tenant.create_bucket(Bucket="hub")
+    if way == "before the hub":
+        node.restart(**SETTINGS)
+    other = {"Bucket": "hub", "Key": "models/acme/secret/config.json"}
+    node.s3.put_object(**other)
+    assert error_of(tenant.get_object, **other) == error_of(tenant.put_object, **other) == "AccessDenied"
+    assert error_of(tenant.delete_public_access_block, Bucket="hub") == "AccessDenied"
+    assert node.s3.get_bucket_acl(Bucket="hub")["Owner"] == node.s3.list_buckets()["Owner"]
+    assert node.put("tenant", "a-password", "hub", "models/tenant/m/file") is None
 
 
 def test_refusals_say_why(cluster, hub, api):

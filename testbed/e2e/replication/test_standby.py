@@ -15,7 +15,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from harness import BIN, client, free_port, is_ready, run, shared, until
 from support.destination_proxy import proxy_to
 from support.replication import create_versioned, root_keys, two_clusters, versions, with_keys
-from support.s3_calls import read
+from support.s3_calls import allow_public_acls, read
 from support.sites import (
     add_user,
     bucket_names,
@@ -132,6 +132,7 @@ def test_objects_wait_for_the_settings_of_their_bucket(paired):
     """INV-SITE-2: a private object must not arrive while the standby's bucket is still public."""
     a, b = paired.a, paired.b
     a.s3().create_bucket(Bucket="public", ACL="public-read")
+    allow_public_acls(a.s3(), "public")
     a.s3().create_bucket(Bucket="unchanged")
     wait_caught_up(a)
     with paired.partition(b"/site/link"):

@@ -11,6 +11,7 @@ import pytest
 import urllib3
 from botocore.exceptions import ClientError
 from harness import run
+from support.s3_calls import allow_public_acls
 from minio_server import MC
 from support.served import SERVED
 
@@ -86,6 +87,7 @@ def test_a_stock_client_is_told(checked, call, options):
 
 def test_reads_ignore_cache_busters(checked):
     cluster, _ = checked
+    allow_public_acls(cluster.s3(), "sums")
     cluster.s3().put_object(Bucket="sums", Key="a.jpg", Body=b"image", ACL="public-read")
     signable = "1723456789 v= v v=2&v=1&v download id= = %FF v=%E9%00 events=1 Signature=x"
     with urllib3.PoolManager(ca_certs=cluster.facts["ca"]) as pool:

@@ -39,3 +39,8 @@ def set_versioning(s3: Any, bucket: str, status: str = "Enabled") -> None:
 
 def tag_set(**tags: str) -> dict[str, list[dict[str, str]]]:
     return {"TagSet": [{"Key": key, "Value": value} for key, value in tags.items()]}
+
+
+def allow_public_acls(s3: Any, bucket: str) -> None:
+    """A new bucket ignores them."""
+    s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"IgnorePublicAcls": False})

@@ -5,6 +5,7 @@ import json
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from harness import client, shared
+from support.s3_calls import allow_public_acls
 
 FILES = "s3:GetObject s3:PutObject s3:DeleteObject"
 
@@ -105,6 +106,8 @@ def test_a_user_changes_their_password_and_stays_signed_in(sign_in, cluster):
 def test_public_buckets_are_marked_unless_blocked(sign_in, cluster):
     s3 = cluster.s3()
     s3.create_bucket(Bucket="by-acl", ACL="public-read")
+    allow_public_acls(s3, "by-acl")
+    s3.create_bucket(Bucket="ignored", ACL="public-read")
     for bucket in ("by-policy", "blocked"):
         s3.create_bucket(Bucket=bucket)
         grant = allow("s3:GetObject", f"{bucket}/site/*", Principal="*")
@@ -113,5 +116,5 @@ def test_public_buckets_are_marked_unless_blocked(sign_in, cluster):
     tab = sign_in(root_keys(cluster))
     expect(tab.page.locator("tr", has_text="Public").locator("a")).to_have_text(["by-acl", "by-policy"])
     expect(tab.button("Change password")).to_have_count(0)
-    for bucket in ("by-acl", "by-policy"):
+    for bucket in ("by-acl", "by-policy", "ignored"):
         s3.delete_bucket(Bucket=bucket)
