@@ -32,6 +32,14 @@ pub(crate) fn run(args: &AnonymousArgs) -> Result<String, String> {
         prefix,
     };
     editor.clear();
+    if let Some(parent) = editor.public_parent().filter(|_| args.access == AnonymousAccess::None) {
+        return Err(format!(
+            "{} cannot be private while {} is public; make that private, and then publish single \
+             prefixes",
+            printable(&args.path),
+            printable(parent)
+        ));
+    }
     for resource in editor.wider_grants(args.access) {
         eprintln!("warning: the policy still allows anonymous access to {}", printable(resource));
     }
@@ -83,6 +91,16 @@ impl PolicyEditor<'_> {
                 revoke(&mut self.statements, &[action], &self.bucket);
             }
         }
+    }
+
+    /// A public resource that contains the whole prefix and more.
+    fn public_parent(&self) -> Option<&str> {
+        let own = self.objects.trim_end_matches('*');
+        let public = self.statements.iter().filter(|it| is_editable(it));
+        let mut resources = public.flat_map(|it| items(&it["Resource"])).filter_map(Value::as_str);
+        resources.find(|other| {
+            other.strip_suffix('*').is_some_and(|start| own != start && own.starts_with(start))
+        })
     }
 
     /// The resources that overlap the prefix, and on which more than `access` is allowed.

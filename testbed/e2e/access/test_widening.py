@@ -177,3 +177,12 @@ def test_disabling_a_group_lifts_no_deny(cluster, file):
     adminctl(cluster, "policy", "detach", "readwrite", "--from", "mona")
     adminctl(cluster, "group", "disable", "contractors")
     assert error_of(client(cluster.endpoints[0], *keys).create_bucket, Bucket="mine") == "AccessDenied"
+
+
+def test_a_deny_of_long_lifetimes_covers_a_key_without_an_expiry(cluster, file):
+    too_long = {"NumericGreaterThan": {"svc:DurationSeconds": "7200"}}
+    deny = allow("admin:CreateServiceAccount", Effect="Deny", Condition=too_long)
+    adminctl(cluster, "policy", "set", "short-keys", file(Statement=[deny]))
+    keys = add_user(cluster, "nina", "short-keys")
+    adminctl(cluster, "accesskey", "create", "--expires", "1h", login=keys)
+    assert "expiry time" in adminctl(cluster, "accesskey", "create", login=keys, fails=True)

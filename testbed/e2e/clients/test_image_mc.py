@@ -68,7 +68,8 @@ def test_private_bucket_keeps_only_its_public_prefix(node, mc):
     for key in ("pub/a", "secret"):
         s3.put_object(Bucket="site", Key=key)
     mc("anonymous", "set", "download", "s/site")
-    assert "site/*" in set_access(node, "private", "site/secret")
+    refused = image_mc(node, "anonymous", "set", "private", "s/site/secret")
+    assert refused.returncode and "site/* is public" in refused.stderr
     set_access(node, "download", "site/pub/")
     assert "site/pub/*" in set_access(node, "private", "site")
     assert "`download`" in mc("anonymous", "get", "s/site/pub/")

@@ -114,6 +114,7 @@ pub(super) async fn check_order(
         if !only_revokes(change) {
             check_unrestricted(permissions, directory, action)?;
         }
+        check_endless_key(permissions, change, action).await?;
         match change {
             Change::AddKey(NewKey { parent, .. }) | Change::EndSessions { parent, .. } => {
                 check_keys_of(permissions, directory, parent, action, KeyAccessKind::Change)
@@ -138,6 +139,30 @@ pub(super) async fn check_order(
         }
     }
     Ok(order)
+}
+
+/// A key that never expires has no `svc:DurationSeconds`, so it would pass a Deny of long
+/// lifetimes. It is therefore also evaluated as a key with the longest lifetime.
+async fn check_endless_key(
+    permissions: &Permissions,
+    change: &Change,
+    action: &'static str,
+) -> AdminResult<()> {
+    let is_endless = matches!(
+        change,
+        Change::AddKey(NewKey { expires_micros: 0, .. })
+            | Change::UpdateKey { update: KeyUpdate { expires_micros: Some(0), .. }, .. }
+    );
+    if !is_endless {
+        return Ok(());
+    }
+    let longest = permissions.for_operation("", Some(u64::MAX / 1_000_000));
+    let AdminDecision { effect, why, .. } = evaluate(&longest, action).await?;
+    let is_denied_anyway = evaluate(permissions, action).await?.effect == Effect::Denied;
+    if effect == Effect::Denied && !is_denied_anyway {
+        return Err(refused(permissions, action, &format!("give the key an expiry time: {why}")));
+    }
+    Ok(())
 }
 
 /// The precondition for an OpenID user who creates or edits their own key. A *client* is an
