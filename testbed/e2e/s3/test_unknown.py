@@ -11,8 +11,8 @@ import pytest
 import urllib3
 from botocore.exceptions import ClientError
 from harness import run
-from support.s3_calls import allow_public_acls
 from minio_server import MC
+from support.s3_calls import allow_public_acls
 from support.served import SERVED
 
 
