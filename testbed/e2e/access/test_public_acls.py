@@ -57,7 +57,7 @@ def test_the_setting_applies_to_new_buckets_only(node):
 
 def test_a_bucket_from_an_empty_directory_ignores_public_acls(node, folder):
     (folder / "data/uploads").mkdir(parents=True)
-    node.restart(MINIO_BROWSER="off")
+    node.restart(MINIO_SITE_REGION="us-east-1")
     assert status_of_public_upload(node.s3, "uploads") == 403
 
 
