@@ -10,7 +10,7 @@ use holdfast_sigv4::text;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts};
 use parking_lot::Mutex;
 
-use crate::{activity::RequestActivity, query};
+use crate::{activity::RequestActivity, proxies::ClientOrigin, query};
 
 /// The first segment of admin paths, in the position of a bucket name.
 pub(crate) const ADMIN_BUCKET: &str = "_admin";
@@ -125,8 +125,7 @@ pub(crate) struct RequestInfo {
     pub(crate) path: String,
     /// Whether the request is for STS.
     pub(crate) is_sts: bool,
-    /// Whether the client used TLS, to this node or to a trusted proxy.
-    pub(crate) is_tls: bool,
+    pub(crate) origin: ClientOrigin,
     /// The resource, once it is known.
     pub(crate) resource: OnceLock<Resource>,
     /// The buckets in which the request names a key with a leading slash, and whether the slash was
@@ -145,7 +144,7 @@ impl RequestInfo {
         parts: &Parts,
         request_id: String,
         activity: Arc<RequestActivity>,
-        is_tls: bool,
+        origin: ClientOrigin,
     ) -> Self {
         let is = |name, value: &str| {
             let sent = parts.headers.get(name).map(HeaderValue::as_bytes);
@@ -157,7 +156,7 @@ impl RequestInfo {
             host: host_of(&parts.headers, &parts.uri),
             path: parts.uri.path().to_owned(),
             is_sts: is_sts_request(parts),
-            is_tls,
+            origin,
             resource: OnceLock::new(),
             slash_decisions: Mutex::default(),
             waits: parts.version < Version::HTTP_2 && is(header::EXPECT, "100-continue"),
@@ -169,7 +168,7 @@ impl RequestInfo {
 
     /// The scheme of URLs in the response.
     pub(crate) const fn scheme(&self) -> &'static str {
-        if self.is_tls { "https" } else { "http" }
+        if self.origin.is_tls { "https" } else { "http" }
     }
 
     /// Whether the request is to MinIO's own APIs, whose errors are JSON.

@@ -38,7 +38,7 @@
 //! | [`activity`] | request statistics, and reports for traces and the audit log |
 //! | [`admin`] | the interface to the admin APIs |
 //! | `cached_count` | counts over the whole store, run on demand and cached |
-//! | `proxies` | the client's address and scheme behind trusted proxies |
+//! | `proxies` | the client's address and scheme behind proxies |
 //! | `convert`, `dates`, `extra_checksums` | conversions between s3s and the store |
 
 pub mod activity;
@@ -80,7 +80,7 @@ pub use ops::{
     bucket::is_new_bucket_name, content_id::EqualObjects, public_access::new_bucket_settings,
     replica_headers, replica_record,
 };
-pub use proxies::TrustedProxies;
+pub use proxies::{ClientOrigin, TrustedProxies};
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};
 pub use sse::bucket_kms_key;

@@ -11,7 +11,6 @@ mod listen;
 
 use std::{
     convert::Infallible,
-    net::IpAddr,
     sync::{Arc, OnceLock},
 };
 
@@ -34,7 +33,7 @@ use tracing::Instrument;
 use self::cross_origin::CorsRequestHead;
 use crate::{
     activity::{
-        Activity, ClientAddress, RequestEnd,
+        Activity, RequestEnd,
         counted_body::CountedBody,
         judgement::DecisionRecorder,
         timers::{RequestTimers, WaitTimer},
@@ -60,7 +59,7 @@ use crate::{
     idle_timeout::IdleTimeoutBody,
     ops::{Operations, leading_slash::KeyResolver},
     post_form,
-    proxies::TrustedProxies,
+    proxies::{ClientOrigin, TrustedProxies},
     query::{self, Pair},
     request::{
         access::{AccessCheck, BucketNames, NoSecrets},
@@ -181,10 +180,9 @@ impl GatewayService {
         let (caller, access_key, signed) =
             caller::of(parts, &inner.authorizer.users, self.now()).await?;
         let mut parts = parts.clone();
-        let is_tls = inner.proxies.resolve_client(&mut parts, inner.is_tls);
+        let origin = inner.proxies.resolve_client(&mut parts, inner.is_tls);
         parts.extensions.insert(signed);
-        let client = parts.extensions.get().map(|ClientAddress(address)| address.to_canonical());
-        let facts = self.facts(&parts, client, is_tls);
+        let facts = self.facts(&parts, &origin);
         let allowed = inner
             .authorizer
             .may(caller, "admin:Prometheus", facts, DecisionRecorder::default())
@@ -211,7 +209,7 @@ impl GatewayService {
         key: &str,
     ) -> Result<bool, String> {
         let authorizer = &self.inner.authorizer;
-        let is_tls = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
+        let origin = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
         let host = host_of(&parts.headers, &parts.uri);
         let sender = authentication::verify(&parts, &host, &[], &authorizer.users, self.now());
         let sender = sender.await.map_err(|error| error.code().as_str().to_owned())?;
@@ -219,8 +217,7 @@ impl GatewayService {
             return Ok(false);
         }
         parts.extensions.insert(sender.signed);
-        let client = parts.extensions.get().map(|ClientAddress(address)| address.to_canonical());
-        let facts = self.facts(&parts, client, is_tls);
+        let facts = self.facts(&parts, &origin);
         let settings = match authorizer.store.newest_settings(bucket).await {
             Err(StoreError::NoSuchBucket { .. }) => Arc::default(),
             settings => settings.map_err(|error| error.to_string())?,
@@ -283,9 +280,9 @@ impl GatewayService {
     }
 
     /// Collects the values of condition keys for a verified request.
-    fn facts(&self, parts: &Parts, client: Option<IpAddr>, is_tls: bool) -> Arc<RequestFacts> {
+    fn facts(&self, parts: &Parts, origin: &ClientOrigin) -> Arc<RequestFacts> {
         let region = self.inner.authorizer.region.clone();
-        Arc::new(RequestFacts::of(parts, client, is_tls, self.now(), region))
+        Arc::new(RequestFacts::of(parts, origin.clone(), self.now(), region))
     }
 
     /// Stores the result of [`Self::facts`] in the request's extensions, for all of its
@@ -293,7 +290,7 @@ impl GatewayService {
     fn attach_facts(&self, parts: &mut Parts) -> S3Result<()> {
         let info = parts.extensions.get::<Arc<RequestInfo>>();
         let info = info.ok_or_else(|| error::denied("AccessDenied", None, &[]))?;
-        let facts = self.facts(parts, info.activity.client(), info.is_tls);
+        let facts = self.facts(parts, &info.origin);
         parts.extensions.insert(facts);
         Ok(())
     }
@@ -309,12 +306,12 @@ impl GatewayService {
     #[dyn_async]
     async fn respond(&self, request: Request<s3s::Body>) -> Response<GatewayBody> {
         let (mut parts, body) = request.into_parts();
-        let is_tls = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
+        let mut origin = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
         // Internal requests cross no network, so a policy that demands TLS must not refuse them.
-        let is_tls = is_tls || parts.extensions.get::<InternalCaller>().is_some();
+        origin.is_tls |= parts.extensions.get::<InternalCaller>().is_some();
         let request_id = format!("{:016X}", self.inner.random.next_u64());
         let activity = self.inner.activity.begin(&parts, &request_id);
-        let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity, is_tls));
+        let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity, origin));
         // The span starts here so that it also covers queueing and rejections.
         let span = self.span(&parts, &request_info);
         let script = CorsRequestHead::of(&parts);
@@ -550,7 +547,7 @@ impl GatewayService {
         let (inner, timers) = (&*self.inner, &request_info.activity.timers);
         let turn = inner.admission.turn(parts, timers, inner.holder(&caller)).await?;
         let body = RequestBody::new(body, payload);
-        let facts = self.facts(parts, request_info.activity.client(), request_info.is_tls);
+        let facts = self.facts(parts, &request_info.origin);
         let answer = inner.tokens.call(&caller, &access_key, body, request_info, &facts).await?;
         Ok((answer, turn))
     }

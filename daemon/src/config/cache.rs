@@ -127,8 +127,8 @@ impl CacheSettings {
         Connector::new(self.cas.clone(), ProxySettings::default())
     }
 
-    /// The certificate for clients; `None` for plain HTTP. A store with TLS takes every request for
-    /// secure, so plain HTTP then leaves the machine only if the operator allows it.
+    /// The certificate for clients; `None` for plain HTTP. In front of a store with TLS, plain
+    /// HTTP leaves the machine only if the operator allows it.
     pub(crate) fn open_certs(&self) -> Result<Option<Arc<Certs>>, FatalError> {
         let has_key = |dir: &&Path| {
             ["public.crt", "private.key"].iter().any(|it| dir.join(it).symlink_metadata().is_ok())

@@ -61,7 +61,8 @@ pub async fn run(
     let _health_url = container::publish_health_url(&format!("{url}/_health/live"));
     log_ready(&url, &settings, memory);
     let began_at = MetricSources::began_at(&*clock);
-    let routes = CacheRoutes { proxy, disk, agent: agent.clone(), began_at, memory_bytes };
+    let is_tls = certs.is_some();
+    let routes = CacheRoutes { proxy, disk, agent: agent.clone(), began_at, memory_bytes, is_tls };
     let stopping = watch::Sender::new(false);
     let serving = tokio::spawn(listener::serve(
         socket,

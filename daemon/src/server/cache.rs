@@ -28,6 +28,8 @@ pub(crate) struct CacheRoutes {
     /// When the process started, in microseconds since 1970.
     pub(crate) began_at: u64,
     pub(crate) memory_bytes: u64,
+    /// Whether clients connect with TLS.
+    pub(crate) is_tls: bool,
 }
 
 impl CacheRoutes {

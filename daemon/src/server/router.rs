@@ -292,7 +292,7 @@ impl RequestRouter {
         let mut answer = if busy.is_some() || (is_live && website.is_none()) {
             match website {
                 Some(bucket) => self.serve_website(&bucket, request).await,
-                None => self.serve(request).await,
+                None => self.serve(request, client).await,
             }
         } else {
             self.note_refused();
@@ -338,14 +338,21 @@ impl RequestRouter {
         response.map(|body| Either::Left(Either::Right(body)))
     }
 
-    async fn serve(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+    async fn serve(
+        &self,
+        request: Request<Incoming>,
+        client: &ClientConnection,
+    ) -> Response<ResponseBody> {
         if let Some(console) = self.console.get() {
             return console.handle(request).await.map(|body| Either::Left(Either::Right(body)));
         }
         if let Some(cache) = self.cache.get() {
             return match cache.own_response(&request) {
                 Some(own) => own.map(|body| Either::Right(Either::Right(body))),
-                None => cache.proxy.handle(request).await.map(|it| Either::Left(Either::Right(it))),
+                None => {
+                    let response = cache.proxy.handle(request, client.address(), cache.is_tls);
+                    response.await.map(|body| Either::Left(Either::Right(body)))
+                }
             };
         }
         let (ready, gateway) = (self.ready.load(Ordering::SeqCst), self.gateway.get());

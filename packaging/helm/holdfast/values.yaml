@@ -106,7 +106,7 @@ cache:
   resources: {limits: {memory: 4Gi}}
   # The caches' variables. They do not get the nodes' `env`.
   env: {}
-  # Required with `tlsSecret`: caches serve plain HTTP, which the nodes then count as TLS.
+  # Required with `tlsSecret`: caches serve plain HTTP, so `aws:SecureTransport` is false.
   plainHttp: false
   # If the nodes' certificate is from a private CA, a Secret with only ca.crt.
   caSecret: ""

@@ -74,15 +74,18 @@ const TEXT_BYTES_MAX: usize = 4096;
 #[derive(Debug, Clone, Copy)]
 pub struct ClientAddress(pub IpAddr);
 
-/// Headers that policies, traces and the audit log use.
-const ABOUT_CLIENT: [&str; 6] =
-    ["user-agent", "referer", "x-forwarded-for", "x-forwarded-proto", "traceparent", "tracestate"];
+/// The headers in which proxies name a client's address and scheme.
+pub const FORWARDING_HEADERS: [&str; 5] =
+    ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-original-forwarded-for", "x-real-ip"];
+
+/// Other headers that policies, traces and the audit log use.
+const ABOUT_CLIENT: [&str; 4] = ["user-agent", "referer", "traceparent", "tracestate"];
 
 /// Gives a request within this process the address of the client that caused it, and the headers
 /// that describe that client.
 #[must_use]
 pub fn on_behalf_of(client: &Parts, mut request: Builder) -> Builder {
-    for name in ABOUT_CLIENT {
+    for name in ABOUT_CLIENT.into_iter().chain(FORWARDING_HEADERS) {
         for value in client.headers.get_all(name) {
             request = request.header(name, value);
         }

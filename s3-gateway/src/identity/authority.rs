@@ -42,6 +42,7 @@ use crate::{
         site::access,
         verdict::{AccessVerdict, DecisionReason},
     },
+    proxies::ClientOrigin,
 };
 
 /// Authorizes the actions of one request.
@@ -143,6 +144,12 @@ impl RequestAuthorizer {
         asked: &RequiredAction,
         verdict: &AccessVerdict,
     ) -> Result<(), StoreError> {
+        let origin = self.facts.tested_origin().filter(|_| !verdict.is_allowed());
+        let explained = origin.and_then(ClientOrigin::describe_claims).map(|claims| {
+            let why = DecisionReason::Text(format!("{}; {claims}", verdict.why));
+            AccessVerdict::new(verdict.effect, why)
+        });
+        let verdict = explained.as_ref().unwrap_or(verdict);
         self.tell(asked, verdict.is_allowed(), &verdict.why);
         verdict.result(asked, &self.caller)
     }
@@ -463,9 +470,26 @@ impl RequestAuthorizer {
         }
     }
 
+    /// As [`Self::of_one_origin`], for every address and scheme that the client may have.
+    fn of(
+        &self,
+        asked: &RequiredAction,
+        rules: &BucketRules,
+        object: Option<&FoundObject>,
+        (sender, owner): (Sender<'_>, &str),
+        identity: &[ExplainedPolicy<'_>],
+        limits: &[ExplainedPolicy<'_>],
+    ) -> AccessVerdict {
+        self.facts.decide_for_each_origin(
+            sender,
+            |sender| self.of_one_origin(asked, rules, object, (sender, owner), identity, limits),
+            AccessVerdict::stricter,
+        )
+    }
+
     /// Evaluates the policies, and then the ACLs. `identity` holds the user's own policies, and
     /// `limits` those that restrict the access key or session.
-    fn of(
+    fn of_one_origin(
         &self,
         asked: &RequiredAction,
         rules: &BucketRules,

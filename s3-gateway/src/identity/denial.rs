@@ -38,18 +38,21 @@ fn find(
     std::iter::once(known).chain(known.by_own_token(caller.session())).find_map(|known| {
         let identity: Vec<ExplainedPolicy<'_>> = known.policies.iter().collect();
         let limit = known.named_limit();
-        let sender = Sender::of(caller, &known, directory);
-        let wants_tags = &Cell::new(false);
-        let facts =
-            DecisionFacts { request, asked: None, owner, sender, object_tags: None, wants_tags };
-        let ask = PermissionQuery {
-            principal: known.principal(),
-            action,
-            resource: "arn:aws:s3:::*",
-            facts: &facts,
-        };
         let policies = Policies { identity: &identity, limits: limit.as_slice(), bucket: None };
-        let decision = holdfast_iam::decide_within(&ask, &policies, &request.budget);
-        decision.by.filter(|_| decision.effect == Effect::Denied)
+        let wants_tags = &Cell::new(false);
+        let decide = |sender| {
+            let object_tags = None;
+            let facts =
+                DecisionFacts { request, asked: None, owner, sender, object_tags, wants_tags };
+            let ask = PermissionQuery {
+                principal: known.principal(),
+                action,
+                resource: "arn:aws:s3:::*",
+                facts: &facts,
+            };
+            let decision = holdfast_iam::decide_within(&ask, &policies, &request.budget);
+            decision.by.filter(|_| decision.effect == Effect::Denied)
+        };
+        request.decide_for_each_origin(Sender::of(caller, &known, directory), decide, Option::or)
     })
 }

@@ -27,6 +27,7 @@ use crate::{
         asks::RequiredAction,
         continued_upload::{ALGORITHM, ContinuedUpload, KEY_ID},
     },
+    proxies::{ClientOrigin, PossibleOrigin},
     query,
 };
 
@@ -35,9 +36,9 @@ use crate::{
 pub(crate) struct RequestFacts {
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
-    /// The other end of the connection, or the client behind it ([`crate::proxies`]).
-    pub(crate) client: Option<IpAddr>,
-    pub(crate) is_tls: bool,
+    pub(crate) origin: ClientOrigin,
+    /// Set once a policy has asked for the client's address or scheme.
+    is_origin_tested: OnceLock<()>,
     /// Whether the request comes from this process itself ([`InternalCaller`]).
     pub(crate) is_internal: bool,
     /// The time of the request, in seconds since 1970.
@@ -111,18 +112,12 @@ const HEADERS: [(&str, &str); 7] = [
 
 impl RequestFacts {
     /// The facts of a verified request, whose extensions hold its [`SignatureFacts`].
-    pub(crate) fn of(
-        parts: &Parts,
-        client: Option<IpAddr>,
-        is_tls: bool,
-        now: i64,
-        region: Arc<str>,
-    ) -> Self {
+    pub(crate) fn of(parts: &Parts, origin: ClientOrigin, now: i64, region: Arc<str>) -> Self {
         Self {
             headers: original_headers::as_sent(parts),
             uri: parts.uri.clone(),
-            client,
-            is_tls,
+            origin,
+            is_origin_tested: OnceLock::new(),
             is_internal: parts.extensions.get::<InternalCaller>().is_some(),
             now,
             region,
@@ -139,6 +134,29 @@ impl RequestFacts {
     /// Whether the request is a presigned URL of Signature Version 2.
     pub(crate) fn is_presigned_by_version_2(&self) -> bool {
         self.signature.is_presigned() && self.signature.version == Some("AWS")
+    }
+
+    /// The client's origin, if a decision so far may have depended on it.
+    pub(crate) fn tested_origin(&self) -> Option<&ClientOrigin> {
+        self.is_origin_tested.get().map(|()| &self.origin)
+    }
+
+    fn test_origin(&self) -> &ClientOrigin {
+        self.is_origin_tested.get_or_init(|| ());
+        &self.origin
+    }
+
+    /// Makes a decision for `sender`, and again for each other origin that the sender may have, if
+    /// the origin matters. All of these must allow the request (INV-GATE-6).
+    pub(super) fn decide_for_each_origin<'a, T>(
+        &self,
+        sender: Sender<'a>,
+        decide: impl Fn(Sender<'a>) -> T,
+        stricter: impl Fn(T, T) -> T,
+    ) -> T {
+        let first = decide(sender);
+        let others = self.tested_origin().into_iter().flat_map(ClientOrigin::alternatives);
+        others.map(|it| decide(Sender { origin: Some(it), ..sender })).fold(first, stricter)
     }
 
     /// Records the operation that the request was routed to.
@@ -178,7 +196,7 @@ impl RequestFacts {
     pub(crate) fn simulated(&self, uri: Uri, client: Option<IpAddr>, is_signed: bool) -> Self {
         Self {
             uri,
-            client: client.or(self.client),
+            origin: client.map_or_else(|| self.origin.clone(), |client| self.origin.at(client)),
             signature: if is_signed { self.signature } else { SignatureFacts::default() },
             parameters: OnceLock::new(),
             operation: OnceLock::new(),
@@ -274,8 +292,8 @@ impl RequestFacts {
             "s3:x-amz-content-sha256" if self.signature.omits_payload => {
                 Some(UNSIGNED_PAYLOAD.to_owned())
             }
-            "aws:sourceip" => self.client.map(|address| address.to_string()),
-            "aws:securetransport" => Some(self.is_tls.to_string()),
+            "aws:sourceip" => self.test_origin().address.map(|address| address.to_string()),
+            "aws:securetransport" => Some(self.test_origin().is_tls.to_string()),
             "aws:currenttime" => Some(iso_8601(self.now)),
             "aws:epochtime" => Some(self.now.to_string()),
             "s3:authtype" => self.signature.kind.map(str::to_owned),
@@ -320,6 +338,8 @@ pub(crate) struct Sender<'a> {
     has_derived_key: bool,
     session: Option<&'a Session>,
     claims: Option<directory::ProviderClaims<'a>>,
+    /// Takes the place of the request's own address and scheme.
+    origin: Option<PossibleOrigin>,
 }
 
 impl<'a> Sender<'a> {
@@ -331,6 +351,7 @@ impl<'a> Sender<'a> {
         has_derived_key: false,
         session: None,
         claims: None,
+        origin: None,
     };
 
     /// Root, signing with the credentials that the nodes were started with.
@@ -353,6 +374,7 @@ impl<'a> Sender<'a> {
             has_derived_key: known.kind != directory::CallerKind::User,
             session: caller.session(),
             claims: known.claims,
+            origin: None,
         }
     }
 
@@ -361,6 +383,8 @@ impl<'a> Sender<'a> {
             "aws:principalaccount" if !self.account.is_empty() => {
                 Some(vec![self.account.to_owned()])
             }
+            "aws:sourceip" => Some(vec![self.origin?.source_ip()]),
+            "aws:securetransport" => Some(vec![self.origin?.is_tls.to_string()]),
             "aws:groups" => {
                 let (groups, directory) = self.groups?;
                 let is_enabled = |name: &str| directory.group(name).is_some_and(|it| it.is_enabled);
@@ -515,8 +539,8 @@ mod tests {
         parts.headers = headers.collect();
         let until = HeaderValue::from_static("2040-01-01T00:00:00Z");
         parts.headers.insert("x-amz-object-lock-retain-until-date", until);
-        let client = Some(IpAddr::from([10, 0, 0, 7]));
-        let request = RequestFacts::of(&parts, client, true, 1_900_000_000, "eu-north-1".into());
+        let origin = ClientOrigin::default().at(IpAddr::from([10, 0, 0, 7]));
+        let request = RequestFacts::of(&parts, origin, 1_900_000_000, "eu-north-1".into());
         let (directory, caller) = alice();
         let known = caller.look_up_in(&directory, NOW).expect("the session holds");
         for key in keys::all() {

@@ -154,7 +154,7 @@ impl<'a> Encrypting<'a> {
 
     pub(crate) fn headers(self) -> SseHeaders<'a> {
         let facts = &self.0.authority.facts;
-        SseHeaders { headers: &facts.headers, is_tls: facts.is_tls }
+        SseHeaders { headers: &facts.headers, is_tls: facts.origin.is_tls }
     }
 
     /// Returns `parsed`, but authorizes the request before returning a parse error. S3 evaluates

@@ -17,6 +17,7 @@ use crate::{
     error::not_implemented,
     identity::{Caller, RequestAuthorizer},
     ops::content_id::EqualObjects,
+    proxies::ClientOrigin,
     query::Pair,
     request::authentication::VerifiedRequest,
 };
@@ -43,7 +44,7 @@ impl GatewayService {
     /// An editor that validates bucket settings as this gateway does.
     #[must_use]
     pub fn settings_editor(&self) -> SettingsEditor {
-        let facts = self.facts(&Request::new(()).into_parts().0, None, false);
+        let facts = self.facts(&Request::new(()).into_parts().0, &ClientOrigin::default());
         let authorizer = self.inner.authorizer.clone();
         let root = RequestAuthorizer::new(
             authorizer,
@@ -73,7 +74,7 @@ impl GatewayService {
             Resource::Service | Resource::Bucket(_) => resource.path(),
         };
         let held = inner.account(&identity.caller).await;
-        let facts = self.facts(&parts, request_info.activity.client(), request_info.is_tls);
+        let facts = self.facts(&parts, &request_info.origin);
         let witness = request_info.activity.witness();
         let authority = RequestAuthorizer::new(
             inner.authorizer.clone(),

@@ -117,9 +117,9 @@ impl ListenPermission {
             bucket => authorizer.store.recent_settings(bucket).await?,
         };
         let now = (self.gateway.clock.wall_micros() / 1_000_000) as i64;
-        let client = self.request.activity.client();
+        let origin = self.request.origin.clone();
         let region = authorizer.region.clone();
-        let facts = RequestFacts::of(&self.parts, client, self.request.is_tls, now, region).into();
+        let facts = RequestFacts::of(&self.parts, origin, now, region).into();
         let authority =
             RequestAuthorizer::new(authorizer, self.caller.clone(), Vec::new(), facts, witness);
         authority.judge(&self.asked, &settings).await

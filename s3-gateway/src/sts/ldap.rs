@@ -99,7 +99,7 @@ impl TokenService {
                 invalid("MissingParameter", "LDAPUsername and LDAPPassword must not be empty")
             })?;
         let seconds = self.duration(field, 0)?;
-        let client = facts.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let client = facts.origin.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let user = ldap.verify(name, password, client, &*self.clock).await?;
         activity.introduce(Requester { identity: ANONYMOUS, user: user.dn.key() });
         self.users.follow_move(&*ldap.server, &user, true).await.map_err(s3_error)?;

@@ -152,7 +152,7 @@ async fn users_outlive_a_new_cluster_secret() {
 }
 
 /// Behind a trusted proxy, policies and activity reports see the client's address. The forwarding
-/// header is ignored if it comes from any other address.
+/// header gains nothing if it comes from any other address.
 #[tokio::test]
 async fn clients_are_known_behind_proxies() {
     for trusted in ["10.0.0.0/24", ""] {
@@ -177,7 +177,7 @@ async fn clients_are_known_behind_proxies() {
                 _ => (status, client.to_owned()),
             };
             let request = Request::get("/bkt/k").extension(ClientAddress(connection.into()));
-            let request = request.header("x-forwarded-for", "198.51.100.1, 203.0.113.9");
+            let request = request.header("x-forwarded-for", "203.0.113.1, 203.0.113.9");
             let request = request.body(s3s::Body::empty()).expect("a request");
             let answer = harness.service.handle(request).await;
             assert_eq!(answer.status().as_u16(), status, "{trusted} {connection:?}");

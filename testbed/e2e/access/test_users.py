@@ -164,8 +164,8 @@ def test_users_make_keys_for_their_applications(cluster, tmp_path):
     assert error_of(s3.get_object, Bucket="photos", Key="a.jpg") == "InvalidAccessKeyId"
 
 
-def test_addresses_are_those_of_connections(cluster):
-    """`aws:SourceIp` is where a connection comes from, whatever its headers say of that: anybody can send them."""
+def test_a_header_cannot_replace_the_connections_address(cluster):
+    """Anybody can send these headers, so they can only take permissions away."""
     elsewhere = "10.1.2.3"
     names = (
         "X-Forwarded-For",
@@ -191,10 +191,10 @@ def test_addresses_are_those_of_connections(cluster):
         adminctl(cluster, "policy", "set", "office", "-", text=json.dumps(policy))
         if status == 403:
             adminctl(cluster, "policy", "attach", "office", "--to", "frank")
-        assert [read_by(True, headers) for headers in ({}, claims)] == [status, status]
+        assert [read_by(True, headers) for headers in ({}, claims)] == [status, 403]
         policy["Statement"][0] |= {"Principal": "*"}
         s3.put_bucket_policy(Bucket="photos", Policy=json.dumps(policy))
-        assert [read_by(False, headers) for headers in ({}, claims)] == [status, status]
+        assert [read_by(False, headers) for headers in ({}, claims)] == [status, 403]
         s3.delete_bucket_policy(Bucket="photos")
 
 

@@ -162,7 +162,8 @@ def test_visitors_are_anonymous_s3_clients(cluster: Cluster) -> None:
 
     for network, status in (("10.0.0.0/8", 403), ("127.0.0.0/8", 200)):
         allow_everyone(s3, "access", Condition={"IpAddress": {"aws:SourceIp": network}})
-        assert visit(url, "access", "/", X_Forwarded_For="10.0.0.1")[0] == status
+        assert visit(url, "access", "/")[0] == status
+        assert visit(url, "access", "/", X_Forwarded_For="10.0.0.1")[0] == 403
 
     allow_everyone(s3, "access")
     s3.put_public_access_block(Bucket="access", PublicAccessBlockConfiguration={"RestrictPublicBuckets": True})

@@ -1,6 +1,9 @@
 //! A client's request as it is forwarded, and whether its response may be cached.
 
-use std::{net::IpAddr, ops::Range};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    ops::Range,
+};
 
 use holdfast_sigv4::text::decode_query;
 use http::{
@@ -97,6 +100,27 @@ impl ForwardedRequest {
             }
         }
         Ok(request)
+    }
+
+    /// Tells the store about the client, which would otherwise get the permissions of the cache's
+    /// address and TLS. A process on this machine has those without the cache too, and its address
+    /// `127.0.0.1` would mean nothing to the store.
+    pub(crate) fn name_client(&mut self, address: IpAddr, is_tls: bool) -> Result<(), ProxyError> {
+        let address = address.to_canonical();
+        if address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST {
+            return Ok(());
+        }
+        self.append_entry("x-forwarded-for", &address.to_string())?;
+        self.append_entry("x-forwarded-proto", if is_tls { "https" } else { "http" })
+    }
+
+    /// Leaves the header as a single line, which [`Self::cacheable`] requires.
+    fn append_entry(&mut self, name: &'static str, entry: &str) -> Result<(), ProxyError> {
+        let lines = self.headers.get_all(name).iter().map(HeaderValue::as_bytes);
+        let line = lines.chain([entry.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
+        let line = HeaderValue::from_bytes(&line);
+        self.headers.insert(name, line.map_err(|error| ProxyError::BadRequest(error.to_string()))?);
+        Ok(())
     }
 
     /// Whether a Signature Version 4 covers a header. Version 2 covers none that the cache changes.

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    net::IpAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -129,11 +130,16 @@ impl CacheProxy {
         })
     }
 
-    /// Responds to a request.
-    pub fn handle(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<StreamedBody>> {
+    /// Responds to a request from `client`. `is_tls` says whether its connection uses TLS.
+    pub fn handle(
+        &self,
+        request: Request<Incoming>,
+        client: IpAddr,
+        is_tls: bool,
+    ) -> BoxFuture<'_, Response<StreamedBody>> {
         Box::pin(async move {
             let is_for_hub = request.uri().path().starts_with("/_hub/");
-            let outcome = self.admit_and_forward(request).await;
+            let outcome = self.admit_and_forward(request, client, is_tls).await;
             let (result, mut response) = outcome
                 .unwrap_or_else(|error| (CacheResult::Error, error.into_response(is_for_hub)));
             self.results[result as usize].fetch_add(1, Relaxed);
@@ -168,12 +174,18 @@ impl CacheProxy {
         }
     }
 
-    async fn admit_and_forward(&self, request: Request<Incoming>) -> ProxyOutcome {
+    async fn admit_and_forward(
+        &self,
+        request: Request<Incoming>,
+        client: IpAddr,
+        is_tls: bool,
+    ) -> ProxyOutcome {
         let (parts, body) = request.into_parts();
         if self.sources.upstream.has_sent(&parts.headers) {
             return Err(ProxyError::Loop);
         }
-        let request = ForwardedRequest::new(parts)?;
+        let mut request = ForwardedRequest::new(parts)?;
+        request.name_client(client, is_tls)?;
         // A HEAD needs no buffers, and the hub's clients give it only ten seconds.
         let slot = if request.method == Method::HEAD { None } else { Some(self.admit().await?) };
         let (result, response) = self.forward(request, body).await?;

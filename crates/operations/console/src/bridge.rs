@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, reque
 use hyper::body::Incoming;
 
 use crate::{
-    client::{ABOUT_CLIENT, LOCAL_HOST, StoreRequest, UserClient},
+    client::{LOCAL_HOST, StoreRequest, UserClient, client_headers},
     message::{ConsoleBody, ConsoleError, ConsoleResult, FormValues, full_response},
     permissions,
 };
@@ -100,7 +100,7 @@ async fn forward_to_peer(
     let mut request = client.sign(request, host, Bytes::new())?;
     // This node may be in the peer's trusted networks, and the peer would then trust an
     // `X-Forwarded-For` that the browser has sent.
-    for name in ABOUT_CLIENT {
+    for name in client_headers() {
         request.headers_mut().remove(name);
     }
     let url = format!("{node}{}", request.uri());

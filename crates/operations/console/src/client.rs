@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_s3_gateway::{GatewayBody, activity::ClientAddress};
+use holdfast_s3_gateway::{
+    GatewayBody,
+    activity::{ClientAddress, FORWARDING_HEADERS},
+};
 use holdfast_sigv4::{ALGORITHM, SigningKey, UNSIGNED_PAYLOAD, date, text};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header,
@@ -22,9 +25,10 @@ use crate::{
 /// of it for a bucket name.
 pub(crate) const LOCAL_HOST: &str = "console";
 
-/// Headers from which the gateway learns about the browser. It trusts the last two only if the
-/// connection comes from a trusted proxy, as on the S3 port.
-pub(crate) const ABOUT_CLIENT: [&str; 3] = ["user-agent", "x-forwarded-for", "x-forwarded-proto"];
+/// Headers from which the gateway learns about the browser. It evaluates them as on the S3 port.
+pub(crate) fn client_headers() -> impl Iterator<Item = &'static str> {
+    FORWARDING_HEADERS.into_iter().chain(["user-agent"])
+}
 
 /// The credentials of a session. They never reach a script.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -58,7 +62,7 @@ pub(crate) struct UserClient {
     pub(crate) config: Arc<ConsoleConfig>,
     pub(crate) keys: UserKeys,
     address: Option<ClientAddress>,
-    /// The browser's values of the [`ABOUT_CLIENT`] headers.
+    /// The browser's values of the [`client_headers`].
     about_client: HeaderMap,
 }
 
@@ -66,7 +70,7 @@ impl UserClient {
     /// The client for the browser that sent `request`.
     pub(crate) fn new(config: &Arc<ConsoleConfig>, keys: UserKeys, request: &Parts) -> Self {
         let mut about_client = HeaderMap::new();
-        for name in ABOUT_CLIENT {
+        for name in client_headers() {
             for value in request.headers.get_all(name) {
                 about_client.append(name, value.clone());
             }

@@ -1,5 +1,9 @@
 //! The input of a decision: the principal, action, resource and condition keys of a request.
 
+/// The value of `aws:SourceIp` for a client that may have any address. A condition on it is met in
+/// a Deny, and not in an Allow.
+pub const UNKNOWN_ADDRESS: &str = "unknown";
+
 /// The identity that makes a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal<'a> {

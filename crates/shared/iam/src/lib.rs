@@ -43,7 +43,7 @@ pub mod keys;
 mod pattern;
 mod policy;
 
-pub use ask::{ConditionFacts, PermissionQuery, Principal};
+pub use ask::{ConditionFacts, PermissionQuery, Principal, UNKNOWN_ADDRESS};
 pub use budget::{Budget, DECISION_STEPS_MAX, REQUEST_STEPS_MAX};
 pub use canned::canned;
 pub use condition::IpNetwork;

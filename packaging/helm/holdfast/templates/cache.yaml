@@ -15,7 +15,7 @@
 {{- fail "set cache.disk.hostPath or cache.disk.volume" }}
 {{- end }}
 {{- if and .Values.tlsSecret (not $cache.plainHttp) }}
-{{- fail "set cache.plainHttp to true: with tlsSecret, pods reach their cache without TLS, and the nodes count that as TLS" }}
+{{- fail "set cache.plainHttp to true: with tlsSecret, pods reach their cache without TLS" }}
 {{- end }}
 {{- if and .Values.tlsSecret (eq (toString $cache.caSecret) .Values.tlsSecret) }}
 {{- fail "cache.caSecret must not be tlsSecret, whose private key the caches' machines could read; create a Secret with only ca.crt" }}

@@ -113,7 +113,7 @@ impl Cache {
         let served = proxy.clone();
         let server = serve(listener, move |request| {
             let proxy = served.clone();
-            async move { proxy.handle(request).await }
+            async move { proxy.handle(request, [127, 0, 0, 1].into(), false).await }
         });
         Self { proxy, server: server.await, client: HttpClient::new(Connector::default()) }
     }

@@ -7,7 +7,10 @@
 mod operator;
 mod values;
 
-use crate::{Dialect, context::PolicyContext, dialect, error::PolicyError, json::Json, keys};
+use crate::{
+    Dialect, ask::UNKNOWN_ADDRESS, context::PolicyContext, dialect, error::PolicyError, json::Json,
+    keys,
+};
 
 pub(crate) use operator::{Operator, SetQualifier};
 pub(crate) use values::ConditionValues;
@@ -106,6 +109,9 @@ impl Condition {
                 matches!(self.values, ConditionValues::Numbers(..) | ConditionValues::Dates(..));
             return if_exists || (needs_all && !(is_minio && is_ordered));
         };
+        if self.key == "aws:sourceip" && found == [UNKNOWN_ADDRESS] {
+            return denies;
+        }
         if is_negated && !denies && !self.values.have_variable_values(context) {
             return false;
         }
