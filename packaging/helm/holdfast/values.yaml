@@ -161,6 +161,9 @@ service:
   port: 9000
   # A fixed port for the types NodePort and LoadBalancer. With 0, Kubernetes picks one.
   nodePort: 0
+  # For those types, also of the console. With Local, only machines that run a pod respond. With
+  # Cluster, all do, but policies see a machine's internal address instead of the client's.
+  externalTrafficPolicy: Local
   labels: {}
   annotations: {}
 

@@ -523,6 +523,16 @@ def test_caches_get_their_own_key_and_their_machines_name_and_are_updated_in_pla
     }
 
 
+def test_exposed_services_keep_the_clients_address(helm):
+    def policies(values):
+        parts = render(helm, values)
+        return [parts["Service", name]["spec"].get("externalTrafficPolicy") for name in ("store", "store-console")]
+
+    assert policies(PLAIN) == [None, None]
+    assert policies(FULL) == ["Local", "Local"]
+    assert policies(FULL | {"service": FULL["service"] | {"externalTrafficPolicy": "Cluster"}}) == ["Cluster"] * 2
+
+
 def test_s3_and_the_console_are_exposed_separately(helm):
     parts = render(helm, FULL)
     for name, number in [("store", 30900), ("store-console", 30901)]:

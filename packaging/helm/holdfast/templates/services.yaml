@@ -21,6 +21,9 @@ metadata:
   {{- include "holdfast.metadata" (list . .Values.service.labels .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- if ne .Values.service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy | default "Local" }}
+  {{- end }}
   selector: {{- include "holdfast.selector" . | nindent 4 }}
   ports:
     - name: s3
@@ -42,6 +45,9 @@ metadata:
   {{- include "holdfast.metadata" (list .) | nindent 2 }}
 spec:
   type: {{ .Values.console.serviceType }}
+  {{- if ne .Values.console.serviceType "ClusterIP" }}
+  externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy | default "Local" }}
+  {{- end }}
   selector: {{- include "holdfast.selector" . | nindent 4 }}
   ports:
     - name: console
