@@ -57,6 +57,19 @@ def test_variables_give_a_target_a_ca_and_a_client_certificate(nodes, folder):
 
 
 @pytest.mark.skipif(not NATS, reason="nats-server is not installed")
+def test_a_broker_with_a_ca_gets_no_password_without_tls(nodes, folder):
+    port = free_port()
+    settings = {"ENABLE": "on", "ADDRESS": f"127.0.0.1:{port}", "SUBJECT": "events", "TOKEN": "nats-token"}
+    settings["CERT_AUTHORITY"] = nodes.dir / "certs/CAs/ca.crt"
+    targets = {"implied": settings, "plain": settings | {"TLS": "off"}}
+    env = {f"MINIO_NOTIFY_NATS_{it}_{name}": targets[name][it] for name in targets for it in targets[name]}
+    command = [NATS, "-a", "127.0.0.1", "-p", port, "--auth", "nats-token"]
+    with serving(command, port, folder / "log"), shared(1, 1, env=env) as node:
+        node.adminctl("events", "test", "plain:nats")
+        assert "does not offer TLS" in node.adminctl("events", "test", "implied:nats", check=False).stderr
+
+
+@pytest.mark.skipif(not NATS, reason="nats-server is not installed")
 def test_nats_gets_events_with_and_without_jetstream(nodes, folder):
     port, certs = free_port(), nodes.dir / "certs"
     settings = [f"address=127.0.0.1:{port}", "tls=on", "username=store", "password=nats-password"]

@@ -208,11 +208,14 @@ impl TargetSettings {
         self.switch(key) == Some(true)
     }
 
-    /// Whether a connection without TLS is refused.
+    /// Whether a connection without TLS is refused. A broker that has a CA or a client certificate
+    /// is meant to be reached with TLS, unless `tls` is off.
     pub(crate) fn requires_tls(&self) -> bool {
         let scheme = self.text("endpoint").trim().split(':').next().unwrap_or_default();
+        let files = ["cert_authority", "client_cert", "client_tls_cert"];
+        let is_implied = scheme.is_empty() && files.iter().any(|key| !self.text(key).is_empty());
         scheme.eq_ignore_ascii_case("https")
-            || self.is_on("tls")
+            || self.switch("tls").unwrap_or(is_implied)
             || self.is_on("tls_handshake_first")
     }
 
