@@ -26,11 +26,11 @@ pub(crate) struct ApplyArgs {
     /// Validate the file and print the differences, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Withdraw the grants that a file once made and no longer has. This removes its former users
-    /// and access keys, but no buckets.
+    /// Remove the users, access keys and grants that a file once had and no longer has, so that
+    /// reverting the file does not restore them. This removes no buckets.
     #[arg(long)]
     prune: bool,
-    /// Keep those grants, and stop reporting them.
+    /// Withdraw nothing that the file no longer has, and stop reporting such grants.
     #[arg(long, conflicts_with = "prune")]
     keep_omitted: bool,
 }
@@ -40,7 +40,7 @@ impl ApplyArgs {
         match (self.prune, self.keep_omitted) {
             (true, _) => OmittedAction::Prune,
             (_, true) => OmittedAction::Keep,
-            _ => OmittedAction::Report,
+            _ => OmittedAction::Withdraw,
         }
     }
 }
@@ -56,7 +56,9 @@ pub(crate) async fn run(
     let name = name.and_then(|path| std::path::absolute(path).ok());
     let name = name.map(|path| path.display().to_string());
     let is_dry_run = if args.dry_run { "true" } else { "false" };
-    let mut query = vec![("dry-run", is_dry_run), ("omitted", args.action().word())];
+    let is_default = args.action() == OmittedAction::Withdraw;
+    let mut query = vec![("dry-run", is_dry_run)];
+    query.extend((!is_default).then_some(("omitted", args.action().word())));
     query.extend(name.as_deref().map(|name| ("file", name)));
     let client = client.with_timeout(TIMEOUT);
     let report = client.post_with_body("/minio/admin/holdfast/v1/apply", &query, body.into()).await;
@@ -72,7 +74,7 @@ pub(crate) async fn run(
         crate::site::warn_of_revocations(&client).await;
     }
     let is_ignored = serde_json::from_slice::<ApplyReport>(&report)?.omitted_grants.is_none();
-    if let Some(path) = path.filter(|_| is_ignored && args.action() != OmittedAction::Report) {
+    if let Some(path) = path.filter(|_| is_ignored && !is_default) {
         let why = "the node took the file, but its release ignores omitted grants; upgrade it";
         return Err(invalid(path, why));
     }
@@ -104,10 +106,11 @@ fn describe(report: &ApplyReport, args: &ApplyArgs) -> String {
     lines.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
     let grants = report.omitted_grants.as_deref().unwrap_or_default();
     lines.extend(grants.iter().map(|grant| format!("omitted, but still granted: {grant}")));
-    if !grants.is_empty() && args.action() == OmittedAction::Report {
+    if !grants.is_empty() && args.action() == OmittedAction::Withdraw {
         lines.push("--prune withdraws these grants, and --keep-omitted keeps them".to_owned());
     }
     let summary = match (report.changes.is_empty(), args.dry_run, args.file.is_some()) {
+        (_, false, true) if !grants.is_empty() => "the file was applied, but those grants remain",
         (true, _, true) => "no changes: the cluster already matches the file",
         (true, _, false) => "no changes",
         (false, true, _) => "dry run: nothing was changed",

@@ -201,8 +201,9 @@ enum AdminCommand {
     Quarantine(QuarantineCommand),
     /// Create or update the buckets, policies, users, groups and access keys that a file lists.
     ///
-    /// Validates the whole file first, and deletes nothing without --prune. Needs the
-    /// root credentials. See docs/provisioning.md for the format.
+    /// Validates the whole file first. Disables the users and access keys that the file no longer
+    /// has, and withdraws its other former grants. Needs the root credentials. See
+    /// docs/provisioning.md for the format.
     Apply(apply::ApplyArgs),
     /// Create buckets, show how much they contain, and set their quotas and handling of keys.
     #[command(subcommand)]

@@ -37,11 +37,11 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
         return Ok(());
     }
     let admin = running.router.admin().expect("S3 is opened before the node becomes ready");
-    let cluster = running.engine.membership.current_layout().cluster.to_string();
     let (progress, mut watched) = watch::channel(ProvisionProgress::default());
     process.workers.start(Provisioner {
         admin,
-        node: running.members.me().map(|index| format!("{cluster}/{index}")),
+        cluster: running.engine.membership.current_layout().cluster.to_string(),
+        node: running.members.me().map(|index| index.to_string()),
         level: running.level.clone(),
         remaining: settings,
         progress,
@@ -72,7 +72,8 @@ struct ProvisionProgress {
 
 struct Provisioner {
     admin: Arc<Admin>,
-    /// This node's identity; `None` on a gateway, which has no identity that survives a restart.
+    cluster: String,
+    /// This node's index; `None` on a gateway, which has no identity that survives a restart.
     node: Option<String>,
     level: Arc<LevelKeeper>,
     /// The file and the default buckets that `apply` works on. The `file` field is cleared once the
@@ -211,7 +212,8 @@ impl Provisioner {
             Err(why) => return Ok(Err(why.clone())),
         };
         let name = std::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string();
-        let apply = provision::apply_at_startup(&self.admin, &name, manifest, self.node.clone());
+        let node = self.node.clone();
+        let apply = provision::apply_at_startup(&self.admin, &name, manifest, &self.cluster, node);
         match self.attempt(apply).await? {
             Ok(ProvisionOutcome::Applied) => tracing::info!("applied the provisioning file {path}"),
             Ok(ProvisionOutcome::Unchanged) => {

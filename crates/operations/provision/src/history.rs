@@ -11,7 +11,7 @@ use holdfast_types::view::SecretText;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    fields::{self, EntryFields, FileEntries, FileSection},
+    fields::{self, EntryFields, FileEntries, FileSection, field},
     manifest::Manifest,
     omitted::OmittedFields,
 };
@@ -156,6 +156,30 @@ impl ProvisionHistory {
         }
     }
 
+    /// The fields that `file` drops from the previous startup file. There are none unless that file
+    /// was used by a node whose name starts with `cluster`, because a promoted standby must not
+    /// lock out the users that only the primary's file lists.
+    #[must_use]
+    pub fn dropped_at_startup(&self, file: &StartupFile, cluster: &str) -> OmittedFields {
+        let mut nodes = self.nodes.iter().filter(|(node, _)| node.starts_with(cluster));
+        if !nodes.any(|(_, content)| Some(content) == self.current_content()) {
+            return OmittedFields::default();
+        }
+        let mut after = self.clone();
+        after.record_applied(file);
+        after.omitted.since(&self.omitted, |key| self.startup.contains_key(key))
+    }
+
+    /// The fields that `manifest` drops from the file that was last applied from the path `name`. A
+    /// namesake in another directory drops none, because it may be the file of another team.
+    #[must_use]
+    pub fn dropped_manually(&self, name: Option<&str>, manifest: &Manifest) -> OmittedFields {
+        let is_own = |key: &str| name.is_some_and(|path| self.omitted.belongs_to(key, path));
+        let mut after = self.clone();
+        after.record_manual(name, manifest);
+        after.omitted.since(&self.omitted, is_own)
+    }
+
     /// Records that an import has replaced users and settings. The next startup file is then
     /// applied to the existing entries as if no file had set their fields before.
     pub fn record_import(&mut self, manifest: &Manifest) {
@@ -177,13 +201,16 @@ impl ProvisionHistory {
         let manual = self.manual.get(&key);
         let wanted = file.entries.get(&key);
         let was_applied = self.position(&file.version).is_some();
+        let disabled = self.omitted.disabled_account(&key);
         EntryEdits {
             is_known: startup.or(manual).is_some(),
             is_complete: self.is_complete(),
             is_returning: !self.is_imported
                 && (was_applied || self.omitted.had_secret(&key, wanted)),
+            is_disabled: disabled.is_some(),
             wanted,
-            startup: startup.filter(|_| !self.is_imported),
+            withdrawn: self.omitted.withdrawn(&key).filter(|_| !self.is_imported),
+            startup: disabled.or(startup).filter(|_| !self.is_imported),
             manual: manual.filter(|_| !self.is_imported),
         }
     }
@@ -259,7 +286,11 @@ pub struct EntryEdits<'a> {
     /// Whether this version of the file was applied before, or the entry is an account that was
     /// omitted and is now back with its former secret key.
     is_returning: bool,
+    /// Whether the entry is an account that was disabled when it was omitted. It is compared with
+    /// the values that it had then.
+    is_disabled: bool,
     wanted: Option<&'a EntryFields>,
+    withdrawn: Option<&'a EntryFields>,
     startup: Option<&'a EntryFields>,
     manual: Option<&'a EntryFields>,
 }
@@ -273,10 +304,18 @@ impl EntryEdits<'_> {
     }
 
     /// Whether applying a field is allowed to grant access. It is not allowed if the record is
-    /// incomplete, or if the field was omitted and is now back in the file. An omitted field keeps
-    /// its value in the cluster, so any difference is an administrator's change.
+    /// incomplete, or if the field was omitted and is now back in the file. Unless it was
+    /// withdrawn, such a field kept its value, so any difference is an administrator's change.
     fn may_grant(&self, field: &str) -> bool {
-        self.is_complete && (!self.is_returning || value(self.startup, field).is_some())
+        let is_comparable = self.is_disabled || value(self.startup, field).is_some();
+        self.is_complete && (!self.is_returning || is_comparable)
+    }
+
+    /// Whether a bucket's `stored` policy is what the withdrawal of an omitted policy has left.
+    #[must_use]
+    pub fn has_withdrawn_policy(&self, stored: Option<&str>) -> bool {
+        let left = value(self.withdrawn, field::POLICY);
+        left.is_some_and(|left| left.contains(&fields::hash(&stored)))
     }
 
     /// Whether to apply a field to an entry that already exists in the cluster. When a file applies
@@ -308,6 +347,11 @@ impl EntryEdits<'_> {
         is_protected: impl Fn(&str) -> bool,
     ) -> BTreeSet<String> {
         let Some(wanted) = value(self.wanted, field) else { return stored };
+        if let Some(left) = value(self.withdrawn, field) {
+            stored.retain(|name| wanted.contains(name) || !left.contains(name));
+            stored.extend(wanted.difference(left).cloned());
+            return stored;
+        }
         let manual = value(self.manual, field);
         let last = value(self.startup, field).or(manual);
         stored.retain(|name| {

@@ -15,7 +15,7 @@
 //! | `size` | sizes with fractions and Kubernetes units |
 //! | `fields` | a manifest as names and hashes |
 //! | `history` | [`ProvisionHistory`], which finds the changes in a node's file |
-//! | `omitted` | [`OmittedFields`], the fields that were removed from a file |
+//! | `omitted` | [`OmittedFields`], the fields that were removed from a file, and withdrawals |
 //! | `value` | values that know their line, and [`LineError`] |
 //! | `yaml` | YAML and JSON text as such values |
 

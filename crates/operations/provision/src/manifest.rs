@@ -163,9 +163,11 @@ pub struct ApplyReport {
 /// The action for access that an earlier file granted, and that the current file no longer lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OmittedAction {
+    /// The access that this file has dropped is withdrawn, and its former accounts are disabled.
+    Withdraw,
     /// The access stays, and is reported.
     Report,
-    /// The access is withdrawn.
+    /// All such access is withdrawn for good, and the accounts are removed.
     Prune,
     /// The access stays, and is no longer reported.
     Keep,
@@ -176,6 +178,7 @@ impl OmittedAction {
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
+            Self::Withdraw => "withdraw",
             Self::Report => "report",
             Self::Prune => "prune",
             Self::Keep => "keep",

@@ -1,8 +1,8 @@
 //! Tracks the *omitted* fields: those that were removed from a provisioning file.
 //!
-//! A field is part of an *entry*, which is one bucket, policy, user, group or access key. Omitted
-//! fields keep their values in the cluster, so an operator must be told about the ones that grant
-//! access.
+//! A field is part of an *entry*, which is one bucket, policy, user, group or access key. The
+//! access that an omitted field has granted is *withdrawn*. Each withdrawal is recorded, so that a
+//! file that has the field again undoes the withdrawal, but no change of an administrator.
 //!
 //! A cluster can be provisioned by several files, which are distinguished by their paths. A field
 //! belongs to the file that applied it last. Two paths count as the same file if they have the same
@@ -28,6 +28,9 @@ pub struct OmittedFields {
     files: BTreeMap<String, BTreeMap<String, String>>,
     /// The last values of the omitted fields.
     values: FileEntries,
+    /// The values that withdrawals have left. A disabled account has all its last values here, and
+    /// under [`ENTRY`] the time at which it was disabled.
+    withdrawn: FileEntries,
 }
 
 impl OmittedFields {
@@ -48,13 +51,82 @@ impl OmittedFields {
         for (key, fields) in entries {
             let files = self.files.entry(key.clone()).or_default();
             let values = self.values.entry(key.clone()).or_default();
+            let withdrawn = self.withdrawn.entry(key.clone()).or_default();
             for field in fields.keys().map(String::as_str).chain([ENTRY]) {
                 files.insert(field.to_owned(), name.to_owned());
                 values.remove(field);
+                withdrawn.remove(field);
             }
         }
         self.files.retain(|_, files| !files.is_empty());
         self.values.retain(|_, values| !values.is_empty());
+        self.withdrawn.retain(|_, values| !values.is_empty());
+    }
+
+    /// Keeps only the entries whose omitted fields differ from those in `before`. Of these, it
+    /// keeps the ones that `is_own` accepts, and the disabled accounts that are in a file again.
+    pub(crate) fn since(mut self, before: &Self, is_own: impl Fn(&str) -> bool) -> Self {
+        self.values.retain(|key, fields| {
+            before.values.get(key) != Some(&*fields)
+                && (is_own(key) || before.disabled_account(key).is_some())
+        });
+        self.withdrawn.retain(|key, _| self.values.contains_key(key));
+        self
+    }
+
+    /// Whether the entry was last applied from exactly this path.
+    pub(crate) fn belongs_to(&self, key: &str, path: &str) -> bool {
+        self.files.get(key).and_then(|files| files.get(ENTRY)).is_some_and(|file| file == path)
+    }
+
+    /// Records that an omitted account is disabled with a change that has the time `micros`.
+    pub fn record_disabled(&mut self, section: FileSection, name: &str, micros: u64) {
+        let key = section.key(name);
+        let mut left = self.values.get(&key).cloned().unwrap_or_default();
+        left.extend(self.withdrawn.remove(&key).unwrap_or_default());
+        left.insert(ENTRY.to_owned(), BTreeSet::from([micros.to_string()]));
+        self.withdrawn.insert(key, left);
+    }
+
+    /// Records that `item` is removed from an omitted list of policies or members.
+    pub fn record_removed(&mut self, section: FileSection, name: &str, field: &str, item: &str) {
+        let key = section.key(name);
+        let listed = self.values.get(&key).and_then(|fields| fields.get(field)).cloned();
+        let left = self.withdrawn.entry(key).or_default().entry(field.to_owned());
+        left.or_insert(listed.unwrap_or_default()).remove(item);
+    }
+
+    /// Records the stored text that replaces an omitted bucket policy; `None` if it is removed.
+    pub fn record_bucket_policy(&mut self, bucket: &str, left: Option<&str>) {
+        let withdrawn = self.withdrawn.entry(FileSection::Buckets.key(bucket)).or_default();
+        withdrawn.insert(field::POLICY.to_owned(), BTreeSet::from([fields::hash(&left)]));
+    }
+
+    /// Adds the withdrawals that were recorded in `other`.
+    pub fn add_withdrawals(&mut self, other: &Self) {
+        self.withdrawn.extend(other.withdrawn.clone());
+    }
+
+    /// Makes the withdrawals final, so that a reverted file does not undo them.
+    pub fn forget_withdrawals(&mut self) {
+        self.withdrawn.clear();
+    }
+
+    /// Whether the account's last change, at `updated_micros`, was its withdrawal.
+    #[must_use]
+    pub fn has_disabled(&self, section: FileSection, name: &str, updated_micros: u64) -> bool {
+        let times = self.withdrawn(&section.key(name)).and_then(|left| left.get(ENTRY));
+        times.is_some_and(|times| times.contains(&updated_micros.to_string()))
+    }
+
+    /// The values that withdrawals have left in an entry.
+    pub(crate) fn withdrawn(&self, key: &str) -> Option<&EntryFields> {
+        self.withdrawn.get(key)
+    }
+
+    /// The last values of an account that a withdrawal has disabled.
+    pub(crate) fn disabled_account(&self, key: &str) -> Option<&EntryFields> {
+        self.withdrawn(key).filter(|left| left.contains_key(ENTRY))
     }
 
     /// Gives the fields of one file to another.

@@ -13,6 +13,7 @@ use holdfast_provision::{
     AccessKeySpec, AnonymousAccess, BucketSpec, EntryEdits, FileSection, GroupSpec, Located,
     Manifest, PolicySpec, ProvisionHistory, SettingSpec, StartupFile, UserSpec, field,
 };
+use holdfast_s3_gateway::admin::bucket_documents::POLICY;
 
 use super::buckets::{StoredSettings, policy_in};
 
@@ -38,8 +39,12 @@ impl FileEdits<'_> {
             return edits.is_new() || (!edits.is_known && is_private);
         };
         let has_deny = policy_in(stored).is_some_and(|policy| policy.has_deny());
+        let is_withdrawn =
+            edits.has_withdrawn_policy(stored.get(POLICY.setting).map(String::as_str));
         spec.settings.retain(|Located { value, .. }| match value {
             SettingSpec::Anonymous(AnonymousAccess::None) => edits.may_be_edited(value.field()),
+            SettingSpec::Anonymous(_) if is_withdrawn && !has_deny => true,
+            SettingSpec::Policy(_) if is_withdrawn => true,
             _ => edits.applies(value.field(), has_deny && value.field() == field::POLICY),
         });
         true

@@ -12,6 +12,7 @@
 //! | `new_names` | the access that new users and groups would inherit by their names |
 //! | `edits` | the part of a file that is applied at startup |
 //! | `grants` | the access that remains from fields that a file no longer has |
+//! | `returning` | the accounts that were disabled when a file dropped them, and are back in one |
 //! | `ledger` | the files that were applied, and the node that applies one now |
 //! | `error` | [`ProvisionError`] |
 
@@ -22,18 +23,26 @@ mod grants;
 mod identities;
 mod ledger;
 mod new_names;
+mod returning;
+
+use std::collections::BTreeSet;
 
 use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName};
 use holdfast_macros::dyn_async;
 use holdfast_provision::{
-    ApplyReport, BucketSpec, Difference, LineError, Manifest, OmittedAction, ProvisionHistory,
-    StartupFile,
+    ApplyReport, BucketSpec, Difference, LineError, Manifest, OmittedAction, OmittedFields,
+    ProvisionHistory, StartupFile,
 };
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::ClusterLevel;
 
-use self::{buckets::BucketPlan, edits::FileEdits, grants::OmittedGrant, ledger::ProvisionLedger};
+use self::{
+    buckets::BucketPlan,
+    edits::FileEdits,
+    grants::{AccountAction, OmittedGrant},
+    ledger::ProvisionLedger,
+};
 pub use self::{error::ProvisionError, ledger::shared_ledger};
 use crate::{operations::Admin, users::refusal};
 
@@ -59,56 +68,94 @@ pub(crate) async fn apply(
     let ledger = ProvisionLedger(admin);
     let mut report = ApplyReport::default();
     let mut history = ledger.history().await?;
+    let mut withdrawn = Vec::new();
     if let Some((name, manifest)) = file {
-        report = apply_part(admin, manifest, None, is_dry_run).await?;
+        report = apply_part(admin, manifest, None, &history.omitted, is_dry_run).await?;
+        if action == OmittedAction::Withdraw {
+            let dropped = history.dropped_manually(name, manifest);
+            withdrawn = withdraw_dropped(admin, dropped, is_dry_run).await?;
+            report.changes.extend(grants::differences(&withdrawn, AccountAction::Disable));
+        }
         history.record_manual(name, manifest);
         if !is_dry_run {
             ledger.record(|history| history.record_manual(name, manifest)).await?;
         }
     }
     let omitted = history.omitted;
-    let mut remaining = grants::find(admin, &omitted).await?;
-    if action == OmittedAction::Prune {
-        let changes = Vec::from_iter(remaining.iter().filter_map(OmittedGrant::difference));
+    let is_prune = action == OmittedAction::Prune;
+    let accounts = if is_prune { AccountAction::Remove } else { AccountAction::Disable };
+    let mut remaining = grants::find(admin, &omitted, accounts).await?;
+    // A dry run still finds the grants that it would have withdrawn.
+    let withdrawn = BTreeSet::from_iter(withdrawn.iter().map(OmittedGrant::describe));
+    remaining.retain(|grant| !withdrawn.contains(&grant.describe()));
+    if is_prune {
+        let changes = grants::differences(&remaining, accounts);
         if !is_dry_run {
-            grants::withdraw(admin, &omitted, &remaining).await?;
+            let now = admin.clock.wall_micros();
+            grants::withdraw(admin, &omitted, &remaining, accounts, now).await?;
             log(&changes);
         }
         report.changes.extend(changes);
-        remaining.retain(|grant| grant.difference().is_none());
+        remaining.retain(|grant| grant.has_deny);
     }
-    let is_settled =
-        action == OmittedAction::Keep || (action == OmittedAction::Prune && remaining.is_empty());
-    if is_settled && !is_dry_run {
+    let is_settled = action == OmittedAction::Keep || (is_prune && remaining.is_empty());
+    if (is_settled || is_prune) && !is_dry_run {
         // If another file has omitted more fields meanwhile, the operator has not seen those.
         // Nothing is dismissed in that case, so `adminctl status` keeps reporting them.
-        let dismiss = |history: &mut ProvisionHistory| {
-            if history.omitted == omitted {
+        let settle = |history: &mut ProvisionHistory| {
+            if is_settled && history.omitted == omitted {
                 history.omitted.dismiss();
             }
+            if is_prune {
+                history.omitted.forget_withdrawals();
+            }
         };
-        ledger.record(dismiss).await?;
+        ledger.record(settle).await?;
     }
     report.omitted_grants = Some(remaining.iter().map(OmittedGrant::describe).collect());
     Ok(report)
+}
+
+/// Withdraws the access that the `dropped` fields have granted, and returns those grants.
+async fn withdraw_dropped(
+    admin: &Admin,
+    mut dropped: OmittedFields,
+    is_dry_run: bool,
+) -> AdminResult<Vec<OmittedGrant>> {
+    let mut found = grants::find(admin, &dropped, AccountAction::Disable).await?;
+    found.retain(|grant| !grant.has_deny);
+    if is_dry_run || found.is_empty() {
+        return Ok(found);
+    }
+    // The record comes first, because a retry no longer finds the grants that were withdrawn.
+    let now = admin.clock.wall_micros();
+    for grant in &found {
+        grant.record(&mut dropped, now);
+    }
+    ProvisionLedger(admin).record(|history| history.omitted.add_withdrawals(&dropped)).await?;
+    grants::withdraw(admin, &dropped, &found, AccountAction::Disable, now).await?;
+    log(&grants::differences(&found, AccountAction::Disable));
+    Ok(found)
 }
 
 /// Describes the access that an earlier file granted, and that the current file no longer lists. A
 /// read-only site reports none, because such grants are withdrawn at the primary.
 pub(crate) async fn omitted_grants(admin: &Admin) -> AdminResult<Vec<String>> {
     let omitted = ProvisionLedger(admin).history().await?.omitted;
-    let grants = grants::find(admin, &omitted).await?;
+    let grants = grants::find(admin, &omitted, AccountAction::Disable).await?;
     if grants.is_empty() || !admin.site().read().await?.role.accepts_changes() {
         return Ok(Vec::new());
     }
     Ok(grants.iter().map(OmittedGrant::describe).collect())
 }
 
-/// Applies the `edits` of a manifest, or all of it.
+/// Applies the `edits` of a manifest, or all of it, and enables the accounts in it that `omitted`
+/// lists as disabled.
 async fn apply_part(
     admin: &Admin,
     manifest: &Manifest,
     edits: Option<&FileEdits<'_>>,
+    omitted: &OmittedFields,
     is_dry_run: bool,
 ) -> Result<ApplyReport, ProvisionError> {
     let mut buckets = Vec::new();
@@ -122,7 +169,9 @@ async fn apply_part(
     // A retried write works out the edits again, so that it does not undo a concurrent revocation.
     let edit_users = |directory: &mut Directory, now: u64| {
         let reduced = edits.map(|edits| edits.identities(manifest, directory));
-        identities::edit(directory, reduced.as_ref().unwrap_or(manifest), now)
+        let mut reduced = reduced.unwrap_or_else(|| manifest.clone());
+        returning::enable_accounts(&mut reduced, manifest, omitted, directory);
+        identities::edit(directory, &reduced, now)
     };
     let stored = admin.users.directory().await?;
     let mut directory = Directory::clone(&stored);
@@ -150,7 +199,7 @@ async fn apply_part(
 }
 
 /// Applies the changes in the file that a node starts with. Waits while another node applies one.
-/// `node` identifies the node across restarts and sites.
+/// `node` is the node's index in `cluster`; a gateway has none.
 ///
 /// # Errors
 /// When the manifest is invalid, the cluster is unavailable, or another node takes over the
@@ -160,10 +209,11 @@ pub async fn apply_at_startup(
     admin: &Admin,
     name: &str,
     manifest: &Manifest,
+    cluster: &str,
     node: Option<String>,
 ) -> Result<ProvisionOutcome, ProvisionError> {
     let ledger = ProvisionLedger(admin);
-    let file = StartupFile::new(name, manifest, node);
+    let file = StartupFile::new(name, manifest, node.map(|index| format!("{cluster}/{index}")));
     let (lease, history) = ledger.acquire(&file).await?;
     let lease = match lease {
         Some(lease) => lease,
@@ -176,7 +226,7 @@ pub async fn apply_at_startup(
     };
     let edits = FileEdits { history: &history, file: &file };
     let applied = tokio::select! {
-        applied = apply_edits(admin, manifest, &edits) => applied,
+        applied = apply_edits(admin, manifest, &edits, cluster) => applied,
         lost = ledger.renew(lease) => Err(lost.into()),
     };
     ledger.release(lease).await;
@@ -187,8 +237,10 @@ async fn apply_edits(
     admin: &Admin,
     manifest: &Manifest,
     edits: &FileEdits<'_>,
+    cluster: &str,
 ) -> Result<(), ProvisionError> {
-    apply_part(admin, manifest, Some(edits), false).await?;
+    apply_part(admin, manifest, Some(edits), &edits.history.omitted, false).await?;
+    withdraw_dropped(admin, edits.history.dropped_at_startup(edits.file, cluster), false).await?;
     // Record this before `log_kept`, so that a failure there cannot cause a second application.
     ProvisionLedger(admin).record(|history| history.record_applied(edits.file)).await?;
     if !edits.history.is_complete() {
@@ -254,7 +306,8 @@ async fn differences(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, 
         });
     }
     let identities = Manifest { buckets: Vec::new(), ..manifest.clone() };
-    let of_users = apply_part(admin, &identities, None, true).await.map(|report| report.changes);
+    let of_users = apply_part(admin, &identities, None, &OmittedFields::default(), true).await;
+    let of_users = of_users.map(|report| report.changes);
     let of_buckets = buckets.into_iter().map(|plan| plan.map(|plan| plan.differences()));
     for differences in of_buckets.chain([of_users]) {
         match differences {

@@ -36,11 +36,13 @@ pub(crate) async fn answer(
     }
     let manifest: Option<Manifest> = parsed(body, "InvalidArgument")?;
     let file = manifest.as_ref().map(|manifest| (request.parameter("file"), manifest));
-    let word = request.parameter("omitted").unwrap_or(OmittedAction::Report.word());
-    let actions = [OmittedAction::Report, OmittedAction::Prune, OmittedAction::Keep];
+    let word = request.parameter("omitted").unwrap_or(OmittedAction::Withdraw.word());
+    let actions =
+        [OmittedAction::Withdraw, OmittedAction::Report, OmittedAction::Prune, OmittedAction::Keep];
     let action = actions.into_iter().find(|action| action.word() == word);
-    let action = action
-        .ok_or_else(|| invalid("InvalidArgument", "omitted must be report, prune or keep"))?;
+    let action = action.ok_or_else(|| {
+        invalid("InvalidArgument", "omitted must be withdraw, report, prune or keep")
+    })?;
     admin.replay_guard.admit_request(request).await?;
     match provision::apply(admin, file, action, request.is_true("dry-run")).await {
         Ok(report) => Ok(response::json(&report)),
