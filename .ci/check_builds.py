@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that no documented Cargo command compiles a crate again that another one of its profile has compiled, that
-no release build can plant bugs, and that `cargo test` builds the programs of the end-to-end tests. It compares Cargo's
-plans and compiles nothing.
+no release build can plant bugs or inject faults, and that `cargo test` builds the programs of the end-to-end tests. It
+compares Cargo's plans and compiles nothing.
 
 With --fix, it first rewrites the list of features in crates/base/workspace-hack.
 """
@@ -33,6 +33,7 @@ DEVELOPMENT = [EVERYTHING, "build --workspace", "build --bins", "build -p holdfa
 # These are tested with --workspace. To test one alone with the same features, every build would have to compile more
 # for the host.
 HOST_ONLY = ["holdfast-macros", "holdfast-proto-generate"]
+FAULTS_MODULE = '#[cfg(any(debug_assertions, feature = "testing"))]\npub mod faults;'
 END_TO_END_PROGRAMS = {"adminctl", "holdfast-sim", "holdfastd", "testbed"}
 
 Unit = dict[str, Any]
@@ -96,7 +97,7 @@ def repeated_work(commands: list[str]) -> list[str]:
 
 
 def test_code_in_release() -> list[str]:
-    """Planted bugs and test doubles are compiled with debug assertions, or with a feature."""
+    """Planted bugs, fault injection and test doubles are compiled with debug assertions, or with a feature."""
     problems = set()
     for command, units in plans([*RELEASE, "build --profile dist"], "--locked").items():
         for unit in filter(is_library, units):
@@ -104,6 +105,8 @@ def test_code_in_release() -> list[str]:
             has_feature = {"sabotage", "testing"} & set(unit["features"])
             if name.startswith("holdfast-") and (has_feature or unit["profile"]["debug_assertions"]):
                 problems.add(f"`cargo {command}` compiles {name} with test code")
+    if FAULTS_MODULE not in (ROOT / "daemon/src/lib.rs").read_text():
+        problems.add(f"every build of the daemon has fault injection; declare the module as:\n{FAULTS_MODULE}")
     return sorted(problems)
 
 

@@ -24,17 +24,20 @@
 //! | [`server`] | one listener for S3 and the fabric |
 //! | [`observe`] | log, traces, systemd |
 //! | [`system`] | the allocator, the runtimes, the real clock |
-//! | [`faults`] | drives that hang and links that are cut, for tests |
+//! | `faults` | drives that hang and links that are cut, for tests |
+//! | [`no_faults`] | the replacement of `faults` in release builds |
 
 pub mod audit;
 mod cluster;
 pub mod config;
 mod destinations;
 mod events;
+#[cfg(any(debug_assertions, feature = "testing"))]
 pub mod faults;
 mod kms;
 pub mod linux;
 pub mod metrics;
+pub mod no_faults;
 pub mod observe;
 pub mod platform;
 pub mod reports;

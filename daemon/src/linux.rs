@@ -15,9 +15,12 @@ use holdfast_remote::network::{TargetNetwork, TcpNetwork};
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};
 
+#[cfg(any(debug_assertions, feature = "testing"))]
+use crate::faults::Faults;
+#[cfg(not(any(debug_assertions, feature = "testing")))]
+use crate::no_faults::Faults;
 use crate::{
     config::{Listen, own_addresses::is_own},
-    faults::Faults,
     platform::{Listener, Platform},
     server::{listener, tls::TlsDialer},
     system::clock_and_random::{SystemClock, SystemRandom},

@@ -1,5 +1,7 @@
 //! Injects faults such as hanging drives and cut links (docs/internals/testbed.md).
 //!
+//! Only development builds, and builds with the feature `testing`, have this module.
+//!
 //! Faults are possible only when `HOLDFAST_FAULTS` names a directory, and only `testbed up` sets
 //! that variable. A fault is in effect while its control file exists in the directory. The process
 //! confirms the fault by creating a file of the same name with `.on` appended. One thread polls the

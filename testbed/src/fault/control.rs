@@ -139,7 +139,8 @@ fn seen(dir: &Path, node: usize, name: &str, on: bool) -> Result<()> {
     let marker: PathBuf = dir.join(FAULTS_FOLDER).join(format!("{name}.on"));
     if !wait_until(TIMEOUT, || !runs() || marker.exists() == on) {
         bail!(
-            "node {node} did not see {name} within {} s: was it started by `testbed up`?",
+            "node {node} did not see {name} within {} s: start it with `testbed up`, from a \
+             development build or a build with `--features testing`",
             TIMEOUT.as_secs()
         );
     }

@@ -697,7 +697,7 @@ const TESTS: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_FAULTS",
             NONE,
-            "Lets the [testbed](internals/testbed.md) inject faults",
+            "Lets the [testbed](internals/testbed.md) inject faults into development builds",
         ),
         Setting::new(
             "HOLDFAST_SABOTAGE",
