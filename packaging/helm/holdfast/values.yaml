@@ -64,7 +64,8 @@ encryption:
   existingSecret: ""
 
 # Buckets and users that the nodes create at startup, with the fields of MinIO's chart. See
-# docs/provisioning.md. A change restarts the pods. Removing an entry deletes nothing.
+# docs/provisioning.md. A change restarts the pods. Removing an entry withdraws its access, and
+# deletes no data.
 #   - {name: backups, policy: none, versioning: true, objectlocking: true}
 buckets: []
 #   - {name: backup, statements: [{actions: ["s3:*"], resources: ["arn:aws:s3:::backups/*"]}]}

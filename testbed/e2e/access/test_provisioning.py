@@ -57,7 +57,7 @@ def test_every_field_takes_effect_and_a_second_apply_changes_nothing(node):
     groups: [{name: staff, members: [], policy: local}]
     svcaccts: [{accessKey: alice-reader, user: alice, enabled: false}]
     """
-    assert node.apply(smaller) == [
+    assert node.apply(smaller, "--keep-omitted") == [
         "bucket records: remove cors",
         "user alice: set the secret key",
         "group staff: remove alice",
@@ -65,8 +65,8 @@ def test_every_field_takes_effect_and_a_second_apply_changes_nothing(node):
         "access key alice-reader: disable",
     ]
     assert node.put("alice", "another-one", "records") == "AccessDenied"
-    # Whatever either file omits stays as it is, including the state of the key.
-    assert node.apply(EVERYTHING, "--dry-run") == [
+    # Whatever either file omits has stayed as it was, including the state of the key.
+    assert node.apply(EVERYTHING, "--dry-run", "--keep-omitted") == [
         "bucket records: set cors",
         "user alice: set the secret key",
         "group staff: add alice",
@@ -156,7 +156,9 @@ def revoke(node):
     node.s3.delete_bucket_policy(Bucket="web")
     node.adminctl("user", "remove", "bob")
     node.adminctl("accesskey", "remove", "robot")
-    node.apply("users: [{accessKey: ann, secretKey: rotated-by-hand, policy: []}]")
+    other = node.file.with_name("by-hand.yaml")
+    other.write_text("users: [{accessKey: ann, secretKey: rotated-by-hand, policy: []}]")
+    node.adminctl("apply", other)
 
 
 def test_an_edit_applies_only_its_fields_and_can_be_reverted(node):
@@ -183,7 +185,9 @@ buckets:
 - {name: web, policy: download}
 - name: shared
   policy:
-    Statement: [{Effect: Allow, Principal: "*", Action: "s3:PutObject", Resource: "arn:aws:s3:::shared/*"}]
+    Statement:
+    - {Effect: Allow, Principal: "*", Action: "s3:PutObject", Resource: "arn:aws:s3:::shared/*"}
+    - {Effect: Deny, Principal: "*", Action: "s3:PutObject", Resource: "arn:aws:s3:::shared/frozen"}
 policies:
 - name: mixed
   statements:
@@ -217,29 +221,96 @@ def grant_problems(node):
     return [problem for problem in problems if "grants remain" in problem["what"]]
 
 
-def test_omitted_grants_are_listed_until_they_are_withdrawn_and_a_rollback_restores_none(node):
-    node.restart_with(GRANTING)
-    assert not grant_problems(node)
-    node.file.write_text(BARE)
-    assert omitted_grants(node, node.file, "--dry-run") == GRANTS
-    assert not grant_problems(node)
+def access(node):
+    """The outcomes of a request for each kind of grant in GRANTING."""
+    errors = [node.put(user, "from-the-file", "work") for user in ("ann", "bob", "robot")]
+    return [*errors, node.anonymous("GET", "web"), node.anonymous("PUT", "shared/key")]
 
+
+OPEN = [None, None, None, 200, 200]
+CLOSED = ["AccessDenied", "InvalidAccessKeyId", "InvalidAccessKeyId", 403, 403]
+
+
+def add_user(node, name, password, *flags):
+    file = node.file.with_name("password")
+    file.write_text(password)
+    node.adminctl("user", "add", name, "--password-file", file, *flags)
+
+
+@pytest.mark.parametrize("how", ["restart_with", "apply"])
+def test_dropped_grants_are_withdrawn_until_the_file_is_reverted(node, how):
+    node.restart()
+    apply = getattr(node, how)
+    apply(GRANTING)
+    add_user(node, "eve", "not-from-the-file", "--policy", "readwrite")
+    node.file.write_text(BARE)
+    assert "user bob: disable" in node.adminctl("apply", node.file, "--dry-run").stdout
+    assert omitted_grants(node, node.file, "--dry-run") == [GRANTS[6]]
+    assert access(node) == OPEN and not grant_problems(node)
+    for _ in range(2):
+        apply(BARE)
+        assert access(node) == CLOSED
+        outcomes = [node.put("eve", "not-from-the-file", "shared", key) for key in ("key", "frozen")]
+        assert outcomes == [None, "AccessDenied"]
+        [problem] = grant_problems(node)
+        assert [grant for grant in GRANTS if grant in problem["what"]] == [GRANTS[6]]
+        apply(GRANTING)
+        assert access(node) == OPEN and not grant_problems(node)
+        assert node.apply(GRANTING, "--dry-run") == []
+
+
+def test_a_rollback_restores_nothing_that_was_pruned(node):
+    node.restart_with(GRANTING)
     node.restart_with(BARE)
     [problem] = grant_problems(node)
-    assert all(grant in problem["what"] for grant in GRANTS)
     assert "user bob: remove" in node.adminctl("apply", "--prune", "--dry-run").stdout
-    assert node.put("bob", "from-the-file", "work") is None
     assert omitted_grants(node, *problem["remedy"]["command"][2:]) == [GRANTS[6]]
-    [problem] = grant_problems(node)
-    assert [grant for grant in GRANTS if grant in problem["what"]] == [GRANTS[6]]
     node.adminctl("policy", "detach", "mixed", "--from", "ann")
     assert not grant_problems(node)
-    for _ in ("pruned", "rolled back"):
-        errors = [node.put(user, "from-the-file", "work") for user in ("ann", "bob", "robot")]
-        assert errors == ["AccessDenied", "InvalidAccessKeyId", "InvalidAccessKeyId"]
-        assert (node.anonymous("GET", "web"), node.anonymous("PUT", "shared/key")) == (403, 403)
-        node.restart_with(GRANTING)
+    node.restart_with(GRANTING)
+    assert access(node) == CLOSED
     node.wait_skipped("user bob: create")
+
+
+def test_a_rollback_restores_nothing_that_an_administrator_took_away(node):
+    node.restart_with(GRANTING)
+    node.adminctl("policy", "detach", "readwrite", "--from", "ann")
+    node.adminctl("policy", "detach", "readwrite", "--from-group", "staff")
+    node.adminctl("accesskey", "disable", "robot")
+    node.s3.delete_bucket_policy(Bucket="web")
+    node.restart_with(BARE)
+    node.adminctl("user", "disable", "bob")
+    node.s3.delete_bucket_policy(Bucket="shared")
+    node.restart_with(GRANTING)
+    assert access(node) == CLOSED
+
+
+def test_a_dropped_user_who_returns_with_another_secret_key_inherits_nothing(node):
+    def file(entry):
+        return f"buckets: [{{name: work}}]\nusers: [{entry}]"
+
+    node.restart_with(file("{accessKey: bob, secretKey: first-holder, policy: [readwrite, diagnostics]}"))
+    as_bob = ["--user=bob", "--password=first-holder", "--json"]
+    key = json.loads(node.adminctl(*as_bob, "accesskey", "create").stdout)
+    node.restart_with(file(""))
+    assert node.put(key["access_key"], key["secret_key"], "work") == "InvalidAccessKeyId"
+    again = file("{accessKey: bob, secretKey: second-holder, policy: [writeonly]}")
+    node.restart_with(again)
+    assert node.apply(again, "--dry-run") == []
+    assert node.put("bob", "second-holder", "work") is None
+    assert node.put("bob", "first-holder", "work") == "SignatureDoesNotMatch"
+    assert node.put(key["access_key"], key["secret_key"], "work") == "InvalidAccessKeyId"
+
+
+def test_a_dropped_user_whom_the_file_did_not_create_loses_only_its_policies(node):
+    node.restart()
+    add_user(node, "ann", "chosen-by-ann", "--policy", "readonly")
+    node.restart_with("buckets: [{name: work}]\nusers: [{accessKey: ann, secretKey: from-the-file, policy: readwrite}]")
+    node.adminctl("policy", "attach", "readonly", "--to", "ann")
+    assert node.put("ann", "chosen-by-ann", "work") is None
+    node.restart_with("buckets: [{name: work}]")
+    assert node.put("ann", "chosen-by-ann", "work") == "AccessDenied"
+    assert client(node.url, "ann", "chosen-by-ann").get_object(Bucket="work", Key="key")["Body"].read() == b"data"
 
 
 def test_a_file_omits_only_its_own_grants_which_can_be_kept(node, folder):
@@ -257,7 +328,8 @@ def test_a_file_omits_only_its_own_grants_which_can_be_kept(node, folder):
     node.adminctl("user", "remove", "bob")
     (folder / "password").write_text("another-person")
     node.adminctl("user", "add", "bob", "--password-file", folder / "password")
-    node.apply(BARE)
+    namesake.write_text(BARE)
+    node.adminctl("apply", namesake)
     assert grant_problems(node)
     assert omitted_grants(node, "--keep-omitted") == [it for it in GRANTS if "bob" not in it and "shared" not in it]
     assert not grant_problems(node)

@@ -231,6 +231,7 @@ def test_env_values_reach_the_container_as_typed(helm):
     }
     [container] = render_pod(helm, {"env": {name: typed for name, (typed, _) in cases.items()}})["containers"]
     rendered = {variable["name"]: variable["value"] for variable in container["env"]}
+    del rendered["HOLDFAST_PROVISION_FILE"]
     assert rendered == {name: expected for name, (_, expected) in cases.items()}
 
 
@@ -335,27 +336,50 @@ def test_each_pool_is_a_stateful_set_and_all_nodes_list_all_pools(helm):
     assert {name: volumes(spec) for name, spec in retired.items()} == {"store-b": [argument]}
 
 
-def test_a_node_starts_with_the_buckets_and_users_of_minio_values(helm, start, folder):
-    """Builds the pod's volume from the manifests, as the kubelet would, and starts a node on it."""
-    parts = render(helm, MINIO_VALUES)
+def start_with_values(helm, node, folder, values):
+    """Restarts the node with the provisioning file and the variables that its pod would have."""
+    parts = render(helm, values)
     pod = parts["StatefulSet", "store"]["spec"]["template"]
+    own = parts.get(("Secret", "store-provision"), {"data": {}})
     secrets = {
-        "store-provision": {key: b64decode(text) for key, text in parts["Secret", "store-provision"]["data"].items()},
+        "store-provision": {key: b64decode(text) for key, text in own["data"].items()},
         "store-app": {"password": b"from-a-secret\n"},
     }
     [container] = pod["spec"]["containers"]
-    [volume] = pod["spec"]["volumes"]
-    [mount] = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == volume["name"]]
-    for source in volume["projected"]["sources"]:
-        data = secrets[source["secret"]["name"]]
-        for item in source["secret"].get("items", [{"key": key, "path": key} for key in data]):
-            path = Path(f"{folder}{mount}", item["path"])
-            assert not path.exists(), "Kubernetes refuses duplicate paths"
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(data[item["key"]])
-    [variable] = container["env"]
+    shutil.rmtree(folder / "etc", ignore_errors=True)
+    for volume in pod["spec"].get("volumes", []):
+        [mount] = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == volume["name"]]
+        for source in volume["projected"]["sources"]:
+            data = secrets[source["secret"]["name"]]
+            for item in source["secret"].get("items", [{"key": key, "path": key} for key in data]):
+                path = Path(f"{folder}{mount}", item["path"])
+                assert not path.exists(), "Kubernetes refuses duplicate paths"
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(data[item["key"]])
+    node.restart(**{variable["name"]: f"{folder}{variable['value']}" for variable in container["env"] or []})
+    return pod
+
+
+def test_values_that_drop_every_user_withdraw_their_access_until_a_rollback(helm, start, folder):
     node = SingleNode(start, folder)
-    node.restart(**{variable["name"]: f"{folder}{variable['value']}"})
+    pods = []
+    for values, error, status in [(MINIO_VALUES, None, 200), (PLAIN, "InvalidAccessKeyId", 403)] * 2:
+        pods.append(start_with_values(helm, node, folder, values))
+        assert [node.put(key, "from-a-secret", "locked") for key in ("app", "app-key")] == [error] * 2
+        assert node.anonymous("GET", "site") == status
+    assert pods[0] != pods[1], "new values restart the pods"
+    assert node.buckets() == ["locked", "site"]
+
+
+def test_a_provisioning_file_from_env_is_the_only_one(helm):
+    own = {"name": "HOLDFAST_PROVISION_FILE", "value": "/own.yaml"}
+    for values in ({"env": {own["name"]: own["value"]}}, {"extraEnv": [own]}):
+        assert render_pod(helm, values)["containers"][0]["env"] == [own]
+
+
+def test_a_node_starts_with_the_buckets_and_users_of_minio_values(helm, start, folder):
+    node = SingleNode(start, folder)
+    pod = start_with_values(helm, node, folder, MINIO_VALUES)
 
     assert node.s3.get_object_lock_configuration(Bucket="locked")["ObjectLockConfiguration"]
     assert "Status" not in node.s3.get_bucket_versioning(Bucket="site")

@@ -460,6 +460,27 @@ def test_a_promoted_site_applies_its_file(tmp_path):
         until("the user should be created", lambda: can_sign_in(b, ("ann", "ann-secret-key")))
 
 
+@pytest.mark.parametrize("text", ["{}", "buckets: [{name: local}]"], ids=["empty", "other"])
+def test_the_file_of_a_promoted_site_locks_out_no_user_of_the_primary(tmp_path, text):
+    """In Kubernetes, the files of both sites have the same path."""
+    file = tmp_path / "provision.yaml"
+    env = {"HOLDFAST_PROVISION_FILE": str(file)}
+    file.write_text("users: [{accessKey: ann, secretKey: ann-secret-key, policy: readwrite}]")
+    with shared(1, 1, env=env) as a:
+        file.write_text("{}")
+        with shared(1, 1, env=env) as b:
+            with_keys(a, root_keys(b), "site", "add", b.endpoints[0])
+            wait_caught_up(b)
+            file.write_text(text)
+            restart(b)
+            until("a standby should not provision", lambda: "provisioning is skipped" in b.log(1))
+            b.adminctl("site", "promote", "--force")
+            outcome = re.compile("provisioning is skipped.*(applied the provisioning|was applied before)", re.DOTALL)
+            until("the file should be applied", lambda: outcome.search(b.log(1)))
+            assert can_sign_in(b, ("ann", "ann-secret-key"))
+            assert ("grants remain" in b.adminctl("status", "problems", check=False).stdout) == (text != "{}")
+
+
 def test_a_switch_works_while_the_first_url_of_each_site_is_down(sites):
     a, b = sites.a, sites.b
     first_a, first_b = sites.relays

@@ -37,6 +37,12 @@ impl StartupFile {
         let version = FileVersion { digest: manifest.digest.clone(), content };
         Self { name: name.to_owned(), node, version, entries }
     }
+
+    /// Whether the file has no entries.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,13 +162,18 @@ impl ProvisionHistory {
         }
     }
 
-    /// The fields that `file` drops from the previous startup file. There are none unless that file
-    /// was used by a node whose name starts with `cluster`, because a promoted standby must not
-    /// lock out the users that only the primary's file lists.
+    /// Whether there is a previous startup file, and no node of `cluster` last started with it.
+    #[must_use]
+    pub fn is_from_other_site(&self, cluster: &str) -> bool {
+        let mut own = self.nodes.iter().filter(|(node, _)| node.starts_with(cluster));
+        self.current_content().is_some_and(|current| !own.any(|(_, content)| content == current))
+    }
+
+    /// The fields that `file` drops from the previous startup file. There are none if that file is
+    /// from another site, because a promoted standby must not lock out the primary's users.
     #[must_use]
     pub fn dropped_at_startup(&self, file: &StartupFile, cluster: &str) -> OmittedFields {
-        let mut nodes = self.nodes.iter().filter(|(node, _)| node.starts_with(cluster));
-        if !nodes.any(|(_, content)| Some(content) == self.current_content()) {
+        if self.is_from_other_site(cluster) {
             return OmittedFields::default();
         }
         let mut after = self.clone();

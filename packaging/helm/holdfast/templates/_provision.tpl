@@ -1,6 +1,8 @@
 {{/*
-The provisioning file, as JSON; empty if the values list nothing. An `existingSecret` becomes the
-path at which "holdfast.provisionSources" mounts it. As in MinIO's chart, names may be templates.
+The provisioning file, as JSON. An `existingSecret` becomes the path at which
+"holdfast.provisionSources" mounts it. As in MinIO's chart, names may be templates.
+Values that list nothing give a file too, so that the nodes notice when the last user is dropped,
+unless the values name a file of their own.
 */}}
 {{- define "holdfast.provision" -}}
 {{- $file := dict }}
@@ -26,7 +28,9 @@ path at which "holdfast.provisionSources" mounts it. As in MinIO's chart, names 
   {{- end }}
   {{- with $entries }}{{ $_ := set $file $section . }}{{ end }}
 {{- end }}
-{{- with $file }}{{ toPrettyJson . }}{{ end }}
+{{- $variables := keys (.Values.env | default dict) }}
+{{- range .Values.extraEnv }}{{ $variables = append $variables .name }}{{ end }}
+{{- if or $file (not (has "HOLDFAST_PROVISION_FILE" $variables)) }}{{ toPrettyJson $file }}{{ end }}
 {{- end }}
 
 {{/*

@@ -214,6 +214,11 @@ pub async fn apply_at_startup(
 ) -> Result<ProvisionOutcome, ProvisionError> {
     let ledger = ProvisionLedger(admin);
     let file = StartupFile::new(name, manifest, node.map(|index| format!("{cluster}/{index}")));
+    // The chart gives an empty file to a standby without values. That omits nothing of the
+    // primary's file.
+    if file.is_empty() && ledger.history().await?.is_from_other_site(cluster) {
+        return Ok(ProvisionOutcome::Unchanged);
+    }
     let (lease, history) = ledger.acquire(&file).await?;
     let lease = match lease {
         Some(lease) => lease,
