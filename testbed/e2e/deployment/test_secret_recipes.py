@@ -38,7 +38,12 @@ def type_in(directory, block):
 
 def test_the_known_recipes_are_found():
     assert DEPLOY in RECIPES
-    assert {name.partition(".md")[0] for name in RECIPES} >= {"applications", "kubernetes", "provisioning", "quickstart"}
+    assert {name.partition(".md")[0] for name in RECIPES} >= {
+        "applications",
+        "kubernetes",
+        "provisioning",
+        "quickstart",
+    }
 
 
 @pytest.mark.parametrize("name", RECIPES)
