@@ -11,7 +11,6 @@ from harness import shared, until
 from identity_provider import Provider
 from support.ldap_node import REFUSED, Node, outcomes, with_key, writer
 from support.ldap_server import BASE, PACKAGE, PEOPLE, Slapd
-from support.releases import old as old
 from support.replication import root_keys, with_keys
 from support.web_identity import credentials
 

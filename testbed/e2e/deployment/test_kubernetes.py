@@ -29,7 +29,7 @@ pytestmark = [
     pytest.mark.skipif(not HAS_TOOLS, reason="run .ci/install-tools --long"),
 ]
 
-RELEASED_COMMIT = "b44206a4"
+RELEASED_COMMIT = "9336c60f"
 SINGLE = {
     "nodes": 1,
     "drives": {"count": 1, "size": "1.5Ti"},

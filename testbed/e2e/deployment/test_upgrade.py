@@ -422,12 +422,12 @@ def test_a_cluster_formed_with_an_old_node_starts_at_a_level_that_both_support(o
     ]
     for node, port in zip(nodes, ports, strict=True):
         wait_ready(node, port)
-    assert [mark(folder / f"drive{port}") for port in ports] == [1 if ADDS_A_LEVEL else LEVEL] * 2
+    assert [mark(folder / f"drive{port}") for port in ports] == [RELEASED_LEVEL] * 2
     client(f"http://127.0.0.1:{ports[0]}", *ROOT.values()).create_bucket(Bucket="data")
 
 
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
-def test_a_single_node_is_upgraded_and_can_go_back_unless_its_level_rose(old, folder, start):
+def test_a_single_node_is_upgraded_and_can_go_back(old, folder, start):
     port, drive = free_port(), folder / "drive"
     s3 = client(f"http://127.0.0.1:{port}", *ROOT.values())
 
@@ -443,15 +443,7 @@ def test_a_single_node_is_upgraded_and_can_go_back_unless_its_level_rose(old, fo
     s3.put_object(Bucket="data", Key="key", Body=b"new")
     assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"
     node.stop()
-    assert mark(drive) == LEVEL
-    before = files(drive)
-    node = serve(old)
-    if ADDS_A_LEVEL:
-        until("it should refuse the drive", lambda: "written by a newer version" in node.output(), details=node.output)
-        assert not is_ready(port)
-        node.stop()
-        assert files(drive) == before
-    else:
-        wait_ready(node, port)
-        assert s3.get_object(Bucket="data", Key="key")["Body"].read() == b"new"
-        assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"
+    assert mark(drive) == RELEASED_LEVEL
+    wait_ready(serve(old), port)
+    assert s3.get_object(Bucket="data", Key="key")["Body"].read() == b"new"
+    assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 from harness import BIN, Cluster, Daemon, client, free_port, run, until, wait_ready
-from support.releases import old as old
 from support.salvaging import KEYS, LOGIN, SECRET, Salvage, Store
 
 MINIO = "MINIO_STORAGE_CLASS_STANDARD"
@@ -221,21 +220,3 @@ def test_salvage_needs_only_the_data_shards(folder, drives, parity):
         for drive in left:
             for name in ("layout", "manifest/layout"):
                 (drive / name).unlink(missing_ok=True)
-
-
-@pytest.mark.long("it needs the last release")
-def test_the_last_release_refuses_a_chosen_parity(node, start, old):
-    node.start({"HOLDFAST_PARITY": "1"}, "d{1...4}")
-    node.s3.create_bucket(Bucket="data")
-    put_all(node.s3, "")
-    address = f"127.0.0.1:{free_port()}"
-    gateway = start("gateway", "--address", address, "--nodes", node.url, env=LOGIN | SECRET, binary=old)
-    until("the gateway should be refused", lambda: "no node responds" in gateway.output())
-    gateway.stop()
-    node.daemon.stop()
-    assert node.spawn({}, "d{1...4}", binary=old).ended() != 0
-    drives = sorted(node.folder.glob("d?"))
-    salvage = run(old, "salvage", *drives, "--to", node.folder / "out", env=SECRET, check=False)
-    assert salvage.returncode == 1 and "newer release" in salvage.stderr
-    node.start({}, "d{1...4}")
-    check_all(node.s3, "")

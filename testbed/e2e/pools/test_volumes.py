@@ -174,6 +174,7 @@ def test_the_two_pools_that_the_previous_release_made_of_a_list_work_and_can_be_
     site.wait_ready(0)
     objects, admin = fill(site.s3(), 10), site.admin()
     restart(site, disks, binary=old)
+    admin("pool", "add", *disks[1:], "--yes", SHARED_DISK)
     admin.wait_for("active", "active")
     restart(site, disks)
     assert stored(site.s3()) == objects

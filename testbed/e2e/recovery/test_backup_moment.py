@@ -11,7 +11,6 @@ import pytest
 from harness import BIN, Daemon, client, free_port, run, until, wait_ready
 from support.backups import ROOT, SECRETS, SETTINGS, Nodes, keys_of
 from support.backups import form as form
-from support.releases import old as old
 
 
 @pytest.fixture

@@ -14,8 +14,6 @@ import pytest
 from botocore.exceptions import ClientError
 from console import console_url, expect, root_keys
 from harness import ROOT, TIMEOUT, Cluster, Daemon, free_port, run, shared, until
-from support.releases import NEW, restart
-from support.releases import old as old
 from support.replication import two_clusters
 from support.sites import Sites
 
@@ -276,17 +274,3 @@ def test_a_standby_serves_a_provisioned_website(folder: Path) -> None:
         file.write_text("buckets: [{name: docs, website: none}]")
         sites.a.adminctl("apply", file)
         until("the standby should stop", lambda: "no website" in visit(sites.b.endpoints[0], "docs", "/")[1])
-
-
-@pytest.mark.long("it needs a build of the previous release")
-def test_a_website_needs_the_cluster_level(old: Path) -> None:
-    with shared(2, 2, holdfastd=old, env=SETTINGS) as cluster:
-        for node in (1, 2):
-            cluster.fault("stop-node", node)
-            restart(cluster, node, NEW, stop=False)
-        cluster.wait_healthy()
-        with pytest.raises(ClientError, match="level 7"):
-            publish(cluster, "early")
-        cluster.adminctl("level", "raise", "--yes")
-        cluster.s3().put_bucket_website(Bucket="early", WebsiteConfiguration=INDEX)
-        assert visit(cluster.endpoints[0], "early", "/guide/")[:2] == (200, "guide")

@@ -506,7 +506,6 @@ def test_a_local_pin_works_in_front_of_the_last_release(cache_of, folder):
         cache = cache_of(store, HOLDFAST_CACHE_PINS="s3://models", **add_cache_key(store, folder))
         cache.wait_for_requests(1)
         assert cache.hits(cache.s3(store.keys), "model", MODEL)
-        assert "only HOLDFAST_CACHE_PINS warms this cache" in cache.daemon.output()
 
 
 def test_a_local_pin_finds_the_region_of_minio(cache_of, folder):

@@ -378,7 +378,7 @@ def test_a_pin_keeps_its_model_in_the_hub_until_it_is_withdrawn(pulling, target)
 
 
 @pytest.mark.long("it needs the last release")
-def test_warm_names_a_gateway_of_the_last_release(start, folder):
+def test_warm_fills_gateways_of_this_and_the_last_release(start, folder):
     if "HOLDFAST_RELEASED_BIN" not in os.environ:
         pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
     old = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
@@ -393,7 +393,8 @@ def test_warm_names_a_gateway_of_the_last_release(start, folder):
         assert is_cached(new, "model", body)
         older = Gateway(nodes, partial(start, binary=old), folder / "older", "64MiB")
         until("it should report", lambda: len(nodes.ask("cache", "status")["gateways"]) == 2)
-        assert f"{older.port}: its release ignores" in refused(nodes, "cache", "warm", "s3://models", "--on", "*")
+        nodes.adminctl("cache", "warm", "s3://models", "--on", "*")
+        assert is_cached(older, "model", body)
 
 
 def test_warming_needs_permission_for_the_command_and_the_data(nodes):
