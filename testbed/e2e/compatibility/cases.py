@@ -6,17 +6,18 @@ import random
 import re
 from collections import ChainMap
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from dataclasses import dataclass, field
-from typing import Literal
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, field, replace
+from typing import Literal, get_args
 
 from compatibility.operations import EVERYDAY, OCCASIONAL, SETTINGS, Operation, content, prepare, stored
-from compatibility.stores import CALLERS, Connection, Request, Store, md5
+from compatibility.stores import CALLERS, Connection, Request, Store, Way, md5
 
 CONNECTIONS = 5
 
 Spelling = Literal["usual", "empty", "other case"]
 SPELLINGS: tuple[Spelling, ...] = ("usual", "empty", "other case")
+INDIRECT_WAYS: tuple[Way, ...] = ("through nginx", "in a Version 2 URL", "in a Version 4 URL")
 
 
 @dataclass(frozen=True)
@@ -46,6 +47,7 @@ def customer_key(name: str, prefix: str) -> Extra:
 
 NOTHING = Extra("nothing")
 NULL_VERSION = parameter("versionId=null")
+SSE_C = customer_key("SSE-C", "x-amz")
 # These can need a further permission, so every kind of caller sends them.
 PRIVILEGED = [
     header("x-amz-acl: public-read"),
@@ -58,7 +60,7 @@ PRIVILEGED = [
 EXTRAS = [
     *PRIVILEGED,
     NULL_VERSION,
-    customer_key("SSE-C", "x-amz"),
+    SSE_C,
     customer_key("SSE-C of a source", "x-amz-copy-source"),
     Extra(
         "retention",
@@ -99,9 +101,10 @@ class Case:
     caller: str = "root"
     extra: Extra = NOTHING
     spelling: Spelling = "usual"
+    way: Way = "directly"
 
     def __str__(self) -> str:
-        return f"{self.operation.name} by {self.caller} with {self.extra.name} ({self.spelling})"
+        return f"{self.operation.name} by {self.caller} with {self.extra.name} ({self.spelling}) {self.way}"
 
     def request(self, values: dict[str, str]) -> Request:
         """The operation's own headers and parameters take precedence over the extra ones."""
@@ -154,6 +157,14 @@ def generate(seed: int, samples: int) -> list[Case]:
         *(Case(it, "lister", NULL_VERSION) for it in OCCASIONAL if it.subject == "version"),
         *(Case(it, extra=BUCKET_SUBRESOURCE) for it in EVERYDAY if "{key}" in it.request.path),
     ]
+    indirect = [
+        *itertools.starmap(Case, itertools.product(operations, ["root", "app"])),
+        *itertools.starmap(Case, itertools.product(uploads + downloads, ["root"], EXTRAS)),
+    ]
+    likely += [replace(case, way=way) for case in indirect for way in INDIRECT_WAYS]
+    likely += [
+        Case(it, "root", extra, way="through nginx without TLS") for it in EVERYDAY for extra in (NOTHING, SSE_C)
+    ]
     generator = random.Random(seed)
     sampled = [
         Case(
@@ -164,7 +175,8 @@ def generate(seed: int, samples: int) -> list[Case]:
         )
         for _ in range(samples)
     ]
-    return likely + sampled
+    resent = [replace(case, way=generator.choice(INDIRECT_WAYS)) for case in sampled[: samples // 10]]
+    return likely + sampled + resent
 
 
 def run_all(store: Store, cases: list[Case]) -> list[Outcome]:
@@ -174,19 +186,21 @@ def run_all(store: Store, cases: list[Case]) -> list[Outcome]:
         return 0 if cases[number].operation.subject == "setting" else 1 + number % (CONNECTIONS - 1)
 
     def run_lane(lane: int) -> dict[int, Outcome]:
-        with closing(Connection(store)) as connection:
-            return {at: run(connection, case, at) for at, case in enumerate(cases) if lane_of(at) == lane}
+        with ExitStack() as stack:
+            connections = {way: stack.enter_context(closing(Connection(store, way))) for way in get_args(Way)}
+            return {at: run(connections, case, at) for at, case in enumerate(cases) if lane_of(at) == lane}
 
     with ThreadPoolExecutor(CONNECTIONS) as pool:
         outcomes = ChainMap(*pool.map(run_lane, range(CONNECTIONS)))
     return [outcomes[number] for number in range(len(cases))]
 
 
-def run(connection: Connection, case: Case, number: int) -> Outcome:
+def run(connections: dict[Way, Connection], case: Case, number: int) -> Outcome:
     """Sends a case to one store. `number` must be new, because it names the case's key or bucket."""
     operation = case.operation
+    connection = connections["directly"]
     values = prepare(connection, operation, case.caller, number)
-    response = connection.send(case.request(values), case.caller)
+    response = connections[case.way].send(case.request(values), case.caller)
     return Outcome(
         response.result,
         content(operation, response) if response.status < 300 else "",

@@ -40,7 +40,9 @@ class Difference:
 UNKNOWN = "Unknown parameters and `x-amz-*` headers of writes"
 CONDITIONS = "Conditions, expected owners, ACLs and encryption headers"
 ERRORS = "Status and error codes"
+FORWARDING = "Forwarded addresses and schemes"
 POLICIES = "Policies"
+SIGNATURES = "Signatures"
 # The operations on bucket settings that MinIO does not have, or only pretends to have.
 AWS_ONLY = (
     r"\w+(Analytics|Cors|IntelligentTiering|Inventory|Metrics|OwnershipControls|PublicAccessBlock)"
@@ -218,6 +220,39 @@ DIFFERENCES = [
         holdfast="403",
     ),
     Difference(
+        FORWARDING,
+        Reason.ENCRYPTION,
+        "The client's key has crossed the network without TLS, although the proxy uses TLS to the store.",
+        case=r".* with SSE-C .* through nginx without TLS",
+        holdfast="400",
+    ),
+    Difference(
+        SIGNATURES,
+        Reason.ACCESS,
+        "Version 2 does not sign the prefix, so the holder of a URL could list everything.",
+        case=r"List(Buckets|Object|MultipartUploads).* in a Version 2 URL",
+        holdfast="400 InvalidRequest",
+    ),
+    Difference(
+        SIGNATURES,
+        Reason.ACCESS,
+        "The holder of a URL that does not sign its body could delete any object, or store any setting or lock.",
+        case=r"(DeleteObjects|PutBucket|PutObject(LegalHold|LockConfiguration|Retention)).* in a Version 4 URL",
+        holdfast="403 AccessDenied",
+    ),
+    Difference(
+        ERRORS,
+        Reason.AWS,
+        "MinIO cannot read a Version 2 URL with a parameter that has no value, such as boto3's `?uploads`.",
+        case=r"(?!List(Buckets|Object|MultipartUploads)).* in a Version 2 URL",
+        minio="(400|200;) AuthorizationQueryParametersError|400$",
+    ),
+    Difference(
+        FORWARDING,
+        Reason.ACCESS,
+        "An outside client could name an internal address in `X-Forwarded-For`.",
+    ),
+    Difference(
         CONDITIONS,
         Reason.ACCESS,
         "A grant to another user would look as if it had been applied.",
@@ -243,7 +278,7 @@ DIFFERENCES = [
         "`/a` and `a` would overwrite each other.",
     ),
     Difference(
-        "Signature Version 2",
+        SIGNATURES,
         Reason.ACCESS,
         "The holder of a presigned URL could change its operation.",
     ),

@@ -1,5 +1,6 @@
-"""What works on MinIO works in a Holdfast that has imported it. Both stores get the same generated requests, and must
-agree on the status, the error code and what is stored afterwards, unless a row of `differences.py` says why not.
+"""What works on MinIO works in a Holdfast that has imported it. Both stores get the same generated requests,
+directly, through nginx and as presigned URLs. They must agree on the status, the error code and what is stored
+afterwards, unless a row of `differences.py` says why not.
 
 DIFFERENCES_SEED and DIFFERENCES_SAMPLES select other requests, or more."""
 
@@ -56,6 +57,39 @@ def test_every_difference_from_minio_has_a_reason(stores):
         pytest.fail("\n".join([f"{len(unexplained)} differences with seed {SEED}:", *sorted(set(unexplained))]), False)
     unused = [row.explanation for row in DIFFERENCES if row.case is not None and not found[row]]
     assert not unused, "these differences no longer occur, so remove their rows"
+
+
+def test_an_internal_bucket_stays_internal_behind_nginx(stores):
+    def status(store, source, **headers):
+        with closing(Connection(store, "through nginx", source)) as connection:
+            return connection.send(Request("GET", "/intranet/private", headers=headers), "anonymous").status
+
+    for store in stores:
+        assert [status(store, source) for source in ("127.0.0.7", "127.9.9.9")] == [200, 403]
+    assert [status(store, "127.9.9.9", **{"x-forwarded-for": "127.0.0.7"}) for store in stores] == [200, 403]
+
+
+@pytest.mark.parametrize("version", [None, "s3v4"], ids=["default", "version-4"])
+def test_the_presigned_urls_of_boto3_work_alike_behind_nginx(stores, version):
+    """The client adds to what its signer does: it escapes keys, and signs some paths in another form."""
+    name = {"Bucket": "plain", "Key": f"presigned/{version} é+%"}
+    calls = [
+        ("PUT", "put_object", name),
+        ("GET", "get_object", name | {"ResponseContentDisposition": 'attachment; filename="a b"'}),
+        ("HEAD", "head_object", name),
+        ("DELETE", "delete_object", name),
+        ("GET", "list_objects", {"Bucket": "listed", "Prefix": "dir/"}),
+        ("GET", "list_objects_v2", {"Bucket": "listed", "Prefix": "dir/"}),
+    ]
+    for store in stores:
+        s3 = client(store.proxy_url, *store.root_keys, signature_version=version)
+        statuses = []
+        with closing(Connection(store, "through nginx")) as connection:
+            for method, operation, parameters in calls:
+                target = s3.generate_presigned_url(operation, parameters).removeprefix(store.proxy_url)
+                statuses.append(connection.exchange(method, target, {}, b"new" * (method == "PUT")).status)
+        assert statuses[:4] == [200, 200, 200, 204]
+        assert [status == 200 for status in statuses[4:]] == [version == "s3v4"] * 2
 
 
 def test_the_manual_lists_the_differences_of_the_table():
