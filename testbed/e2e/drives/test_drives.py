@@ -33,7 +33,7 @@ def test_too_many_blank_disks_get_one_short_reason(node):
     details = {row["detail"] for row in blank + node.drives()[:4]}
     assert len(details) == 1 and len(details.pop()) < 300
     assert node.daemon.output().count("set recover") == logged
-    node.adminctl("set", "recover", 0, "--dead", *(row["drive"] for row in blank))
+    node.adminctl("set", "recover", "--yes", 0, "--dead", *(row["drive"] for row in blank))
     node.wait_healthy()
     assert node.get("k") == body
 
@@ -43,7 +43,7 @@ def test_readiness_follows_the_drives_of_an_idle_node(node):
     node.serve("1...4")
     ids = [row["drive"] for row in node.drives()]
     for drive in ids[:2]:
-        node.adminctl("drive", "offline", drive)
+        node.adminctl("drive", "offline", "--yes", drive)
     node.until("two drives of four should not be ready", lambda: not is_ready(node.port))
     assert "not ready: set 0 has 2 of the 3 drives" in node.daemon.output()
     node.adminctl("drive", "online", ids[0])
@@ -78,7 +78,7 @@ def test_covered_drive_is_missing_and_serves_again(node, disks):
 
     node.mount_memory(3, 400)
     node.wait_detail([3], "hides the drive")
-    node.adminctl("drive", "replace", node.path(3))
+    node.adminctl("drive", "replace", "--yes", node.path(3))
     node.wait_healthy()
     assert node.drives()[2]["drive"] != ids[2]
     node.until("status should warn", lambda: "in memory" in node.adminctl("status", "problems", check=False))

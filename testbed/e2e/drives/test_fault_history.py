@@ -47,7 +47,10 @@ def test_corrupt_shards_are_remembered_until_the_disk_is_swapped():
             cluster.wait_healthy()
 
         old = drive_id()
-        until("the set should spare it", lambda: cluster.adminctl("drive", "replace", old, check=False).returncode == 0)
+        until(
+            "the set should spare it",
+            lambda: cluster.adminctl("drive", "replace", "--yes", old, check=False).returncode == 0,
+        )
         wait_for_successor(old)
         restart(cluster)
         cluster.wait_healthy()

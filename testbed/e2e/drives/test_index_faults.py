@@ -44,5 +44,5 @@ def test_a_panic_of_sled_affects_only_the_index_of_its_drive(folder):
         assert was_rebuilt == [True, False, False, False]
         # The read quorum now includes the drive whose index failed.
         for number in (3, 4):
-            cluster.adminctl("drive", "offline", cluster.drive(1, number))
+            cluster.adminctl("drive", "offline", "--yes", cluster.drive(1, number))
         assert [upload["Key"] for upload in s3.list_multipart_uploads(Bucket="data")["Uploads"]] == keys[9::10]

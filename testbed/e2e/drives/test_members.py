@@ -81,7 +81,7 @@ def test_drives_replaced_at_a_time_take_turns(cluster):
     gone = {path: before[str(path)]["drive"] for path in (cluster.drive(2, 3), cluster.drive(3, 2))}
 
     def is_replaced(drive):
-        reported = cluster.adminctl("drive", "replace", drive, check=False)
+        reported = cluster.adminctl("drive", "replace", "--yes", drive, check=False)
         assert reported.returncode == 0 or "rebuilt" in reported.stderr or "lacks drives" in reported.stderr, (
             reported.stderr
         )

@@ -34,7 +34,7 @@ def hub(cluster):
     [("model", "Org/M_1.0", "models/Org/M_1.0"), ("model", "old", "models/_/old"), ("dataset", "o/d", "datasets/o/d")],
 )
 def test_a_plain_directory_is_a_repository(cluster, hub, folder, kind, name, prefix):
-    put(cluster, f"{prefix}/main", FILES | {"marker/": b"", "../outside": b"x"})
+    put(cluster, f"{prefix}/main", FILES | {"marker/": b"", "../outside": b"x", ".git/config": b"x"})
     api = HfApi(hub.endpoint, hub.token)
     assert read_files(api.snapshot_download(name, repo_type=kind, cache_dir=folder)) == FILES
     for path, content in FILES.items():

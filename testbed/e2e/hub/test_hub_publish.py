@@ -115,7 +115,8 @@ def test_a_corrupt_large_file_leaves_no_object_and_no_upload(cluster, upstream):
 
 def test_a_path_cannot_leave_its_repository(cluster, upstream):
     before = keys(cluster, "")
-    for path in ("../.refs/main", "a/../../b", "/abs", "a//b", "..\\b", "C:/b", "a\nb", "", "x" * 900):
+    git = (".git/config", "a/.GIT/hooks/x", ".git", ".git. /config", "GIT~1/config", ".g\u200cit/config")
+    for path in ("../.refs/main", "a/../../b", "/abs", "a//b", "..\\b", "C:/b", "a\nb", "", "x" * 900, *git):
         upstream.files = FILES | {path: b"x"}
         assert "unsafe" in refused(cluster, "import", "--from", upstream.url, "o/paths")
     assert keys(cluster, "") == before
@@ -214,6 +215,17 @@ def test_push_tag_and_remove(cluster, hub, folder):
     assert keys(cluster, "models/o/own/") == [f".commits/{second}", f"{second}/config.json"]
 
 
+def test_a_push_leaves_out_hidden_files_that_clients_do_not_read(cluster, hub, folder):
+    needed = dict.fromkeys(["config.json", ".gitattributes", "state/.metadata", "array/.zarray"], b"1")
+    hidden = dict.fromkeys([".env", "a/.env.local", ".aws/credentials"], b"2")
+    write_files(folder, needed | hidden | {"a/.GIT/config": b"3"})
+    done = cluster.adminctl("hub", "push", folder, "o/hidden")
+    assert hub.files("o/hidden") == needed
+    assert all(f"left out {path}" in done.stderr for path in (".env", "a/.env.local", ".aws", "a/.GIT"))
+    cluster.adminctl("hub", "push", folder, "o/hidden", "--hidden", "*")
+    assert hub.files("o/hidden") == needed | hidden
+
+
 def test_a_push_leaves_out_links_to_parent_directories(cluster, hub, folder):
     write_files(folder, {"model/config.json": b"1", "private.json": b"2"})
     (folder / "model/up").symlink_to("..")
@@ -235,6 +247,7 @@ def test_wrong_arguments_are_explained(cluster, upstream, folder):
     assert "expected ORG/NAME" in refused(cluster, "push", folder, "../m")
     assert "selects no file" in refused(cluster, "import", "--from", upstream.url, "o/m", "--include", "*.typo")
     assert "cannot reach" in refused(cluster, "import", "--from", f"http://127.0.0.1:{free_port()}", "o/m")
+    assert "no repository" in refused(cluster, "list", "o/m")
     assert "hub list" in refused(cluster, "tag", "o/m", "v1")
     assert "hub list" in refused(cluster, "remove", "o/m", "--yes")
     assert "duration" in refused(cluster, "token", "--expires-in", "never")

@@ -248,7 +248,8 @@ def test_a_failed_lookup_is_not_a_miss(upstream, hubs, status):
 def test_a_failed_download_or_a_bad_list_is_not_a_miss(cluster, upstream, hubs):
     upstream.add("o/short", FILES).entries.pop()
     upstream.add("o/unsafe", {"../w.bin": b"1"})
-    for name in ("o/short", "o/unsafe"):
+    upstream.add("o/git", {"w.bin": b"1", "a/.Git/config": b"1"})
+    for name in ("o/short", "o/unsafe", "o/git"):
         assert hubs[0].get(f"{name}/resolve/main/w.bin").status == 503
     model = upstream.add("o/licensed", FILES, gated="auto")
     assert hubs[0].get("o/licensed/resolve/main/config.json").body == b"{}"

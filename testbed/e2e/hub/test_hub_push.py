@@ -240,11 +240,26 @@ def test_refusals_say_why(cluster, hub, api):
     ]:
         assert reply.status == status and words in json.loads(reply.body)["error"], reply
     assert uploads(cluster, "o/bad") == []
-    public = allow("s3:GetObject", "hub/models/public/*", Principal="*")
-    cluster.s3().put_bucket_policy(Bucket="hub", Policy=json.dumps({"Version": "2012-10-17", "Statement": [public]}))
+
+
+def test_a_private_repository_is_refused(api):
     with pytest.raises(errors.BadRequestError, match="cannot be private"):
-        api.create_repo("public/m", private=True)
-    api.create_repo("o/private", private=True)
+        api.create_repo("o/private", private=True)
+    assert not api.repo_exists("o/private")
+
+
+def test_a_git_directory_cannot_be_pushed_but_a_stored_one_is_read_and_deleted(cluster, hub, folder):
+    revision = push(cluster, folder, "o/git", {"w": b"1", "config": b"2"})
+    for path in (".git/config", "a/.GiT/hooks/x"):
+        reply = commit(hub, "o/git", ("file", {"path": path, "content": "1"}))
+        assert reply.status == 400 and b".git directory" in reply.body
+    where = {"Bucket": "hub", "Key": f"models/o/git/.commits/{revision}"}
+    listed = cluster.s3().get_object(**where)["Body"].read()
+    cluster.s3().put_object(**where, Body=listed.replace(b'"config"', b'".git/config"'))
+    put(cluster, f"models/o/git/{revision}", {".git/config": b"2"})
+    assert hub.files("o/git") == {"w": b"1", ".git/config": b"2"}
+    assert commit(hub, "o/git", ("deletedFile", {"path": ".git/config"})).status == 200
+    assert hub.files("o/git") == {"w": b"1"}
 
 
 @pytest.mark.parametrize("python", ["ci-venv", "ci-hub-0.36"])

@@ -218,7 +218,7 @@ def test_push_leaves_out_what_git_ignores(cluster, hub, folder):
     cluster.adminctl("hub", "push", folder / "m", "o/ignored")
     git = run("git", "-C", folder / "m", "ls-files", "--others", "--exclude-standard")
     assert sorted(hub.files("o/ignored")) == git.stdout.split()
-    cluster.adminctl("hub", "push", folder / "m", "o/ignored", "--no-ignore")
+    cluster.adminctl("hub", "push", folder / "m", "o/ignored", "--no-ignore", "--hidden", ".env")
     assert hub.files("o/ignored") == files
 
 

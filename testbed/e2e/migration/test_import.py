@@ -349,6 +349,23 @@ def test_only_the_importer_writes_to_an_importing_bucket(minio, cluster, bucket,
     assert send(cluster, "DELETE", path, REPLICA)[0] == 409
 
 
+@pytest.mark.parametrize("versioned", [False, True])
+def test_keys_below_an_object_are_found_and_imported(minio, cluster, bucket, step, versioned):
+    minio.s3.create_bucket(Bucket=bucket)
+    if versioned:
+        minio.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    hidden = ["report/2026.pdf", "report/2026.pdf/note", "report/a [1/b/c/d/caf\u00e9", "report/empty/", "x/y/z"]
+    # The bodies are stored with the metadata, so that MinIO's response has many pieces.
+    bodies = {key: b"" if key.endswith("/") else os.urandom(40_000) for key in ["report", "x/y", *hidden]}
+    for key, body in bodies.items():
+        minio.s3.put_object(Bucket=bucket, Key=key, Body=body)
+    step("run")
+    assert problems(step("finish", code=1)) == [(key, "missing") for key in hidden]
+    assert changes(step("run", "--last-pass")) == {"copied": len(hidden)}
+    assert step("finish")["finished"] == [bucket]
+    assert {key: cluster.s3().get_object(Bucket=bucket, Key=key)["Body"].read() for key in bodies} == bodies
+
+
 def test_keys_that_minio_hides_are_imported_by_name_and_never_removed(minio, cluster, bucket, step, tmp_path):
     minio.s3.create_bucket(Bucket=bucket)
     minio.s3.put_object(Bucket=bucket, Key="a/early", Body=b"1")

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from urllib.request import urlopen
 
@@ -90,6 +91,20 @@ def test_a_restarted_minio_agrees_with_the_import_of_its_drives(cluster, folder,
         minio.s3.delete_object_tagging(Bucket="plain", Key="headers")
     assert changes(step("run")) == {"copied": 1, "updated": 1, "removed": 1}
     assert cluster.s3().get_object(Bucket="plain", Key="dA/hidden")["Body"].read() == b"below an object"
+
+
+@needs_minio
+def test_the_drives_of_a_running_minio_are_refused(cluster, folder, step):
+    with running_minio(folder, volumes=["old"]) as minio, ThreadPoolExecutor() as pool:
+        minio.s3.create_bucket(Bucket="live")
+        for number in range(20):
+            minio.s3.put_object(Bucket="live", Key=str(number), Body=b"old")
+        running = pool.submit(step, "run", code=1)
+        while not running.done():
+            minio.s3.put_object(Bucket="live", Key="last", Body=b"new")
+    assert any("MinIO is still running" in message for _, message in problems(running.result()))
+    step("run")
+    assert step("finish")["finished"] == ["live"]
 
 
 @needs_minio

@@ -85,7 +85,7 @@ class Migration:
         """The actions are denied only for keys that start with `secret`."""
         statements = [
             {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]},
-            {"Effect": "Allow", "Action": ["admin:GetBucketQuota"]},
+            {"Effect": "Allow", "Action": ["admin:GetBucketQuota", "admin:InspectData"]},
             {"Effect": "Deny", "Action": actions, "Resource": [f"arn:aws:s3:::{self.bucket}/secret*"]},
         ]
         policy = self.minio.dir / "policy.json"
@@ -381,6 +381,21 @@ def test_keys_that_minio_starts_to_hide_still_follow_the_source(job, versioning)
     assert job.copies() == {"a": b"first", "a/changed": b"second", "a/tagged": b"first"}
     assert job.new.get_object_tagging(Bucket=job.bucket, Key="a/tagged")["TagSet"]
     assert changes(job.step("run")) == {}
+    job.step("finish")
+
+
+@pytest.mark.parametrize("fault", ["denied", "cut short"])
+def test_finish_fails_if_minio_cannot_be_searched_for_hidden_keys(job, fault):
+    def spoil(exchange):
+        if exchange.path.endswith("/inspect-data") and fault == "denied":
+            exchange.refuse(403, "AccessDenied")
+        elif exchange.path.endswith("/inspect-data"):
+            exchange.body = exchange.body[:-1]
+
+    job.create("a")
+    job.proxy.change = spoil
+    assert "--keys FILE" in warnings(job.step("plan"))
+    job.step("run", "--last-pass")
     assert "--keys FILE" in job.refusal("finish")
     job.step("finish", "--accept-unknown", "keys")
 

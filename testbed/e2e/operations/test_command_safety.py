@@ -1,11 +1,13 @@
 """Commands report work that they did not do, and keep what they were not asked to replace."""
 
 import json
+import os
 import socket
+import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import BIN, free_port, run, shared, until, wait_ready
+from harness import BIN, TIMEOUT, free_port, run, shared, until, wait_ready
 from support.mc import archive, image_mc
 from support.minio_admin import send, signed
 
@@ -67,6 +69,22 @@ def test_user_import_fails_if_an_entry_fails(node, folder):
 def test_user_import_rejects_another_kind_of_archive(node, folder):
     done = node.adminctl("user", "import", archive(folder, {"export/iam-assets/users.json": "{}"}), check=False)
     assert done.returncode == 1 and "no users or policies" in done.stderr
+
+
+def test_dropping_the_events_of_a_misspelt_target_fails(node):
+    done = node.adminctl("events", "drop", "typo:webhook", "--yes", check=False)
+    assert done.returncode == 1 and "there is no target typo:webhook" in done.stderr
+
+
+def test_a_command_that_a_closed_pipe_stops_fails(node):
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = [BIN / "adminctl", "--endpoint", node.endpoints[0], "drive", "accept", "--restored", "--yes"]
+    with os.fdopen(writer) as pipe:
+        done = subprocess.run(
+            command, env=os.environ | node.login, stdout=pipe, stderr=subprocess.PIPE, timeout=TIMEOUT, check=False
+        )
+    assert done.returncode == 1 and b"stopped before its end" in done.stderr
 
 
 def test_scrub_command_fails_if_a_drive_misses_it(node):

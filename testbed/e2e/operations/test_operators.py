@@ -143,6 +143,8 @@ def test_one_node_may_stop_and_two_may_not(small):
     assert nobody.returncode == 1 and "`adminctl cluster info` lists the nodes" in nobody.stderr, nobody
     ways = small.adminctl("perf", "net", "--duration", "50ms", check=False)
     assert ways.returncode == 1 and ways.stdout.count(f"{small.endpoints[3]}: not tested: ") == 1, ways
+    bundle = small.adminctl("support", "bundle", "--out", small.dir / "partial.tar.gz", check=False)
+    assert bundle.returncode == 1 and "errors.txt says what is missing" in bundle.stdout, bundle
     small.fault("start-node", 4)
     small.wait_healthy()
 

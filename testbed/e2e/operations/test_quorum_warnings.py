@@ -25,13 +25,15 @@ def offline_at_terminal(cluster, drive, typed, *flags):
         return subprocess.call(command, env=os.environ | cluster.login, stdin=device, stderr=device, timeout=TIMEOUT)
 
 
-def test_adminctl_asks_at_a_terminal_and_warns_a_script(cluster):
+def test_adminctl_asks_at_a_terminal_and_needs_yes_in_a_script(cluster):
     first, second, third, fourth = (cluster.drive(1, number) for number in range(1, 5))
     assert cluster.adminctl("drive", "offline", first).stderr == ""
     assert offline_at_terminal(cluster, second, b"no\n") == 1
-    assert "no write quorum" in cluster.adminctl("drive", "offline", second).stderr
+    unconfirmed = cluster.adminctl("drive", "offline", second, check=False)
+    assert unconfirmed.returncode == 1 and "pass --yes" in unconfirmed.stderr
+    assert "no write quorum" in cluster.adminctl("drive", "offline", second, "--yes").stderr
     assert cluster.adminctl("drive", "offline", second).stderr == "", "it is offline already"
-    assert "no read quorum" in cluster.adminctl("drive", "offline", third).stderr
+    assert "no read quorum" in cluster.adminctl("drive", "offline", third, "--yes").stderr
     assert offline_at_terminal(cluster, fourth, b"", "--yes") == 0
 
 

@@ -91,14 +91,14 @@ def test_a_pool_survives_exactly_the_promised_drives(node, drives, env, parity, 
     ids = [drive["drive"] for drive in node.drives()]
 
     for drive in ids[:offline]:
-        node.adminctl("drive", "offline", drive)
+        node.adminctl("drive", "offline", "--yes", drive)
     put_all(node.s3, "degraded/")
     for drive in ids[offline:parity]:
-        node.adminctl("drive", "offline", drive)
+        node.adminctl("drive", "offline", "--yes", drive)
     check_all(node.s3, "healthy/")
     if offline == parity:
         check_all(node.s3, "degraded/")
-        node.adminctl("drive", "offline", ids[parity])
+        node.adminctl("drive", "offline", "--yes", ids[parity])
     with pytest.raises(ClientError) as refused:
         node.s3.put_object(Bucket="data", Key="refused", Body=b"x")
     assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 503

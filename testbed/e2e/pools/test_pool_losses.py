@@ -18,7 +18,7 @@ def test_intact_objects_move_first_and_losses_are_accepted_with_a_drive_offline(
         admin = operator(cluster)
         for drive in range(1, 5):
             corrupt_doomed_shards(cluster.drive(1, drive))
-        admin("drive", "offline", cluster.drive(1, 4))
+        admin("drive", "offline", "--yes", cluster.drive(1, 4))
         admin("pool", "pause")
         admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
         admin("pool", "decommission", 0, "--yes")

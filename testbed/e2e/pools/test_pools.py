@@ -142,7 +142,7 @@ def test_a_decommission_survives_crashes_of_all_nodes_and_a_dead_drive_in_each_s
     kill_and_start(cluster, everyone)
     cluster.wait_healthy()
     for node in (2, 4):
-        cluster.adminctl("drive", "offline", cluster.drive(node, 1), node=node)
+        cluster.adminctl("drive", "offline", "--yes", cluster.drive(node, 1), node=node)
     admin("pool", "rate", 0)
 
     def buckets_have_moved():

@@ -121,6 +121,6 @@ def test_the_other_site_brings_back_what_an_accepted_log_has_lost(damaged):
             wait_for(b, "the standby should refuse", lambda it: "promote --force" in it["problem"])
             assert keys_in(b, "data") == set(keys)
             b.adminctl("site", "promote", "--force")
-            a.adminctl("site", "rejoin")
+            a.adminctl("site", "rejoin", "--yes")
         wait_caught_up(site)
         assert keys_in(a, "data") == keys_in(b, "data") == set(keys)

@@ -172,7 +172,7 @@ def test_an_object_whose_blocks_were_reused_behind_the_gap_is_reported(form):
 def test_an_unfinished_command_is_reported_after_a_restart_and_can_be_repeated(form):
     nodes = form(1, 4)
     expected = nodes.put("kept", 1000)
-    nodes.admin("drive", "offline", nodes.data(0) / "3")
+    nodes.admin("drive", "offline", "--yes", nodes.data(0) / "3")
     failed = nodes.admin("drive", "accept", "--restored", "--yes")
     assert failed.returncode == 1
     assert str(nodes.data(0) / "3") in failed.stdout
@@ -373,7 +373,7 @@ def test_objects_of_an_outage_are_not_reencoded_between_the_copies(form):
     """INV-BACKUP-1. Half of the drives would have too few shards of either encoding."""
     nodes = form(4, 4)
     drive = nodes.ask("drive", "list")[0]["drive"]
-    nodes.admin("drive", "offline", drive)
+    nodes.admin("drive", "offline", "--yes", drive)
     expected = {}
     for number in range(8):
         expected |= nodes.put(f"narrow-{number}", 400_000)

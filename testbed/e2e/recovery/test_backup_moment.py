@@ -186,7 +186,7 @@ def test_each_kind_of_change_spoils_a_backup(form):
 def test_a_replaced_drive_spoils_a_backup(form):
     nodes = form(1, 4)
     succeed(nodes, "backup", "start")
-    succeed(nodes, "drive", "replace", nodes.data(0) / "3")
+    succeed(nodes, "drive", "replace", "--yes", nodes.data(0) / "3")
     wait_until_ended(nodes)
     assert "a drive was replaced" in refusal_of_finish(nodes)
 

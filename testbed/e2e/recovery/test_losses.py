@@ -28,7 +28,7 @@ def wait_full_width(store, keys, data_shards):
 
 def take_offline(store, drives):
     for drive in drives:
-        store.adminctl("drive", "offline", drive)
+        store.adminctl("drive", "offline", "--yes", drive)
 
 
 def test_set_recover_lists_the_versions_with_too_few_shards(folder):
@@ -50,7 +50,10 @@ def test_set_recover_lists_the_versions_with_too_few_shards(folder):
         lines = store.adminctl(*command, "--dry-run").splitlines()
         assert r"lost: data/a\nlost: data/fake\u{1b}[2J" in lines and "lost: data/19" in lines
         assert "--no-list" in store.adminctl(*command, "--dry-run", "--no-list")
-        done = admin(store, *command)
+        assert admin(store, "set", "recover", 9, "--dead", *dead, "--dry-run").returncode == 1
+        unconfirmed = admin(store, *command)
+        assert unconfirmed.returncode == 1 and "pass --yes" in unconfirmed.stderr
+        done = admin(store, *command, "--yes")
         assert "is recovered" in done.stdout and "lost: data/19\n" in done.stderr
 
 
@@ -66,6 +69,8 @@ def test_drive_replace_lists_the_versions_that_need_the_drive(folder):
         store.adminctl("scrub", "start")
         command = ["drive", "replace", store.drives[2], "--dry-run"]
         assert until("the scrub should find it", lambda: listed(store, *command)) == {("data", "damaged")}
+        unconfirmed = admin(store, *command[:-1])
+        assert unconfirmed.returncode == 1 and "pass --yes" in unconfirmed.stderr
 
 
 def test_pool_abandon_lists_the_keys_that_a_remaining_drive_knows(folder):

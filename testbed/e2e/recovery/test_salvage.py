@@ -56,6 +56,11 @@ def test_links_in_the_target_are_not_followed(named, folder):
     assert [path.read_text() for path in outside.iterdir()] == ["mine"]
 
 
+def test_a_prefix_that_matches_nothing_fails(named, folder):
+    salvage = Salvage(named[0], folder, "--bucket", "data", "--prefix", "misspelt")
+    assert salvage.code == 1 and "no object has the prefix" in salvage.output
+
+
 def test_a_repeated_run_writes_only_what_is_missing_or_different(named, folder):
     drives, bodies = named
     first = Salvage(drives, folder, "--bucket", "data", "--prefix", "a")

@@ -44,7 +44,7 @@ def test_a_primary_that_abandons_a_pool_is_refused_and_nothing_is_lost(start, fo
 
         if kept == "standby":
             standby.adminctl("site", "promote", "--force")
-            admin("site", "rejoin")
+            admin("site", "rejoin", "--yes")
             wait_caught_up(standby)
             assert stored(primary.s3()) == objects
             assert read(primary.s3(), "rescue-term-2", "data/null/later") == b"after the loss"

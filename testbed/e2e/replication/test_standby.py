@@ -124,7 +124,8 @@ def test_standby_refuses_every_change(paired):
         assert "read-only" in refusal(paired.b.adminctl(*command.split(), check=False))
     assert "--force" in refusal(paired.b.adminctl("site", "promote", check=False))
     assert "only it knows their keys" in paired.b.ask("site", "promote", "--dry-run")["unnamed"][0]
-    assert "former primary" in refusal(paired.a.adminctl("site", "rejoin", check=False))
+    assert "pass --yes" in paired.a.adminctl("site", "rejoin", check=False).stderr
+    assert "former primary" in refusal(paired.a.adminctl("site", "rejoin", "--yes", check=False))
     assert [status(site)["role"] for site in (paired.a, paired.b)] == ["primary", "standby"]
 
 
@@ -255,7 +256,7 @@ def test_failover_drill_of_the_manual_under_load(sites):
     b.s3().put_object(Bucket="data", Key="after", Body=b"written at B")
 
     a.start(1)
-    follow(rejoin, a)
+    follow(rejoin.rstrip() + " --yes", a)
     for key in acknowledged.keys() - keys_in(b, "data"):
         assert read(a.s3(), "rescue-term-2", f"data/null/{key}") == key.encode()
     wait_caught_up(b)
@@ -303,7 +304,7 @@ def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
 
     unsent = {(it["bucket"], it["key"]) for it in a.ask("site", "rejoin", "--dry-run")["keys"]}
     assert unsent >= {("plain", "both"), ("plain", "tagged"), ("locked", "key")} and ("plain", "same") not in unsent
-    report = a.ask("site", "rejoin")
+    report = a.ask("site", "rejoin", "--yes")
     rescue = report["rescue_bucket"]
     notes = "\n".join(report["notes"])
     for expected in ("user lost", "versioning of bucket versioned-late", "delete marker", f"{held} of locked/key"):
@@ -347,7 +348,7 @@ def test_rejoin_compares_listings_of_several_pages(sites):
         with sites.partition():
             b.adminctl("site", "promote", "--force")
             unsent = set(pool.map(put, [f"key-{number:03}" for number in range(100, 160)]))
-    assert keys_in(a, a.ask("site", "rejoin")["rescue_bucket"]) == unsent
+    assert keys_in(a, a.ask("site", "rejoin", "--yes")["rescue_bucket"]) == unsent
     assert versions(s3, "data") == versions(b.s3(), "data")
 
 
@@ -395,7 +396,7 @@ def test_former_primary_keeps_the_only_copy_of_excluded_sse_c_objects():
             s3.put_object(Bucket=bucket, Body=b"only copy", **encrypted)
         wait_caught_up(a)
         b.adminctl("site", "promote", "--force")
-        assert "SSE-C" in a.adminctl("site", "rejoin").stdout
+        assert "SSE-C" in a.adminctl("site", "rejoin", "--yes").stdout
         b.s3().delete_bucket(Bucket="deleted")
         wait_caught_up(b)
         for bucket in ("kept", "deleted"):

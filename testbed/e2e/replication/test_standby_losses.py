@@ -81,11 +81,11 @@ def test_a_restored_primary_that_took_writes_is_refused_and_both_histories_survi
     assert status(b)["recovery_point_micros"] < restored_micros
     assert (read(b.s3(), "data", "key"), read(b.s3(), "newer", "only")) == (b"second", b"last copy")
     assert not can_sign_in(b, revoked)
-    assert "promote --force" in refusal(a.adminctl("site", "rejoin", check=False))
+    assert "promote --force" in refusal(a.adminctl("site", "rejoin", "--yes", check=False))
 
     winner, loser = (b, a) if kept == "standby" else (a, b)
     winner.adminctl("site", "promote", "--force")
-    rescue = loser.ask("site", "rejoin")["rescue_bucket"]
+    rescue = loser.ask("site", "rejoin", "--yes")["rescue_bucket"]
     wait_caught_up(loser)
     saved = {key: read(loser.s3(), rescue, key) for key in keys_in(loser, rescue)}
     if kept == "standby":
@@ -218,7 +218,7 @@ def test_a_rejoin_keeps_equal_objects_and_lists_unreadable_ones(sites):
         for body in corrupt.values():
             flip(*next(places(a.drive(1, 1), body[1000:1032])))
         a.start(1)
-    report = a.ask("site", "rejoin")
+    report = a.ask("site", "rejoin", "--yes")
     assert keys_in(a, report["rescue_bucket"]) == {f"data/{unsent}/key"}
     for key in corrupt:
         assert f"data/{key} is unreadable" in "\n".join(report["notes"])
@@ -281,7 +281,7 @@ def test_a_restored_primary_is_still_refused_when_it_is_paired_again(sites):
     with_keys(a, root_keys(b), "site", "add", b.endpoints[0], check=False)
     wait_for(b, "the loss should be reported", lambda it: "went back in time" in it["problem"])
     b.adminctl("site", "promote", "--force")
-    a.adminctl("site", "rejoin")
+    a.adminctl("site", "rejoin", "--yes")
     wait_caught_up(b)
     assert read(a.s3(), "data", "newer") == b"last copy"
 

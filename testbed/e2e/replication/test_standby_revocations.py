@@ -76,7 +76,7 @@ def test_a_promotion_is_taken_back_with_the_commands_that_status_names(sites):
     follow = until("status should offer the rejoin", lambda: problem_with(b, "stays the primary"))
     plan = b.adminctl("site", "rejoin", "--dry-run").stdout
     assert "user `tester`" in plan and "`app`" not in plan
-    report = b.ask(*follow["remedy"]["command"][1:])
+    report = b.ask(*follow["remedy"]["command"][1:], "--yes")
     assert ["`tester`" in note for note in report["notes"] if "lost revocation" in note] == [True]
     wait_caught_up(a)
     for site in (a, b):
@@ -121,7 +121,7 @@ def test_the_primary_keeps_its_role_if_it_is_chosen_before_the_link_returns(site
         put(b, "key", b"still writable")
         with_keys(*add, "--give-up-other")
     wait_for(a, "the primary should ask for a rejoin", lambda it: "`adminctl site rejoin` there" in it["problem"])
-    assert keys_in(b, b.ask("site", "rejoin")["rescue_bucket"]) == {"data/null/key"}
+    assert keys_in(b, b.ask("site", "rejoin", "--yes")["rescue_bucket"]) == {"data/null/key"}
     wait_caught_up(a)
     assert keys_in(a, "data") == {"key", "later"}
     assert versions(a.s3(), "data") == versions(b.s3(), "data")

@@ -443,7 +443,7 @@ def test_pins_reach_the_chosen_caches_also_if_they_join_or_restart_later(holdfas
 
 
 @pytest.mark.long("it waits until a cache counts as gone, and for a pin's next pass")
-def test_a_killed_cache_fails_nothing_and_a_pin_outlasts_an_outage_and_follows_its_keys(cache_of, folder):
+def test_a_killed_cache_is_no_problem_and_a_pin_outlasts_an_outage_and_follows_its_keys(cache_of, folder):
     with shared(1, 2, tls=True) as nodes:
         store = Holdfast(nodes)
         store.s3.create_bucket(Bucket="models")
@@ -451,7 +451,8 @@ def test_a_killed_cache_fails_nothing_and_a_pin_outlasts_an_outage_and_follows_i
         key = add_cache_key(store, folder)
         cache, killed = (cache_of(store, **key) for _ in range(2))
         killed.daemon.stop(signal.SIGKILL)
-        assert f":{killed.port} is unreachable" in nodes.adminctl("cache", "warm", "s3://models", "--pin").stdout
+        warm = nodes.adminctl("cache", "warm", "s3://models", "--pin", check=False)
+        assert warm.returncode == 1 and f":{killed.port} is unreachable" in warm.stdout
         assert [it for it in nodes.ask("status", "problems") if it["area"] == "caches"] == []
         nodes.fault("stop-node", 1)
         until("the reports should fail", lambda: cache.metric("cache_report_failed"))

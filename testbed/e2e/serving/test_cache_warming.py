@@ -242,23 +242,26 @@ def test_warm_names_each_gateway_that_lacks_the_data(nodes, start, folder):
 
 
 @pytest.mark.long("CI checks the ageing of reports in a unit test")
-def test_a_killed_gateway_fails_nothing(nodes, start, folder):
+def test_a_killed_gateway_fails_only_the_wait(nodes, start, folder):
     put(nodes, "awaited", MIB)
     warm = ("cache", "warm", "s3://models/awaited", "--pin")
     Gateway(nodes, start, folder / "good", "64MiB")
     killed = Gateway(nodes, start, folder / "killed", "64MiB")
     nodes.adminctl(*warm)
     killed.daemon.stop(signal.SIGKILL)
-    assert f"note: machine {killed.name} is unreachable" in nodes.adminctl(*warm).stdout
+    assert f"machine {killed.name} is unreachable" in refused(nodes, *warm)
     assert problems(nodes) == []
+    nodes.adminctl("cache", "forget", "--machine", killed.name)
+    nodes.adminctl(*warm)
 
 
 def test_a_pin_for_some_machines_leaves_the_others_alone(nodes, start, folder):
     body = put(nodes, "chosen", 2 * MIB)
     first, other = (Gateway(nodes, start, folder / it, "64MiB", HOLDFAST_CACHE_NAME=it) for it in ("a1", "b1"))
-    done = nodes.ask("cache", "warm", "s3://models/chosen", "--pin", "--on", "a*,typo")
+    warm = nodes.adminctl("--json", "cache", "warm", "s3://models/chosen", "--pin", "--on", "a*,typo", check=False)
+    done = json.loads(warm.stdout)
     assert [it["name"] for it in done["gateways"]] == [first.name]
-    assert done["notes"] == ["no machine matches typo"]
+    assert (warm.returncode, done["ready"], done["problems"]) == (1, False, ["no machine matches typo"])
     late = Gateway(nodes, start, folder / "a2", "64MiB", HOLDFAST_CACHE_NAME="a2")
     wait_ready(nodes, late, "s3://models/chosen on a*,typo")
     assert is_cached(first, "chosen", body)

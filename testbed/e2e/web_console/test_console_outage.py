@@ -25,7 +25,7 @@ def test_drives_that_were_taken_offline_are_not_called_lost(tabs):
         tab.sees("Fault tolerance1 drive")
         drives = [drive["drive"] for drive in cluster.ask("drive", "list")[:2]]
         for drive in drives:
-            cluster.adminctl("drive", "offline", drive)
+            cluster.adminctl("drive", "offline", "--yes", drive)
         sentence = "0 cannot accept writes because 2 drives were taken offline"
         check_status(cluster, sentence)
         assert "drive online" in cluster.adminctl("set", "list").stdout
