@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_types::{
     drive_path::volume_of,
+    node_url::is_named,
     view::{ClusterView, DriveView, HealView},
 };
 
@@ -102,6 +103,9 @@ pub(crate) async fn clear_faults(
     let query = Vec::from_iter(path.map(|path| ("path", path)));
     // The URL of a single node may be valid only on its own machine.
     if view.nodes.len() == 1 {
+        if !is_named(client.endpoint(), node.trim_end_matches('/')) {
+            find_node(&view, node)?;
+        }
         return client.post(ROUTE, &query).await;
     }
     client.at(&find_node(&view, node)?)?.post(ROUTE, &query).await

@@ -76,6 +76,12 @@ def test_dropping_the_events_of_a_misspelt_target_fails(node):
     assert done.returncode == 1 and "there is no target typo:webhook" in done.stderr
 
 
+def test_clearing_faults_checks_the_name_of_a_single_node(node):
+    done = node.adminctl("cluster", "clear-faults", node.drive(1, 1), check=False)
+    assert done.returncode == 1 and "there is no node" in done.stderr
+    node.adminctl("cluster", "clear-faults", node.ask("status")["versions"][0]["node"])
+
+
 def test_a_command_that_a_closed_pipe_stops_fails(node):
     reader, writer = os.pipe()
     os.close(reader)
