@@ -26,7 +26,7 @@ use crate::{
     },
     ops,
     query::pairs,
-    request::{allow_list, authentication::version_2_refused, unserved},
+    request::{allow_list, unserved},
     xml::bucket_tags::NewBucketTags,
 };
 
@@ -58,7 +58,9 @@ impl S3Access for AccessCheck {
         let facts = facts.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         facts.set_operation(operation);
         if facts.is_presigned_by_version_2() && LISTINGS.contains(&operation) {
-            return Err(version_2_refused());
+            let message = "Signature Version 2 does not sign the prefix of a listing; presign it \
+                           with Version 4, in boto3 with signature_version = s3v4";
+            return Err(error::invalid("InvalidRequest", message));
         }
         admit(&self.authorizer.users, &caller, context.method()).await.map_err(error::s3_error)?;
         if let Some(bucket) = resource.bucket().filter(|_| caller.is_site()) {
