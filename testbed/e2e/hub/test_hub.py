@@ -60,6 +60,12 @@ def test_ranges_through_a_gateway(cluster, hub, folder, start):
     assert gateway.request("GET", path, {"Range": "bytes=9-"}).status == 416
 
 
+def test_a_stored_page_is_only_a_download(cluster, hub):
+    cluster.s3().put_object(Bucket="hub", Key="models/o/page/main/a.html", Body=b"<script>", ContentType="text/html")
+    headers = hub.get("o/page/resolve/main/a.html").headers
+    assert (headers["Content-Type"], headers["X-Content-Type-Options"]) == ("application/octet-stream", "nosniff")
+
+
 def test_an_overwrite_never_shows_under_the_old_commit(cluster, hub):
     put(cluster, "models/o/edit/main", {"w": b"old"})
     other = hub_client(cluster, node=2)

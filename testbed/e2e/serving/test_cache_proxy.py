@@ -240,6 +240,9 @@ def test_responses_equal_the_stores_after_every_change(store, cache_of, versione
             _, expected = get(store.s3, name["Key"], bucket, **options)
             for _ in range(2):
                 result, seen = get(s3, name["Key"], bucket, **options)
+                if "content-security-policy" not in expected[1]:
+                    # The cache adds the sandbox that MinIO does not send.
+                    assert seen[1].pop("content-security-policy", "sandbox ").startswith("sandbox ")
                 assert seen[:2] == expected[:2], options
                 assert seen[2] == expected[2], options
             assert result == "hit" or options not in cached or change is changes[-1]
