@@ -37,7 +37,7 @@ This cannot be undone. If these drives are your only copy, first copy them or ru
 const RANGE_CONSEQUENCES: &str = "\
 A drive keeps the keys of a corrupt range that are provably current. It gives up those that the
 corrupt blocks may have held, with their older values, and all older keys of the range if a whole
-file is lost. Below cluster level 5, a drive of a larger set gives up all its keys in the range.";
+file is lost.";
 
 const UNNAMED: &str = "\
 More keys of the corrupt ranges may be lost than are listed. A key cannot be named if the drives

@@ -329,13 +329,14 @@ impl Process {
         let unlisted = UnlistedNodes::new(&host, &peers, &urls);
         let found = find_layout(me, &nodes, &unlisted, &levels, &fresh, clock).await?;
         let own = nodes[me].survey().await;
-        let document = addresses::enter_own(&found, &urls, &own, &startup, &peers, clock).await?;
+        let document = addresses::enter_own(&found, &urls, &own, &peers, clock).await?;
         check_volumes(pools, &document.layout);
         log_pools(&document.layout, &startup.parity());
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
         others.set(others_in(&document.layout, &[], Some(my_index), &peers));
-        levels.learn_mark(&startup.level, &startup.directories.paths(), &document.layout).await;
+        startup.level.read_drives(startup.directories.paths(), document.layout.cluster).await;
+        levels.learn_mark(&self.level_mark, document.layout.cluster, clock).await;
         let asked = asked_before_opening(named, &others);
         let has_moved_alone = copies::moves_alone(&found.layout, &url, &document.layout);
         let opener = self.opening(my_index, &asked, &sizes);
@@ -346,7 +347,7 @@ impl Process {
         let members = Arc::new(ClusterNodes::new(peers, others, local, MovableNode::link));
         let engine = self.engine(&document, &members, &sizes.current());
         let level = self.level_keeper(&engine, levels);
-        let manager = self.pool_manager(&level, &members, pools, Some(startup.clone()));
+        let manager = self.pool_manager(&engine, &members, pools, Some(startup.clone()));
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
         let control = Arc::new(NodeAdmin::new(&reconciler));
         let links = LinkSurvey { node: url, peers: members.others.clone() };
@@ -426,7 +427,6 @@ impl Process {
                 drives.clone(),
                 me,
                 self.clock.clone(),
-                self.level_mark.clone(),
             ),
             peers: pools.nodes.others.clone(),
             volumes: pools.volumes.clone(),
@@ -439,18 +439,17 @@ impl Process {
 
     fn pool_manager(
         &self,
-        level: &Arc<LevelKeeper>,
+        engine: &Arc<Engine>,
         nodes: &Arc<ClusterNodes>,
         volumes: &[PoolSpec],
         local: Option<Arc<LocalStartup>>,
     ) -> Arc<PoolManager> {
         Arc::new(PoolManager {
-            engine: level.engine.clone(),
+            engine: engine.clone(),
             nodes: nodes.clone(),
             volumes: volumes.to_vec(),
             local,
             scheme: self.config.scheme(),
-            level: level.clone(),
             random: self.random.clone(),
             workers: self.workers.clone(),
             announced: AtomicU32::default(),
@@ -538,11 +537,13 @@ impl Process {
         let members =
             Arc::new(ClusterNodes::new(peers, PeerList::default(), None, MovableNode::link));
         members.follow(&document.layout, &[]);
+        let levels = LevelNodes { me: None, others: members.others.clone() };
+        levels.learn_mark(&self.level_mark, document.layout.cluster, self.clock.as_ref()).await;
         let sizes = node_sizes(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
         let others = members.others.clone();
-        let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
-        let manager = self.pool_manager(&level, &members, &[], None);
+        let level = self.level_keeper(&engine, levels);
+        let manager = self.pool_manager(&engine, &members, &[], None);
         let links = LinkSurvey { node: name, peers: others.clone() };
         let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: None, links });
         self.open_s3(&router, &engine, admin, &level, None, &sizes, &manager);
@@ -688,7 +689,7 @@ impl Process {
             clock: self.clock.clone(),
             random: self.random.clone(),
             knobs: sizes.knobs(document.layout.nodes.len()),
-            level: ClusterLevel::FIRST,
+            level: ClusterLevel::FLOOR,
         })
     }
 

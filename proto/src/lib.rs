@@ -20,10 +20,10 @@ pub mod v1 {
 }
 
 /// The oldest protocol version this build speaks: the newest one of the previous release.
-pub const PROTOCOL_MIN: u32 = 8;
+pub const PROTOCOL_MIN: u32 = 9;
 
 /// The first release that speaks [`PROTOCOL_MIN`], for error messages.
-pub const RELEASE_MIN: &str = "0.4";
+pub const RELEASE_MIN: &str = "0.5";
 
 /// The newest protocol version this build speaks.
 pub const PROTOCOL_MAX: u32 = 9;
@@ -32,19 +32,11 @@ pub const PROTOCOL_MAX: u32 = 9;
 /// (INV-LEVEL-2).
 ///
 /// A handshake announces the sender's level in this form, and the receiver adopts that level
-/// (INV-LEVEL-1). So the result must not be rounded up to [`PROTOCOL_MIN`]: that would raise the
-/// level of a cluster without its operator.
+/// (INV-LEVEL-1). So the result must not be rounded up to [`PROTOCOL_MIN`]: a starting process
+/// would then raise its peers before it has checked that all of them support the floor.
 #[must_use]
 pub const fn protocol_of_level(level: holdfast_types::ClusterLevel) -> u32 {
-    match level.0 {
-        ..=1 => 3,
-        2 => 4,
-        3 => 5,
-        4 => 6,
-        5 => 7,
-        6 => 8,
-        _ => 9,
-    }
+    level.0 as u32 + 2
 }
 
 /// A message that does not say what its contract says.

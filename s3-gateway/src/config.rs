@@ -75,10 +75,6 @@ pub struct EncryptionConfig {
     pub keys: Option<Arc<KeyRing>>,
     /// The cluster's default.
     pub default: DefaultEncryption,
-    /// Whether `default` is ignored while the cluster level is too low for encryption. Otherwise
-    /// writes that use the default fail at such a level. This flag is set if the default comes from
-    /// a setting that the previous release ignored, so that writes keep working during an upgrade.
-    pub waits_for_level: bool,
 }
 
 /// Everything that a gateway needs besides the shared services.

@@ -12,7 +12,6 @@ use holdfast_engine_api::{
     settings::BucketSettings,
 };
 use holdfast_hashes::Md5;
-use holdfast_types::ClusterLevel;
 use http::{HeaderMap, HeaderValue};
 use serde::{Deserialize, Serialize};
 
@@ -108,12 +107,10 @@ impl SseHeaders<'_> {
         self,
         bucket: Option<BucketDefault>,
         cluster: &EncryptionConfig,
-        level: ClusterLevel,
     ) -> Result<Option<Sse>, StoreError> {
         let default = match (bucket, cluster.default) {
             (Some(BucketDefault { is_kms: true, key_id, .. }), _) => Some(kms(key_id)),
             (Some(_), _) => Some(Sse::S3),
-            (None, _) if cluster.waits_for_level && level < ClusterLevel::VERSIONS => None,
             (None, DefaultEncryption::Off) => None,
             (None, DefaultEncryption::S3) => Some(Sse::S3),
             (None, DefaultEncryption::Kms) => Some(kms(None)),

@@ -31,8 +31,6 @@ pub(super) enum ObjectContent {
 pub(super) struct HubBucket {
     pub(super) s3: PooledClient,
     pub(super) name: String,
-    /// Whether all nodes can read commit lists that point to files of other commits.
-    pub(super) can_share: bool,
 }
 
 impl HubBucket {
@@ -52,8 +50,7 @@ impl HubBucket {
                 client.endpoint()
             ))
         })?;
-        let can_share = view["list_version"].as_u64() >= Some(2);
-        Ok(Self { s3: client.s3()?, name: name.to_owned(), can_share })
+        Ok(Self { s3: client.s3()?, name: name.to_owned() })
     }
 
     pub(super) fn repo<'a>(&'a self, repository: &'a Repository) -> RepoStore<'a> {

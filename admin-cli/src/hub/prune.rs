@@ -54,7 +54,7 @@ pub(super) async fn run(
     if is_too_early {
         note(
             "all commits are kept, because their use has been recorded for less than \
-             --older-than; recording needs cluster level 6, see `adminctl level show`",
+             --older-than",
         );
     }
     rows.retain(|row| row.has_work() || row.error.is_some());

@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_hub_format::{
-    CommitHold, CommitList, HASH_HEADER, RepoKind, RepoStore, Repository, SHARING_LEVEL,
-    delete_unused, read_tag,
+    CommitHold, CommitList, HASH_HEADER, RepoKind, RepoStore, Repository, delete_unused, read_tag,
 };
 use holdfast_hub_source::ContentSource;
 use holdfast_remote::s3::CallError;
@@ -74,12 +73,6 @@ impl CommitDraft<'_> {
         let Self { bucket, repository, tag, .. } = *self;
         let repo = bucket.repo(repository);
         let share = self.share || list.on_demand;
-        if share && !bucket.can_share {
-            return Err(CallError::Invalid(format!(
-                "sharing files needs cluster level {SHARING_LEVEL}; upgrade all nodes and run \
-                 `adminctl level raise`, or leave out --share"
-            )));
-        }
         let commit = choose_commit(repo, &list, wanted_commit).await?;
         let hold = repo.hold_commit(&commit, &mut list, share).await?;
         let written = self.write(&hold, &commit, list).await;

@@ -516,8 +516,8 @@ impl ImportJob<'_> {
         self.mark(name, &self.url, &source.catalog.identity(name), &options).await?;
         if drops && !leading_slash(&self.admin, name).await.is_ok_and(|mode| mode == "drop") {
             let message = format!(
-                "it may keep the leading slash of keys, which the source drops; at cluster level \
-                 6, run `adminctl bucket leading-slash {name} drop`"
+                "it may keep the leading slash of keys, which the source drops; run `adminctl \
+                 bucket leading-slash {name} drop`"
             );
             self.report.warn(FindingSubject::bucket(name), &message);
         }

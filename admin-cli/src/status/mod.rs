@@ -193,7 +193,7 @@ fn overview(
     let capacity = capacity.text();
     let mut text =
         format!("problems  {worst}\nonline    {online}\ncapacity  {capacity}\nrestart   {stop}");
-    // A node that could not read the stored level reports the lowest level.
+    // A node that could not read the stored level reports a lower one.
     if cluster.level < ClusterLevel::NEWEST && !has_outage {
         text += &format!("\nupgrade   the cluster is at level {}", level::summary(cluster.level));
     }

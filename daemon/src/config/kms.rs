@@ -28,8 +28,6 @@ pub struct KmsSettings {
     pub cache_ttl: Option<Duration>,
     /// How objects are encrypted when neither the request nor the bucket specifies it.
     pub mode: DefaultEncryption,
-    /// Whether `mode` comes from `MINIO_KMS_AUTO_ENCRYPTION`, which earlier releases ignored.
-    pub is_minio_mode: bool,
 }
 
 /// A root key in MinIO's notation, `name:base64`.
@@ -59,7 +57,6 @@ impl KmsSettings {
             vault: super::vault::read(&env)?,
             cache_ttl: env("HOLDFAST_KMS_CACHE_TTL").map(parse_cache_ttl).transpose()?,
             mode: if is_minio_mode { DefaultEncryption::Kms } else { mode.unwrap_or_default() },
-            is_minio_mode,
         };
         let key_server = KEY_SERVERS.into_iter().find(|name| env(name).is_some());
         match key_server.filter(|_| settings.key.is_none() && settings.vault.is_none()) {
@@ -179,14 +176,11 @@ mod tests {
 
     #[test]
     fn our_mode_takes_precedence_over_minio_auto_encryption() {
-        let mode = |settings: &[_]| read(settings).map(|read| (read.mode, read.is_minio_mode));
+        let mode = |settings: &[_]| read(settings).map(|read| read.mode);
         let auto = ("MINIO_KMS_AUTO_ENCRYPTION", "on");
-        assert_eq!(mode(&[]), Ok((DefaultEncryption::Off, false)));
-        assert_eq!(mode(&[auto]), Ok((DefaultEncryption::Kms, true)));
-        assert_eq!(
-            mode(&[auto, ("HOLDFAST_ENCRYPTION", "s3")]),
-            Ok((DefaultEncryption::S3, false))
-        );
+        assert_eq!(mode(&[]), Ok(DefaultEncryption::Off));
+        assert_eq!(mode(&[auto]), Ok(DefaultEncryption::Kms));
+        assert_eq!(mode(&[auto, ("HOLDFAST_ENCRYPTION", "s3")]), Ok(DefaultEncryption::S3));
         assert!(mode(&[("HOLDFAST_ENCRYPTION", "on")]).is_err());
         assert!(mode(&[("MINIO_KMS_AUTO_ENCRYPTION", "yes please")]).is_err());
     }

@@ -153,11 +153,7 @@ impl Process {
     fn start_encryption(&self, engine: &Engine) -> EncryptionConfig {
         engine.keys.configure(self.root_keys.clone());
         engine.start_key_refresh();
-        EncryptionConfig {
-            keys: Some(engine.keys.clone()),
-            default: self.config.kms.mode,
-            waits_for_level: self.config.kms.is_minio_mode,
-        }
+        EncryptionConfig { keys: Some(engine.keys.clone()), default: self.config.kms.mode }
     }
 
     /// Starts this node's lifecycle jobs, and lets it take over the jobs of other nodes.

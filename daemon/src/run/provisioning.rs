@@ -252,7 +252,7 @@ impl Provisioner {
         &self,
         step: impl Future<Output = Result<T, ProvisionError>>,
     ) -> Result<Result<T, LineError>, StepError> {
-        // A new cluster refuses most settings until it has stored its level.
+        // A new cluster refuses the settings of the newest level until it has stored that level.
         let has_level = self.level.engine.level() >= self.level.mark.get();
         let why = match step.await {
             Ok(outcome) => return Ok(Ok(outcome)),

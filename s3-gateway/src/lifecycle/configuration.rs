@@ -54,14 +54,6 @@ pub(super) struct DeletedExpiration {
     pub(super) days: Option<i32>,
 }
 
-impl LifecycleRules {
-    /// Whether a rule has an element that nodes of the first cluster level cannot read.
-    pub(crate) fn has_minio_extensions(&self) -> bool {
-        let all_versions = |rule: &WrittenRule| rule.expiration.as_ref()?.all_versions;
-        self.0.iter().any(|rule| rule.deleted.is_some() || all_versions(rule).is_some())
-    }
-}
-
 /// Reads an element that may appear only once.
 fn once<T>(field: &mut Option<T>, value: DeResult<T>) -> DeResult {
     match field.replace(value?) {

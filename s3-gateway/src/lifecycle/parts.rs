@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use holdfast_engine_api::{ObjectStore, StoreError, api::BucketSets};
 use holdfast_jobs::{JobRun, PART_OF};
-use holdfast_types::{ClusterLevel, view::JobView};
+use holdfast_types::view::JobView;
 
 /// A job starts parts after listing or deleting this many versions. Either takes about a second,
 /// which is more than starting the parts costs.
@@ -94,10 +94,6 @@ pub(super) async fn share(
     nodes: usize,
     earliest_due_micros: u64,
 ) -> Result<bool, StoreError> {
-    // A node of an older release would take a part for the whole bucket.
-    if store.level() < ClusterLevel::SCALE {
-        return Ok(false);
-    }
     let BucketSets { sets, epoch } = store.bucket_sets(&run.job.bucket).await?;
     let slices = nodes.div_ceil(sets.len().max(1));
     let count = sets.len() * slices;

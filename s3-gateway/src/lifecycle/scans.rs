@@ -16,9 +16,6 @@
 //! | A repair that fetches lost versions | [`LifecycleScans::rescan`] |
 //! | A restored backup | The last scan, which is restored with the versions |
 //! | Anything else | A scan after [`SKIPPED_DAYS_MAX`] |
-//!
-//! All of that also holds for the writes of older releases, which never read the stored scans. So
-//! the document needs no cluster level.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -16,7 +16,7 @@ use holdfast_engine_api::{
 use holdfast_jobs::{Jobs, WorkerRunner};
 use holdfast_memory_cluster::{Cluster, body};
 use holdfast_types::{
-    ClusterLevel, HybridTime, NodeIndex, VersionId,
+    HybridTime, NodeIndex, VersionId,
     seam::SeededRandom,
     view::{JobState, JobView},
 };
@@ -227,31 +227,29 @@ async fn versions_that_become_due_after_a_scan_are_deleted_on_time() {
 }
 
 /// Goal: every node deletes a part of a large bucket, with few messages, and the scan counts once
-/// all parts have finished. Below level 7, one job does everything.
+/// all parts have finished.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_share_a_large_bucket() {
     const MARKERS: u64 = 9000;
-    for (level, expected_parts) in [(ClusterLevel::SCALE, 4), (ClusterLevel::GROWTH, 0)] {
-        let it = ExpiringCluster::start(Cluster { level, ..Cluster::with_sets(4, 2, 2) });
-        it.create("bkt", true).await;
-        it.put_markers("bkt", MARKERS as usize).await;
-        it.put("bkt", "kept").await;
-        it.set_rules("bkt", &rule("", LONE_MARKERS)).await;
-        let calls = || it.cluster.nodes.iter().map(|node| node.calls()).sum::<u64>();
-        let before = calls();
-        sleep(DAY / 5).await;
-        let calls = calls() - before;
-        assert!(calls < MARKERS, "{calls} messages");
-        assert_eq!(it.left("bkt").await, 1);
-        assert!(it.next_scan("bkt").await.micros.is_some());
-        let jobs = it.all_jobs().await;
-        assert!(jobs.iter().all(|job| job.state == JobState::Done), "{jobs:?}");
-        assert_eq!(jobs.iter().map(|job| job.count("deleted")).sum::<u64>(), MARKERS);
-        let parts = jobs.iter().filter(|job| job.argument("parts") == "4");
-        let owners: BTreeSet<_> =
-            parts.filter(|job| job.count("deleted") > 500).map(|job| &job.owner).collect();
-        assert_eq!(owners.len(), expected_parts, "{jobs:?}");
-    }
+    let it = ExpiringCluster::start(Cluster::with_sets(4, 2, 2));
+    it.create("bkt", true).await;
+    it.put_markers("bkt", MARKERS as usize).await;
+    it.put("bkt", "kept").await;
+    it.set_rules("bkt", &rule("", LONE_MARKERS)).await;
+    let calls = || it.cluster.nodes.iter().map(|node| node.calls()).sum::<u64>();
+    let before = calls();
+    sleep(DAY / 5).await;
+    let calls = calls() - before;
+    assert!(calls < MARKERS, "{calls} messages");
+    assert_eq!(it.left("bkt").await, 1);
+    assert!(it.next_scan("bkt").await.micros.is_some());
+    let jobs = it.all_jobs().await;
+    assert!(jobs.iter().all(|job| job.state == JobState::Done), "{jobs:?}");
+    assert_eq!(jobs.iter().map(|job| job.count("deleted")).sum::<u64>(), MARKERS);
+    let parts = jobs.iter().filter(|job| job.argument("parts") == "4");
+    let owners: BTreeSet<_> =
+        parts.filter(|job| job.count("deleted") > 500).map(|job| &job.owner).collect();
+    assert_eq!(owners.len(), 4, "{jobs:?}");
 }
 
 /// Goal: a scan with a cancelled part does not count, so the next round deletes the rest.

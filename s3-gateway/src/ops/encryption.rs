@@ -6,7 +6,7 @@ use holdfast_engine_api::{
     keys::{Key, key_name},
     meta::Envelope,
 };
-use holdfast_types::{ClusterLevel, limits::INLINE_SHARD_BYTES_MAX};
+use holdfast_types::limits::INLINE_SHARD_BYTES_MAX;
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -26,7 +26,6 @@ pub(crate) async fn put(
     let default = bucket_default(input.server_side_encryption_configuration)?;
     // Authorization comes first, because the next errors reveal which KMS keys exist.
     gateway.rules(&input.bucket).await?;
-    gateway.store.require_level(ClusterLevel::VERSIONS, "encryption").await.map_err(s3_error)?;
     if let Some(keys) = &gateway.names.encryption.keys {
         let name = default.key_id.clone().unwrap_or_else(|| keys.default_key());
         keys.check(key_name(&name)).await.map_err(s3_error)?;
@@ -99,14 +98,6 @@ impl<'a> Encrypting<'a> {
         length: Option<u64>,
     ) -> S3Result<Option<Sse>> {
         let Gateway { store, authority, names, .. } = self.0;
-        if names.encryption.waits_for_level {
-            // Just after a start, the cached cluster level may be too low, which would turn the
-            // default encryption off. This call refreshes the level.
-            match store.require_level(ClusterLevel::VERSIONS, "encryption").await {
-                Ok(()) | Err(StoreError::LevelTooLow { .. }) => {}
-                Err(error) => return Err(s3_error(error)),
-            }
-        }
         let headers = self.headers();
         // Cached settings are enough for a small body, because drives refuse it if its bucket stamp
         // is outdated. A large body is stored before the stamp is checked, so it needs recent
@@ -120,7 +111,7 @@ impl<'a> Encrypting<'a> {
         };
         let settings = settings.await.map_err(s3_error)?;
         let sse = BucketDefault::of(&settings)
-            .and_then(|default| headers.for_new_object(default, &names.encryption, store.level()));
+            .and_then(|default| headers.for_new_object(default, &names.encryption));
         if headers.depends_on_default() {
             *authority.default_encryption.lock() = Some(settings.get(SETTING).map(str::to_owned));
         }

@@ -1,10 +1,9 @@
 //! Put/GetBucketLifecycleConfiguration.
 
-use holdfast_types::ClusterLevel;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    error::{invalid, not_implemented, s3_error},
+    error::{invalid, not_implemented},
     identity::rules::names,
     lifecycle::{configuration::LifecycleRules, rules},
     ops::{Gateway, setting_version},
@@ -32,10 +31,6 @@ pub(crate) async fn put(
     let RawXml(xml) = xml.ok_or_else(|| invalid("MalformedXML", "there are no rules"))?;
     let mut configuration: LifecycleRules = document::read(xml)?;
     rules::check(&mut configuration.0)?;
-    if configuration.has_minio_extensions() {
-        let feature = "expiration of all versions of an object";
-        gateway.store.require_level(ClusterLevel::VERSIONS, feature).await.map_err(s3_error)?;
-    }
     let text = document::write(&configuration)?;
     gateway.set(&input.bucket, names::LIFECYCLE, Some(text), &|_| Ok(())).await?;
     let transition_default_minimum_object_size = smallest();

@@ -7,7 +7,7 @@ use holdfast_engine_api::{
     api::{self, ListedObject, ObjectPage},
     meta::ObjectMeta,
 };
-use holdfast_types::{ClusterLevel, VersionId, limits::PAGE_KEYS_MAX};
+use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -233,9 +233,7 @@ pub(crate) async fn version_2(
         Some(token) => list_token::apply(users, token, &mut list).await?,
         None => list.after = input.start_after.clone().unwrap_or_default().into(),
     }
-    // Older nodes reject the token of a page that ended early.
-    list.may_end_early =
-        asked.limit > PROBE_KEYS_MAX && gateway.store.level() >= ClusterLevel::RECOVERY;
+    list.may_end_early = asked.limit > PROBE_KEYS_MAX;
     let page = asked.page(gateway, list).await?;
     let next_token = list_token::encode(users, &asked.bucket, &page).await?;
     let owner = match input.fetch_owner {

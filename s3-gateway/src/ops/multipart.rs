@@ -11,10 +11,7 @@ use holdfast_engine_api::{
     conditions::{check_write, to_upload_headers},
     meta::{INITIATOR, REDIRECT},
 };
-use holdfast_types::{
-    ClusterLevel,
-    limits::{PAGE_KEYS_MAX, PARTS_MAX},
-};
+use holdfast_types::limits::{PAGE_KEYS_MAX, PARTS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -104,10 +101,6 @@ async fn check_early(
         Err(StoreError::NoSuchKey { .. }) => None,
         found => Some(found.map_err(s3_error)?.info.meta),
     };
-    // A node that supports only a lower cluster level would complete the upload without its
-    // conditions.
-    let feature = "a condition on CreateMultipartUpload";
-    gateway.store.require_level(ClusterLevel::GROWTH, feature).await.map_err(s3_error)?;
     check_write(conditions, current.as_ref()).map_err(s3_error)
 }
 

@@ -5,7 +5,7 @@ use holdfast_notify::{
     rules::{EventFilter, NotificationRule, RuleElement, is_event_name},
     settings::TargetName,
 };
-use holdfast_types::{ClusterLevel, limits::KEY_BYTES_MAX};
+use holdfast_types::limits::KEY_BYTES_MAX;
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -27,8 +27,6 @@ pub(crate) async fn put(
     let rules = rules_of(input.notification_configuration)?;
     let mut text = None;
     if !rules.is_empty() {
-        let level = gateway.store.require_level(ClusterLevel::EVENTS, "bucket notifications");
-        level.await.map_err(s3_error)?;
         check_targets(gateway, &input.bucket, &rules).await?;
         text = Some(serde_json::to_string(&rules).expect("the rules serialize to JSON"));
     }

@@ -7,7 +7,6 @@ use holdfast_engine_api::{
     replication::{BucketDestination, ReplicationConfig, ReplicationRule},
     settings::REPLICATION,
 };
-use holdfast_types::ClusterLevel;
 use http::StatusCode;
 use s3s::{
     S3Request, S3Response, S3Result,
@@ -30,7 +29,6 @@ pub(crate) async fn put(
     let bucket = &request.input.bucket;
     // This authorizes the request, so that the errors below do not reveal which destinations exist.
     gateway.rules(bucket).await?;
-    gateway.store.require_level(ClusterLevel::RECOVERY, REPLICATION).await.map_err(s3_error)?;
     let body = request.extensions.get::<RawXml>().map(|raw| &raw.0[..]);
     replace_rules(gateway, bucket, &xml::replication::read(body.unwrap_or_default())?).await?;
     gateway.names.destinations.rules_changed.notify_one();

@@ -1,7 +1,7 @@
 //! A bucket's versioning state, and the version IDs in responses.
 
 use holdfast_engine_api::settings::{VERSIONING, Versioning};
-use holdfast_types::{ClusterLevel, VersionId};
+use holdfast_types::VersionId;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -37,7 +37,6 @@ pub(crate) async fn put(
     if ![BucketVersioningStatus::ENABLED, BucketVersioningStatus::SUSPENDED].contains(&status) {
         return Err(invalid("MalformedXML", "Status must be Enabled or Suspended"));
     }
-    gateway.store.require_level(ClusterLevel::VERSIONS, "versioning").await.map_err(s3_error)?;
     gateway.set(&input.bucket, VERSIONING, Some(status.to_owned()), &|_| Ok(())).await?;
     Ok(S3Response::new(PutBucketVersioningOutput::default()))
 }

@@ -1,6 +1,5 @@
 //! Put/GetBucketWebsite.
 
-use holdfast_types::ClusterLevel;
 use http::{HeaderValue, StatusCode};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -25,8 +24,6 @@ pub(crate) async fn put(
                        HOLDFAST_WEBSITE_DOMAIN on all nodes to serve them at BUCKET.DOMAIN";
         return Err(coded("NotImplemented", StatusCode::NOT_IMPLEMENTED, message));
     }
-    // Release 0.4 serves S3 at a website's host, and its DELETE leaves the setting in place.
-    gateway.store.require_level(ClusterLevel::SCALE, "a website").await.map_err(s3_error)?;
     let text =
         serde_json::to_string(&website).map_err(|e| invalid("MalformedXML", e.to_string()))?;
     gateway.set(&input.bucket, SETTING, Some(text), &|_| Ok(())).await?;

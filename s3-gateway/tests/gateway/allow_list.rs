@@ -1,8 +1,6 @@
 //! A request for a feature that its operation does not implement is refused, and leaves the object
 //! and the bucket unchanged. The tests use the whole service over HTTP.
 
-use holdfast_types::ClusterLevel;
-
 use crate::support::{Call, Harness, begun_in_parts, get, put};
 
 /// A request with an unknown, misplaced or incomplete subresource is never applied to the object
@@ -192,11 +190,6 @@ async fn the_conditions_of_a_new_upload_hold_at_its_completion() {
     };
     let stored = harness.parts().0.head_object(head).await.expect("the object");
     assert!(!stored.info.meta.headers.contains_key("if-none-match"));
-
-    // A node of the last release would complete the upload without its condition.
-    let mixed = Harness::at_level(ClusterLevel::INTEGRITY, |_| {});
-    put(&mixed, "/bkt", b"").await.ok();
-    create("if-none-match", "*").send(&mixed).await.refused(501, "NotImplemented");
 }
 
 /// A delete succeeds with the headers of an upload, and they do not satisfy a policy's condition.

@@ -1,8 +1,6 @@
 //! Buckets that drop the leading slash of keys (INV-GATE-5). `test_leading_slash.py` compares their
 //! responses with MinIO's.
 
-use holdfast_types::ClusterLevel;
-
 use crate::support::{Answer, Call, Harness, begun_in_parts, get, put};
 
 async fn set(harness: &Harness, mode: &str) -> Answer {
@@ -67,15 +65,4 @@ async fn the_setting_is_refused_while_it_would_hide_a_key() {
     set(&harness, "keep").await.ok();
     get(&harness, "/bkt//a").await.refused(404, "NoSuchKey");
     get(&harness, "/bkt/a").await.ok();
-}
-
-#[tokio::test]
-async fn the_setting_needs_a_level_at_which_all_nodes_apply_it() {
-    let harness = Harness::at_level(ClusterLevel::INTEGRITY, |_| {});
-    put(&harness, "/bkt", b"").await.ok();
-    set(&harness, "drop").await.refused(501, "NotImplemented");
-    let start = "/_admin/v1/import/start?bucket=bkt&source=old&leading-slash=drop";
-    Call::new("POST", start).send(&harness).await.ok();
-    let shown = get(&harness, "/_admin/v1/leading-slash?bucket=bkt").await;
-    assert_eq!(shown.text().trim(), "\"keep\"");
 }

@@ -1,6 +1,5 @@
 //! Object lock, through the whole service over HTTP.
 
-use holdfast_types::ClusterLevel;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::support::{Answer, Call, Harness, get, now, put, put_in_parts};
@@ -87,13 +86,6 @@ async fn bucket_configuration_is_validated_and_needs_versioning() {
     assert_eq!(values, ["Enabled", "COMPLIANCE", "7"]);
     configure("").send(&harness).await.ok();
     assert_eq!(get(&harness, "/bkt?object-lock").await.ok().tag("Mode"), "");
-}
-
-#[tokio::test]
-async fn object_lock_needs_the_cluster_level() {
-    let harness = Harness::at_level(ClusterLevel::FIRST, |_| {});
-    create_bucket().send(&harness).await.refused(501, "NotImplemented");
-    get(&harness, "/bkt").await.refused(404, "NoSuchBucket");
 }
 
 #[tokio::test]

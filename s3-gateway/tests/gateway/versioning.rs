@@ -1,7 +1,5 @@
 //! Versioning as clients see it, tested through the whole service over HTTP on the real engine.
 
-use holdfast_types::ClusterLevel;
-
 use crate::support::{Answer, Call, Harness, begun_in_parts, get, put};
 
 const ID: &str = "x-amz-version-id";
@@ -65,18 +63,6 @@ async fn bad_configurations_get_s3s_codes_and_change_nothing() {
     assert_eq!(get(&harness, "/bkt?versioning").await.ok().tags("Status").len(), 0);
     configure(&harness, &format!("{enabled}<MfaDelete>Disabled</MfaDelete>")).await.ok();
     assert_eq!(get(&harness, "/bkt?versioning").await.ok().tag("Status"), "Enabled");
-}
-
-/// Goal: nothing is stored that nodes of the first level would misread.
-#[tokio::test]
-async fn the_first_cluster_level_has_no_versioning() {
-    let harness = Harness::at_level(ClusterLevel::FIRST, |_| {});
-    put(&harness, "/bkt", b"").await.ok();
-    configure(&harness, "<Status>Enabled</Status>").await.refused(501, "NotImplemented");
-    let rules = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>\
-        <DelMarkerExpiration><Days>1</Days></DelMarkerExpiration></Rule></LifecycleConfiguration>";
-    let answer = Call::new("PUT", "/bkt?lifecycle").body(rules).send(&harness).await;
-    answer.refused(501, "NotImplemented");
 }
 
 /// Goal: `null` is shown exactly where S3 shows it. Method: one key through all three states.

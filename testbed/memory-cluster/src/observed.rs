@@ -9,7 +9,7 @@ use holdfast_drive::{Identity, drive::sim::SimDrive};
 use holdfast_drive_api::{
     DriveFacts, DriveReply, DriveRequest, DriveResult, MemberReply, Scan, Standing,
 };
-use holdfast_types::{ClusterId, ClusterLevel, DriveId, Parity, seam::Clock};
+use holdfast_types::{ClusterId, DriveId, Parity, seam::Clock};
 
 /// A [`SimDrive`] as a node presents it.
 pub struct MemoryDrive {
@@ -67,8 +67,6 @@ impl MemoryDrive {
     }
 
     pub(super) fn handle(&mut self, mut request: DriveRequest) -> DriveResult {
-        let level = if self.is_old_release { ClusterLevel::FIRST } else { ClusterLevel::NEWEST };
-        self.drive.set_level(level);
         if self.is_old_release {
             drop_optional_fields(&mut request);
         }

@@ -9,6 +9,7 @@ mod documents;
 mod files;
 mod imports;
 mod layers;
+mod levels;
 mod names;
 mod new_lines;
 mod shape;

@@ -116,15 +116,10 @@ impl RingDocument {
     /// When [`Self::from_bytes`] would refuse it.
     pub fn to_bytes(&self) -> Result<Vec<u8>, CryptError> {
         self.check()?;
-        let format = if self.needs_recovery_format() { RECOVERY_FORMAT } else { FORMAT };
+        let is_regular = self.versions().all(|(_, version)| version.is_regular());
+        let format = if is_regular { FORMAT } else { RECOVERY_FORMAT };
         let stored = Self { format, ..self.clone() };
         Ok(serde_json::to_vec(&stored).expect("the keys of its maps are strings"))
-    }
-
-    /// Whether a release that knows only the first format would misread this ring.
-    #[must_use]
-    pub fn needs_recovery_format(&self) -> bool {
-        !self.versions().all(|(_, version)| version.is_regular())
     }
 
     /// The ID of the root key that wraps a version.

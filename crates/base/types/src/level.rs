@@ -1,8 +1,9 @@
 //! The cluster level: which stored formats and internode messages a cluster may use.
 //!
-//! A build reads every level up to [`ClusterLevel::NEWEST`], but writes only what the cluster's
-//! level allows. Nodes can therefore be upgraded and downgraded one at a time until an operator
-//! raises the level. A level never falls (INV-LEVEL-1).
+//! A build knows two levels: that of the last release, which is the *floor*, and its own. It reads
+//! the data of every earlier level, and raises that data to the floor when it opens it. It writes
+//! nothing above the floor until an operator raises the level, so nodes can be upgraded and rolled
+//! back one at a time. A level never falls (INV-LEVEL-1).
 
 use std::{
     fmt,
@@ -14,46 +15,20 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A generation of formats and messages. The comments on the constants name only some of the
-/// features that each level adds.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+/// A generation of formats and messages. The default is 0, which stands for a level that is not
+/// known yet, and is below all others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterLevel(pub u8);
 
 impl ClusterLevel {
-    /// The formats of the first release.
-    pub const FIRST: Self = Self(1);
+    /// The level of the last release. Every cluster that runs this build has it, so no code checks
+    /// for it.
+    pub const FLOOR: Self = Self(7);
 
-    /// Adds versions, object lock, typed metadata, usage counts, quotas and encryption.
-    pub const VERSIONS: Self = Self(2);
-
-    /// Adds pool management: layout version 3, and bucket records that name maps.
-    pub const POOLS: Self = Self(3);
-
-    /// Adds bucket notifications: event notes in entries, and the keyspace of the feed.
-    pub const EVENTS: Self = Self(3);
-
-    /// Adds the records of recovery commands, and moves that several nodes share.
-    pub const RECOVERY: Self = Self(4);
-
-    /// Adds the records with which a cluster checks its drives and its copies at other sites.
-    pub const INTEGRITY: Self = Self(5);
-
-    /// Adds pools with a chosen parity, and pools that share disks.
-    pub const GROWTH: Self = Self(6);
-
-    /// Adds the records that keep the cost of a change or a job apart from the cluster's size.
-    pub const SCALE: Self = Self(7);
-
-    /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::SCALE;
-}
-
-impl Default for ClusterLevel {
-    /// The first level. Data and messages without a level were written before levels existed.
-    fn default() -> Self {
-        Self::FIRST
-    }
+    /// The highest level that this build supports. A level above the floor gets a constant of its
+    /// own, which is deleted with its checks when the floor reaches it.
+    pub const NEWEST: Self = Self::FLOOR;
 }
 
 impl fmt::Display for ClusterLevel {
@@ -63,7 +38,7 @@ impl fmt::Display for ClusterLevel {
 }
 
 /// A level that the parts of a process share, and that only rises. Clones share the value.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SharedLevel(Arc<AtomicU8>);
 
 impl SharedLevel {
@@ -92,9 +67,3 @@ impl PartialEq for SharedLevel {
 }
 
 impl Eq for SharedLevel {}
-
-impl Default for SharedLevel {
-    fn default() -> Self {
-        Self::new(ClusterLevel::FIRST)
-    }
-}

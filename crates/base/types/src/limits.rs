@@ -34,7 +34,7 @@ pub const USER_METADATA_BYTES_MAX: usize = 2 * 1024;
 /// parts. One for each of 16 drives must fit in a control message.
 pub const METADATA_BYTES_MAX: usize = 1280 << 10;
 
-/// The same for an unencrypted object, whose record nodes of cluster level 1 must accept.
+/// The same for an unencrypted object, and for a document that is stored in its entry.
 pub const PLAIN_METADATA_BYTES_MAX: usize = 1 << 20;
 
 /// A block on the media, checksum included: small enough that a range read wastes little, large

@@ -92,7 +92,7 @@ pub struct ClusterView {
     pub cluster: String,
     /// Version of the layout document.
     pub layout_generation: u32,
-    /// The cluster level. It is 1 if the view comes from a release without levels.
+    /// The cluster level.
     pub level: ClusterLevel,
     /// Nodes in layout order.
     pub nodes: Vec<NodeView>,

@@ -13,10 +13,6 @@ use crate::{ModelMetadata, Repository, is_commit, is_hex, is_inner_path};
 /// The most files of a revision. Its list is held in memory, and is sent in one response.
 pub const COMMIT_FILES_MAX: usize = 100_000;
 
-/// The cluster level from which all nodes read version 2 of a commit's list. That version allows
-/// shared and unfetched files.
-pub const SHARING_LEVEL: u32 = 5;
-
 /// Marks the objects that the hub has written. It does not prove their content, because an edited
 /// object keeps the header.
 pub const HASH_HEADER: &str = "x-amz-meta-hub-hash";
@@ -140,8 +136,7 @@ pub struct CommitList {
     #[serde(default)]
     pub on_demand: bool,
     /// Whether a prune keeps the commit even if it has no tag. This is set if an import named the
-    /// commit by its ID. Below cluster level 6, it is also set if pull-through was asked for the
-    /// ID.
+    /// commit by its ID. Release 0.3 also set it if pull-through was asked for the ID.
     #[serde(default)]
     pub pinned: bool,
     /// Whether an import has stored files of this `on_demand` commit, in which case none of the
@@ -206,8 +201,7 @@ impl CommitList {
     }
 
     /// The stored form. A list that is `on_demand` or has shared files gets version 2, because a
-    /// reader of version 1 would look for the files in the wrong place. Version 2 needs
-    /// [`SHARING_LEVEL`]. Other lists get version 1.
+    /// reader of version 1 would look for the files in the wrong place.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let document = VersionedList { version: self.version(), list: self };

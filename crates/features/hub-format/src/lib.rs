@@ -33,8 +33,8 @@ mod views;
 pub use self::{
     catalog::{RevisionKind, RevisionSummary, read_catalog},
     commit::{
-        COMMIT_FILES_MAX, CommitFile, CommitList, CommitUpstream, HASH_HEADER, SHARING_LEVEL,
-        VERIFIED_HEADER, short_hash,
+        COMMIT_FILES_MAX, CommitFile, CommitList, CommitUpstream, HASH_HEADER, VERIFIED_HEADER,
+        short_hash,
     },
     eviction::FetchedFiles,
     locks::{CommitHold, is_full},

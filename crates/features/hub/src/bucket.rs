@@ -24,7 +24,7 @@ use holdfast_remote::s3::{
 };
 use holdfast_s3_gateway::{GatewayBody, GatewayService, InternalCaller};
 use holdfast_sigv4::text;
-use holdfast_types::{OperationId, VersionId, level::ClusterLevel, seam::Clock};
+use holdfast_types::{OperationId, VersionId, seam::Clock};
 use http::{Method, Request, Response, header, request};
 use http_body_util::BodyExt as _;
 
@@ -332,12 +332,6 @@ impl ServedBucket {
         Ok(site.is_some_and(|site| !site.accepts_writes()))
     }
 
-    /// Whether the cluster may still have nodes of an earlier release. Such nodes find a fetched
-    /// file only if its commit's list has the file's ETag, and do not record when commits are used.
-    pub(crate) async fn has_older_nodes(&self) -> bool {
-        self.store().require_level(ClusterLevel::GROWTH, "pull-through").await.is_err()
-    }
-
     #[dyn_async]
     pub(crate) async fn pass_on(
         &self,
@@ -358,12 +352,6 @@ impl ServedBucket {
 
     pub(crate) fn repository<'a>(&'a self, repository: &'a Repository) -> RepoStore<'a> {
         RepoStore { store: self, repository }
-    }
-
-    /// Fails unless all nodes read version 2 of a commit's list.
-    pub(crate) async fn require_level(&self, feature: &'static str) -> Result<(), String> {
-        let checked = self.store().require_level(ClusterLevel::INTEGRITY, feature).await;
-        checked.map_err(|error| error.to_string())
     }
 
     pub(crate) fn now_seconds(&self) -> u64 {

@@ -135,9 +135,7 @@ impl Hub {
         match (route, path.split('/').collect::<Vec<_>>().as_slice()) {
             (Some(route), _) => request.serve(route, body).await,
             (None, ["api", "holdfast"]) => {
-                let version =
-                    if bucket.require_level("pull-through").await.is_ok() { 2 } else { 1 };
-                let json = json!({ "bucket": bucket.name, "list_version": version });
+                let json = json!({ "bucket": bucket.name, "list_version": 2 });
                 Ok(json_response(json.to_string()))
             }
             (None, ["api", "whoami-v2"]) => describe_caller(&client),

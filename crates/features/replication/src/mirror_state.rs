@@ -2,7 +2,7 @@
 //!
 //! The value is the original's order in 16 hex digits, a dash, and a digest of its size, ETag,
 //! headers and user metadata. Tags are left out, because they change without a new copy.
-//! From cluster level 5 on, these fields follow, each after a dash:
+//! These fields follow, each after a dash, unless a release before 0.3 wrote the copy:
 //!
 //! | index | holds |
 //! |---|---|
@@ -41,8 +41,8 @@ const HASH_DIGITS: usize = 8;
 pub(crate) enum CopyOrigin {
     /// A copy of the source's object with this order and the same key.
     Own(HybridTime),
-    /// A copy of an object with this order. The copy is from before cluster level 5, and names no
-    /// source or key.
+    /// A copy of an object with this order. A release before 0.3 wrote it, so it names no source
+    /// or key.
     Unnamed(HybridTime),
     /// Another bucket or cluster.
     OtherSource,
@@ -91,7 +91,7 @@ impl MirrorSource {
         }
     }
 
-    /// The fields that follow [`source_value`] from level 5 on.
+    /// The fields that follow [`source_value`].
     pub(crate) fn suffix(&self, key: &[u8], state: &LocalVersion, md5: Option<String>) -> String {
         let size = short_hash(state.meta.size.to_string());
         let md5 = md5.map(short_hash).unwrap_or_default();

@@ -20,9 +20,8 @@ use holdfast_s3_gateway::{
     admin::error::{AdminResult, invalid},
     bucket_names, is_new_bucket_name,
 };
-use holdfast_types::{
-    ClusterLevel,
-    view::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
+use holdfast_types::view::{
+    ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails,
 };
 
 use crate::{leading_slash, operations::Admin};
@@ -88,19 +87,18 @@ fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
     })
 }
 
-/// Fails if the name or the cluster level would prevent creating and marking this bucket.
-pub(crate) async fn check_start(admin: &Admin, bucket: &str) -> AdminResult<()> {
+/// Fails if the name would prevent creating this bucket.
+pub(crate) fn check_start(bucket: &str) -> AdminResult<()> {
     if !is_new_bucket_name(bucket) {
         let message = "this bucket name is reserved or not valid in S3; copy the objects to a \
                        bucket with another name, for example with `mc mirror`";
         return Err(invalid("InvalidBucketName", message));
     }
-    Ok(admin.store.require_level(ClusterLevel::POOLS, "an import").await?)
+    Ok(())
 }
 
 /// Marks an empty bucket as importing from `source`, unless it has that mark. An `identity`
-/// replaces the recorded one. With `drops_slash`, the bucket also gets the leading-slash setting
-/// if the cluster level allows it.
+/// replaces the recorded one. With `drops_slash`, the bucket also gets the leading-slash setting.
 pub(crate) async fn start(
     admin: &Admin,
     bucket: &str,
@@ -108,14 +106,7 @@ pub(crate) async fn start(
     identity: Option<ImportSourceIdentity>,
     drops_slash: bool,
 ) -> AdminResult<()> {
-    // A node of a lower level would ignore the mark, and drop foreign version IDs.
-    admin.store.require_level(ClusterLevel::POOLS, "an import").await?;
     change_source_if_empty(admin, bucket, source).await?;
-    let drops_slash = drops_slash
-        && match leading_slash::check_level(admin).await {
-            Err(StoreError::LevelTooLow { .. }) => false,
-            checked => checked.map(|()| true)?,
-        };
     let mark = format!("{} {source}", admin.clock.wall_micros());
     let identity =
         identity.map(|it| serde_json::to_string(&it).expect("the value serializes to JSON"));

@@ -10,7 +10,6 @@ use holdfast_engine_api::{
     api::{ListObjects, ListUploads, ListVersions},
     settings::LEADING_SLASH,
 };
-use holdfast_types::ClusterLevel;
 
 use crate::operations::Admin;
 
@@ -24,7 +23,6 @@ pub(crate) async fn set(admin: &Admin, bucket: &str, drops: bool) -> Result<(), 
     if !drops {
         return store(admin, bucket, false).await;
     }
-    check_level(admin).await?;
     check_keys(admin, bucket).await?;
     if admin.store.settings(bucket).await?.drops_leading_slash() {
         return Ok(());
@@ -41,11 +39,6 @@ pub(crate) async fn confirm(admin: &Admin, bucket: &str) -> Result<(), StoreErro
         store(admin, bucket, false).await?;
     }
     checked
-}
-
-/// Fails if the cluster level still admits older nodes, which would ignore the setting.
-pub(crate) async fn check_level(admin: &Admin) -> Result<(), StoreError> {
-    admin.store.require_level(ClusterLevel::GROWTH, "dropping leading slashes").await
 }
 
 /// Fails if the key of a version, delete marker or upload begins with a slash.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_engine_api::{api::BucketReport, settings::QUOTA};
 use holdfast_s3_gateway::admin::error::AdminResult;
-use holdfast_types::{ClusterLevel, view::BucketUsageView};
+use holdfast_types::view::BucketUsageView;
 
 use crate::operations::Admin;
 
@@ -30,20 +30,11 @@ pub(crate) async fn bucket_usage(
 
 /// Sets a bucket's quota; 0 removes it.
 pub(crate) async fn set_quota(admin: &Admin, bucket: &str, bytes: u64) -> AdminResult<()> {
-    check_level(admin, bytes).await?;
     let change = |texts: &mut BTreeMap<String, String>| {
         edit(texts, bytes);
         Ok(())
     };
     Ok(admin.store.configure(bucket, &change).await?)
-}
-
-/// Refuses a quota if the cluster level still allows older nodes, which would not enforce it.
-pub(crate) async fn check_level(admin: &Admin, bytes: u64) -> AdminResult<()> {
-    if bytes > 0 {
-        admin.store.require_level(ClusterLevel::VERSIONS, "a bucket quota").await?;
-    }
-    Ok(())
 }
 
 /// Sets the quota in a bucket's settings; 0 removes it.

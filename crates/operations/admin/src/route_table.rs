@@ -318,7 +318,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "events/set", Action("admin:ConfigUpdate"), Checked =>
         routes::events::set(admin, request, body).await?;
     ANY "import/check", Action("admin:ImportBucketMetadata"), Repeatable =>
-        routes::import::check(admin, request, body).await?;
+        routes::import::check(request, body).await?;
     POST "replication/add", Action("admin:SetBucketTarget"), Once =>
         routes::replication::add(admin, request, body).await?;
     POST "site/add", Action("admin:SiteReplicationAdd"), Once =>

@@ -12,7 +12,6 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
 };
-use holdfast_types::ClusterLevel;
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConsoleConfig;
@@ -58,7 +57,6 @@ impl StoredTokens {
     }
 
     pub(crate) async fn add(&self, entry: TokenEntry, now: u64) -> Result<(), StoreError> {
-        self.store.require_level(ClusterLevel::RECOVERY, "storing session tokens").await?;
         let edit = |entries: &mut TokenEntries| {
             add_entry(Arc::make_mut(entries), entry.clone(), now);
             Ok::<_, StoreError>(())

@@ -118,7 +118,7 @@ fn find(
         found.extend(workers::find_kept_files(nodes));
     } else {
         found.extend(workers::find(nodes));
-        found.extend(workers::find_held_up(cluster.level, nodes, &found));
+        found.extend(workers::find_held_up(nodes, &found));
     }
     found.extend(nodes.iter().find_map(nodes::find_abandoned_uploads));
     found.extend(cluster.warnings.iter().map(|it| risk(SETUP_RISK, it, Fix::external(""))));

@@ -34,8 +34,6 @@ pub struct DestinationWaitView {
     /// A version that the destination lacks although the version is older than the recovery point,
     /// as `BUCKET/KEY`; empty if there is none.
     pub left_out: String,
-    /// Whether the cluster level is too low for `replicate unblock --expire`.
-    pub needs_level: bool,
     /// An example of the expired versions that lifecycle rules keep.
     pub held: Option<HeldVersionView>,
 }
@@ -130,10 +128,6 @@ pub(crate) fn find_held(wait: &DestinationWaitView) -> Option<Problem> {
     use DestinationWaitCause::{Comparing, FailingWrite, LeftOut, UnblockedWrite};
     let HeldVersionView { bucket, key, has_disabled_rule, is_queued } = wait.held.as_ref()?;
     let release = |explanation: &str, path: &str| {
-        if wait.needs_level {
-            let level = "`adminctl replicate unblock --expire` needs `adminctl level raise` first";
-            return or_remove(Fix::external(format!("{explanation} ({level})")), wait);
-        }
         let fix = Fix::external(explanation).or_run("replicate unblock --expire");
         fix.with_operands(&[&wait.id, path]).losing_data()
     };

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{
-    ClusterLevel,
-    view::{NodeConditionView, NodeWorkerView, WorkerCause},
-};
+use holdfast_types::view::{NodeConditionView, NodeWorkerView, WorkerCause};
 
 use crate::{
     codes::{WORK_HELD_UP, WORKER_FAILING, WORKER_LACKS_DRIVES, WORKER_PANICKED},
@@ -71,11 +68,7 @@ fn past_panic(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Probl
 
 /// One problem for all work that has been held up for long. `others` are the problems found so far,
 /// which are the usual cause of such a wait.
-pub(crate) fn find_held_up(
-    level: ClusterLevel,
-    nodes: &[NodeConditionView],
-    others: &[Problem],
-) -> Option<Problem> {
+pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> Option<Problem> {
     let workers = nodes.iter().flat_map(|node| node.workers.iter().map(move |it| (node, it)));
     let held_up = workers.filter(|(_, it)| it.waiting_seconds >= Some(WAITING_SECONDS_MIN));
     let names: BTreeSet<&str> = held_up.clone().map(|(_, it)| it.name.as_str()).collect();
@@ -90,9 +83,6 @@ pub(crate) fn find_held_up(
     );
     let fix = if others.iter().any(can_hold_up_work) {
         Fix::automatic("fix the other problems first")
-    } else if level < ClusterLevel::RECOVERY {
-        // Below this level, moves and re-encoding cannot finish some of their work.
-        Fix::command("level raise")
     } else {
         Fix::external(
             "`adminctl status workers` shows each wait; if none names a cause that you can fix, \
@@ -136,24 +126,19 @@ mod tests {
             };
             NodeConditionView { node: "n".to_owned(), workers: vec![worker], ..Default::default() }
         };
-        assert_eq!(
-            find_held_up(ClusterLevel::NEWEST, &[node("healer", WAITING_SECONDS_MIN - 1)], &[]),
-            None
-        );
+        assert_eq!(find_held_up(&[node("healer", WAITING_SECONDS_MIN - 1)], &[]), None);
         let nodes = [node("healer", 300), node("mover", 600), node("purger", 5)];
-        let alone = find_held_up(ClusterLevel::NEWEST, &nodes, &[]).unwrap();
+        let alone = find_held_up(&nodes, &[]).unwrap();
         assert!(
             alone.what.ends_with("(healer, mover); mover on n has waited for 10 minutes: no space")
         );
         assert_eq!(alone.remedy.kind, RemedyKind::External);
         let kind_beside = |code| {
             let other = problem(code, "", Fix::external(""));
-            find_held_up(ClusterLevel::NEWEST, &nodes, &[other]).unwrap().remedy.kind
+            find_held_up(&nodes, &[other]).unwrap().remedy.kind
         };
         assert_eq!(kind_beside(DRIVE_DOWN), RemedyKind::Automatic);
         assert_eq!(kind_beside(CERTIFICATE), RemedyKind::External);
-        let at_low_level = find_held_up(ClusterLevel::POOLS, &nodes, &[]).unwrap();
-        assert_eq!(at_low_level.remedy.command, ["adminctl", "level", "raise"]);
     }
 
     #[test]

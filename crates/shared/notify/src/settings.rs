@@ -219,8 +219,7 @@ impl TargetSettings {
             || self.is_on("tls_handshake_first")
     }
 
-    /// Whether the server's certificate is accepted without verification. Earlier releases refuse
-    /// this setting.
+    /// Whether the server's certificate is accepted without verification.
     #[must_use]
     pub fn skips_verification(&self) -> bool {
         self.is_on(SKIP_VERIFY.0)

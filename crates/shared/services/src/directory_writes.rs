@@ -11,7 +11,7 @@ use holdfast_engine_api::{
 };
 use holdfast_iam::directory::{ChangeError, Directory, DirectoryError, change_log};
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, OperationId};
+use holdfast_types::OperationId;
 
 use crate::{
     log_slots::LogSlot,
@@ -76,7 +76,7 @@ impl Users {
     /// [`Self::begin_replacement`] returned `replaced`. Returns whether it was stored.
     ///
     /// # Errors
-    /// When the store does not respond, or the cluster level is too low for these users.
+    /// When the store does not respond.
     #[dyn_async]
     pub async fn finish_replacement(
         &self,
@@ -169,10 +169,7 @@ impl Users {
         mut directory: Directory,
     ) -> Result<bool, StoreError> {
         let has_old_key = change_log::has_old_key(&directory, self.keys().await?);
-        // A closed log shows that the cluster has the level, even if this node has not seen it yet.
-        if self.store.level() >= ClusterLevel::SCALE || change_log::is_closed(&directory) {
-            change_log::restart(&mut directory, self.random.next_u128());
-        }
+        change_log::restart(&mut directory, self.random.next_u128());
         if let Some(first) = change_log::open_slot(&directory) {
             self.log.create(first).await?;
         }
@@ -225,9 +222,6 @@ impl Users {
     ) -> Result<Directory, ChangeError> {
         let mut directory = directory.clone();
         let now = self.clock.wall_micros();
-        if self.has_extended_records() {
-            directory.extend_external();
-        }
         if prunes {
             directory.prune(now);
         }

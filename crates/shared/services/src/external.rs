@@ -45,7 +45,7 @@ impl Users {
         is_workload: bool,
         keep_micros: u64,
     ) -> Result<Arc<Directory>, StoreError> {
-        let is_ordered = !is_workload && user.token_micros > 0 && self.has_extended_records();
+        let is_ordered = !is_workload && user.token_micros > 0;
         let find = |known: &Directory| known.external().of_client(name, user.client()).cloned();
         let Some(first) = self.find(find).await? else {
             // `find` has just read the directory. This is the user's first token, so there is no
@@ -112,16 +112,7 @@ impl Users {
     ) -> Result<Arc<Directory>, StoreError> {
         let is_recorded = |directory: &Directory| {
             let external = directory.external();
-            let is_extended = self.has_extended_records() || external.is_extended();
-            // The format below cluster level 5 records only the one OpenID client that the user's
-            // access keys belong to.
-            if !is_extended && user.client().is_some() {
-                return external.of_client(name, user.client()).is_none()
-                    || external.is_current(name, &user);
-            }
-            is_extended == external.is_extended()
-                && external.sessions_end_micros(name) >= keep_micros
-                && external.is_current(name, &user)
+            external.sessions_end_micros(name) >= keep_micros && external.is_current(name, &user)
         };
         if is_recorded(&directory) {
             return Ok(directory);
@@ -192,8 +183,7 @@ impl Users {
     #[dyn_async]
     pub async fn record_entry_id(&self, user: &LdapUser) -> Result<(), StoreError> {
         let name = user.dn.key();
-        if !self.has_extended_records() || self.directory().await?.external().user(&name).is_some()
-        {
+        if self.directory().await?.external().user(&name).is_some() {
             return Ok(());
         }
         let mut record = ExternalUser::of_ldap(user);

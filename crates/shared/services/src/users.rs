@@ -26,7 +26,7 @@ use holdfast_iam::directory::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    ClusterLevel, OperationId,
+    OperationId,
     seam::{Clock, Random},
 };
 use tokio::sync::{Mutex, OnceCell};
@@ -209,8 +209,6 @@ impl Users {
                 site
             }
             Err(StoreError::InvalidRequest { .. }) if revocation.action.is_some() => {
-                let feature = "revoking access at a read-only site";
-                self.store.require_level(ClusterLevel::GROWTH, feature).await?;
                 let mut trial = Directory::clone(&*self.newest().await?);
                 change(&mut trial, self.clock.wall_micros())?;
                 // The revocation is logged before the directory is changed, because the primary's
@@ -352,12 +350,6 @@ impl Users {
         Ok(secret.map(|secret| (Caller::Session(Arc::new(session)), secret)))
     }
 
-    /// Whether the cluster level allows a full record for every LDAP and OpenID user.
-    #[must_use]
-    pub fn has_extended_records(&self) -> bool {
-        self.store.level() >= ClusterLevel::INTEGRITY
-    }
-
     /// Root's access key.
     #[must_use]
     pub fn root(&self) -> &str {
@@ -462,14 +454,6 @@ impl DocumentOwner<Arc<Directory>> for Users {
     }
 
     async fn encode(&self, directory: &Arc<Directory>) -> Result<Vec<u8>, StoreError> {
-        if !directory.external().is_empty() {
-            let feature = "storing LDAP and OpenID users";
-            self.store.require_level(ClusterLevel::RECOVERY, feature).await?;
-            if directory.external().is_extended() {
-                let feature = "disabling LDAP and OpenID users";
-                self.store.require_level(ClusterLevel::INTEGRITY, feature).await?;
-            }
-        }
         let keys = self.keys().await?;
         Ok(directory.to_bytes(keys, &mut |buffer| fill(&*self.random, buffer)))
     }

@@ -213,8 +213,7 @@ pub struct Scan {
     /// drives ignore it.
     pub skip_deleted: bool,
     /// With `skip_deleted` and fronts, also allows the drive to leave out the keys whose latest
-    /// version is a settled delete marker, and from cluster level 7 on the uploads that are settled
-    /// as completed. Older drives ignore it.
+    /// version is a settled delete marker, and the uploads that are settled as completed.
     pub skip_markers: bool,
     /// Asks for all versions of each key instead of its front, and for those of the key `start`
     /// from this one on. `limit` then counts versions, and the page may end within a key; see
@@ -265,7 +264,7 @@ pub enum PendingKind {
     /// last ends with an extra item that has only a cursor. Older drives reject this kind.
     Narrow,
     /// Buckets that may have multipart uploads, as in [`Self::Buckets`]. Only an empty page is the
-    /// last. Drives of a release before [`holdfast_types::ClusterLevel::SCALE`] reject this kind.
+    /// last.
     UploadBuckets,
 }
 

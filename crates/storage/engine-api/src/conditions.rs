@@ -14,7 +14,7 @@ use crate::{
 const SECOND_MICROS: u64 = 1_000_000;
 
 /// The headers in which a multipart upload keeps the conditions that it was created with. Each
-/// holds `*`, or one ETag on each line. They need cluster level 6.
+/// holds `*`, or one ETag on each line.
 const UPLOAD_CONDITIONS: [&str; 2] = ["if-match", "if-none-match"];
 
 /// The headers in which a new multipart upload keeps these conditions until its completion.

@@ -2,15 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::ClusterLevel;
-
 use crate::{
     bucket_lock,
     error::StoreError,
     replication::{ReplicationConfig, SiteRole, SiteSetting},
-    settings::{
-        BucketSettings, OBJECT_LOCK, REPLICATION, SETTINGS_BYTES_MAX, SITE, VERSIONING, Versioning,
-    },
+    settings::{BucketSettings, OBJECT_LOCK, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
     shared_settings::check_origin,
 };
 
@@ -21,18 +17,12 @@ use crate::{
 pub fn check_change(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
-    level: ClusterLevel,
 ) -> Result<(), StoreError> {
     check_origin(before, after)?;
     let none = BTreeMap::new();
     let binding = if ends_rejoin(before, after) { &none } else { before };
     bucket_lock::check_settings(binding.contains_key(OBJECT_LOCK), after)?;
-    check_transition(Versioning::of(binding), after, level)?;
-    let needed = ClusterLevel::RECOVERY;
-    let is_new = |name: &str| after.contains_key(name) && !before.contains_key(name);
-    if level < needed && (is_new(REPLICATION) || is_new(SITE)) {
-        return Err(StoreError::LevelTooLow { feature: REPLICATION, needed, current: level });
-    }
+    check_transition(Versioning::of(binding), after)?;
     ReplicationConfig::check(Versioning::of(before), after)?;
     check_size(after)
 }
@@ -50,9 +40,7 @@ fn ends_rejoin(before: &BTreeMap<String, String>, after: &BTreeMap<String, Strin
 fn check_transition(
     before: Versioning,
     settings: &BTreeMap<String, String>,
-    level: ClusterLevel,
 ) -> Result<(), StoreError> {
-    let needed = ClusterLevel::VERSIONS;
     match (before, Versioning::of(settings)) {
         (Versioning::Unversioned, Versioning::Unversioned)
             if !settings.contains_key(VERSIONING) =>
@@ -62,9 +50,6 @@ fn check_transition(
         (_, Versioning::Unversioned) => Err(StoreError::InvalidArgument {
             message: "a bucket's versioning can only be set to Enabled or Suspended".to_owned(),
         }),
-        (Versioning::Unversioned, _) if level < needed => {
-            Err(StoreError::LevelTooLow { feature: VERSIONING, needed, current: level })
-        }
         _ => Ok(()),
     }
 }

@@ -284,7 +284,7 @@ impl Engine {
     }
 
     /// Applies `change` to the newest layout in a conditional write, and adopts the result. A new
-    /// map starts a move. The caller checks the cluster level.
+    /// map starts a move.
     ///
     /// # Errors
     /// The error of `change`; when the registry's set has no write quorum.
@@ -293,13 +293,13 @@ impl Engine {
         self.membership.sets.change_layout(change).await
     }
 
-    /// The highest cluster level that was read or stored.
+    /// The highest cluster level that this engine knows.
     #[must_use]
     pub fn level(&self) -> ClusterLevel {
         self.membership.sets.level()
     }
 
-    /// Reads the stored cluster level.
+    /// Reads the stored cluster level, which is below the floor until the floor has been stored.
     ///
     /// # Errors
     /// When the registry's set has no read quorum.

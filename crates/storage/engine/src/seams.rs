@@ -52,7 +52,7 @@ pub(crate) struct EngineContext {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
-    /// The highest cluster level that was read or stored.
+    /// The highest cluster level that this engine knows.
     pub(crate) level: SharedLevel,
     pub(crate) runner: Arc<WorkerRunner>,
 }

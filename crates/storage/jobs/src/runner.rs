@@ -24,8 +24,7 @@ use crate::{
     workers::{Worker, WorkerError, WorkerRunner, panic_message},
 };
 
-/// The name of the cluster document that lists the jobs. Older releases never read this document,
-/// so it needs no cluster level.
+/// The name of the cluster document that lists the jobs.
 const DOCUMENT: &str = "jobs";
 
 /// The name of the worker that resumes jobs. Stalled jobs are also reported under this name.

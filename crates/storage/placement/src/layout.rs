@@ -36,7 +36,7 @@ const VERSION_POOLS: u64 = 3;
 /// The version with lost sets.
 const VERSION_LOSSES: u64 = 4;
 
-/// The version with non-default parities and [`Pool::widens`], which need cluster level 6.
+/// The version with non-default parities and [`Pool::widens`].
 const VERSION_GROWTH: u64 = 5;
 
 /// The size limit of a document, which allows 16,384 drives at under 4 KiB each, with their paths.
@@ -298,9 +298,9 @@ impl Layout {
         })
     }
 
-    /// Whether the layout uses anything that needs the cluster level that introduced pool commands.
+    /// Whether a pool command or a change of address has left a trace in the layout.
     #[must_use]
-    pub fn needs_pool_level(&self) -> bool {
+    pub fn has_pool_history(&self) -> bool {
         let is_changed = |pool: &Pool| {
             pool.state != PoolState::Active
                 || !pool.argument.is_empty()
@@ -312,21 +312,17 @@ impl Layout {
             || self.pools.iter().any(is_changed)
     }
 
-    /// Whether the layout uses anything that needs cluster level 6.
-    #[must_use]
-    pub fn needs_growth_level(&self) -> bool {
-        self.sets().any(|set| set.parity != Parity::DEFAULT)
-            || self.pools.iter().any(|pool| pool.widens.is_some())
-    }
-
+    /// The lowest version that has all fields in use. Readers refuse any other, so it is part of
+    /// the format.
     fn version(&self) -> u64 {
-        if self.needs_growth_level() {
+        let has_chosen_parity = self.sets().any(|set| set.parity != Parity::DEFAULT);
+        if has_chosen_parity || self.pools.iter().any(|pool| pool.widens.is_some()) {
             return VERSION_GROWTH;
         }
         if !self.losses.is_empty() {
             return VERSION_LOSSES;
         }
-        if self.needs_pool_level() { VERSION_POOLS } else { VERSION_FIRST }
+        if self.has_pool_history() { VERSION_POOLS } else { VERSION_FIRST }
     }
 
     /// Encodes the document as JSON, with its format, version and checksum.

@@ -69,13 +69,7 @@ impl Harness {
     }
 
     pub fn with(change: impl FnOnce(&mut GatewayConfig)) -> Self {
-        Self::at_level(ClusterLevel::NEWEST, change)
-    }
-
-    /// A gateway of a cluster whose level is `level`.
-    pub fn at_level(level: ClusterLevel, change: impl FnOnce(&mut GatewayConfig)) -> Self {
-        let clock = ManualClock::at(now() * 1_000_000);
-        Self::over(memory_store(Arc::new(clock.clone()), level), clock, change, |_| {})
+        Self::with_admin(change, |_| {})
     }
 
     /// A gateway whose administration has test doubles for drives and nodes.

@@ -63,7 +63,6 @@ pub(super) async fn check_allowed(
 pub(super) async fn store_commit(
     hub: &HubNode,
     repository: &Repository,
-    revision: &str,
     found: &UpstreamRevision,
     parent: Option<&str>,
 ) -> HubResult<()> {
@@ -74,7 +73,6 @@ pub(super) async fn store_commit(
     }
     let mut list = list_files(hub, found).await.map_err(|error| failed(hub, repository, error))?;
     list.parent = parent.filter(|parent| parent != commit).map(str::to_owned);
-    list.pinned = names_commit(revision, commit) && hub.bucket.has_older_nodes().await;
     let storing = async {
         create_repository(hub, repository).await?;
         hub.bucket.repository(repository).create_commit(commit, list).await.map(drop)

@@ -173,7 +173,7 @@ pub(super) async fn update(
     let storing = async {
         let found = found?;
         let served = tag.as_ref().map(|tag| tag.served.as_str());
-        commits::store_commit(hub, repository, revision, &found, served).await?;
+        commits::store_commit(hub, repository, &found, served).await?;
         follow(hub, repository, revision, &found.source.commit, served).await
     };
     match storing.await {

@@ -9,7 +9,6 @@ use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{
     CommitUses, FetchState, HubStatus, PullRequest, PullView, RepoOrigin, Repository,
 };
-use holdfast_types::ClusterLevel;
 
 use super::{
     calls::OwnerCall,
@@ -108,7 +107,6 @@ impl HubNode {
 
     /// Sets the size of the bucket above which fetched files are evicted.
     pub async fn set_limit(self: &Arc<Self>, bytes: Option<u64>) -> Result<(), StoreError> {
-        self.bucket.store().require_level(ClusterLevel::GROWTH, "the hub's size limit").await?;
         self.rules.change(|rules| rules.limit_bytes = bytes).await
     }
 

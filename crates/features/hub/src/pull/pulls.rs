@@ -171,7 +171,7 @@ async fn store_for_pull(
     }
     let parent = tags::read_tag(hub, repository, revision).await?.map(|tag| tag.served);
     let found = commits::resolve(hub, repository, revision).await?;
-    commits::store_commit(hub, repository, revision, &found, parent.as_deref()).await?;
+    commits::store_commit(hub, repository, &found, parent.as_deref()).await?;
     Ok(found.source.commit.clone())
 }
 

@@ -300,7 +300,6 @@ impl HubNode {
     }
 
     pub(crate) async fn check_writable(&self) -> HubResult<()> {
-        self.bucket.require_level("pull-through").await.map_err(HubError::unavailable)?;
         if self.bucket.is_standby().await? {
             return Err(HubError::unavailable("this site is a standby; fetch at the primary"));
         }

@@ -17,7 +17,6 @@ use tokio::sync::SemaphorePermit;
 
 use super::{
     calls::{FileRequest, SpaceClaim},
-    old_fetches::OldFetchClaim,
     parts::{FileFetch, FilePart},
     reader, space,
     state::{HubNode, NO_RESUMING_MICROS, RATE_LIMITS_MAX},
@@ -76,8 +75,7 @@ impl FileTransfer<'_> {
             is_for_pull: *is_for_pull,
         };
         let waiting = || self.admit("it waits for other fetches to make space");
-        let mut old_claim = None;
-        let storing = Box::pin(self.store(replaced.as_deref(), &mut old_claim));
+        let storing = Box::pin(self.store(replaced.as_deref()));
         let outcome = space::with_space(self.hub, claim, &waiting, storing).await;
         let stored_elsewhere = if outcome.is_err() { self.find_intact().await } else { None };
         let upload = self.fetch.progress.borrow().upload.filter(|_| outcome.is_err());
@@ -90,13 +88,9 @@ impl FileTransfer<'_> {
             tracing::warn!("cannot abort the upload of {}: {error}", self.key);
         }
         self.hub.config.counters.stored.fetch_add(outcome.is_ok().into(), Relaxed);
-        let needs_entry = outcome.is_err() || self.bucket.has_older_nodes().await;
+        let needs_entry = outcome.is_err();
         let etag = stored_elsewhere.map_or(outcome, Ok)?;
-        self.publish(needs_entry.then_some(&etag)).await?;
-        if let Some(claim) = old_claim {
-            claim.release(self.bucket, &etag).await;
-        }
-        Ok(())
+        self.publish(needs_entry.then_some(&etag)).await
     }
 
     /// The file's ETag, if another node or an import has stored it during this fetch.
@@ -109,8 +103,8 @@ impl FileTransfer<'_> {
     }
 
     /// Finishes a fetch. If `etag` is given, it is recorded in the commit's list of files. That is
-    /// needed if the object lacks `VERIFIED_HEADER` or older nodes must find it. If the commit was
-    /// removed meanwhile, this fails, and deletes the object unless another commit uses it.
+    /// needed if the object lacks `VERIFIED_HEADER`. If the commit was removed meanwhile, this
+    /// fails, and deletes the object unless another commit uses it.
     async fn publish(&self, etag: Option<&str>) -> HubResult<()> {
         let FileRequest { repository, commit, path, .. } = self.request;
         let repo = self.bucket.repository(repository);
@@ -131,13 +125,8 @@ impl FileTransfer<'_> {
         });
     }
 
-    /// Returns the stored file's ETag. The caller releases `old_claim` once it has published the
-    /// file.
-    async fn store(
-        &self,
-        replaced: Option<&str>,
-        old_claim: &mut Option<OldFetchClaim>,
-    ) -> HubResult<String> {
+    /// Returns the stored file's ETag.
+    async fn store(&self, replaced: Option<&str>) -> HubResult<String> {
         let file = &self.request.file;
         let has_parts = self.fetch.progress.borrow().parts.len() > 1;
         let is_continued = has_parts && self.continue_upload().await?;
@@ -168,7 +157,6 @@ impl FileTransfer<'_> {
                 FilePart::Missing | FilePart::Loading(_) => unreachable!("all parts are loaded"),
             }
         }
-        *old_claim = Box::pin(OldFetchClaim::take(self.bucket, self.request)).await;
         let (condition, value) = replacing(replaced);
         let stored = match self.upload() {
             Some(upload) => {

@@ -96,13 +96,9 @@ pub(super) async fn all_uses(hub: &HubNode) -> HubResult<UseRecord> {
     Ok(record)
 }
 
-/// Sets `known_since`, the time from which the record is complete. That happens once all nodes
-/// record uses, and again after the primary site has changed. Returns false while the cluster may
-/// have nodes of a release that does not record uses.
-async fn begin_record(hub: &HubNode) -> HubResult<bool> {
-    if hub.bucket.has_older_nodes().await {
-        return Ok(false);
-    }
+/// Sets `known_since`, the time from which the record is complete. That happens at the first
+/// use, and again after the primary site has changed.
+async fn begin_record(hub: &HubNode) -> HubResult<()> {
     let term = SiteSetting::of(&hub.bucket.settings().await?.texts).map_or(1, |it| it.term.max(1));
     if term > hub.use_record.read().await?.term {
         let now = hub.bucket.clock.wall_micros();
@@ -112,16 +108,13 @@ async fn begin_record(hub: &HubNode) -> HubResult<bool> {
         };
         hub.use_record.change(restart).await?;
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Serves [`OwnerCall::Uses`].
 pub(super) async fn uses_of(hub: &HubNode, repository: &Repository) -> HubResult<CommitUses> {
-    let has_begun = begin_record(hub).await?;
-    let mut record = all_uses(hub).await?;
-    if !has_begun {
-        record.known_since = hub.bucket.clock.wall_micros();
-    }
+    begin_record(hub).await?;
+    let record = all_uses(hub).await?;
     let prefix = repository.prefix();
     let used_at = record.used_at.iter().filter_map(|(name, at)| {
         Some((name.strip_prefix(&prefix)?.trim_end_matches('/').to_owned(), at / 1_000_000))

@@ -66,7 +66,7 @@ async fn check_may_write(client: &HubClient) -> HubResult<()> {
     if client.bucket.is_standby().await? {
         return Err(HubError::read_only("this site is a standby; push to the primary".into()));
     }
-    client.bucket.require_level("pushing to the hub").await.map_err(HubError::read_only)
+    Ok(())
 }
 
 #[dyn_async]

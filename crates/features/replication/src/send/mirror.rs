@@ -15,7 +15,7 @@ use holdfast_engine_api::{
     replication::{ChangeKind, LocalVersion},
 };
 use holdfast_types::{
-    ClusterLevel, HybridTime,
+    HybridTime,
     limits::{CLOCK_SKEW_MICROS_MAX, PAGE_KEYS_MAX},
 };
 use http::{HeaderMap, Method};
@@ -212,10 +212,8 @@ async fn copy(
         || copied != Some(state.order)
         || !is_copy_of(&found, meta.size, &meta.etag, &attributes);
     if needs_body {
-        let mut value = source_value(state, &attributes);
-        if transfer.context.store.level() >= ClusterLevel::INTEGRITY {
-            value += &source.suffix(transfer.key, state, body::stored_md5(meta).map(hex::encode));
-        }
+        let suffix = source.suffix(transfer.key, state, body::stored_md5(meta).map(hex::encode));
+        let value = source_value(state, &attributes) + &suffix;
         Box::pin(put(transfer, state, value)).await?;
     }
     // Tags have a request of their own, because some servers refuse a PUT that has any.

@@ -7,10 +7,7 @@
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_services::site::SiteState;
-use holdfast_types::{
-    ClusterLevel,
-    view::{ClusterRole, JobProgress},
-};
+use holdfast_types::view::{ClusterRole, JobProgress};
 
 use super::{
     link::SitePeer, local::LocalSite, losses, pairing, refused, rival, switch_check, worker,
@@ -50,12 +47,7 @@ pub async fn switch(site: &LocalSite) -> Result<Vec<String>, StoreError> {
              recovery point",
         ));
     }
-    if site.store.level() < ClusterLevel::INTEGRITY {
-        // The worker of a node of the previous release would not wait for a comparison.
-        worker::advance(site, &state, ClusterRole::Draining, state.term).await?;
-    } else {
-        switch_check::start(site, &state, JobProgress::default()).await?;
-    }
+    switch_check::start(site, &state, JobProgress::default()).await?;
     Ok(differences)
 }
 

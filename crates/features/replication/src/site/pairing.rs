@@ -17,7 +17,7 @@ use holdfast_services::{
     users::fill,
 };
 use holdfast_types::{
-    ClusterLevel, ErrorCause,
+    ErrorCause,
     view::{ClusterRole, NewStandby},
 };
 use serde::{Deserialize, Serialize};
@@ -73,16 +73,15 @@ const FIRST_SEND_MAX: Duration = Duration::from_secs(3);
 /// `gives_up_other` lets it demote a former partner that has become independent.
 ///
 /// # Errors
-/// When this cluster's level or role does not allow pairing, the URLs or keys are invalid, the
-/// store fails, or the other cluster is unreachable or refuses. Also when the standby cannot call
-/// this cluster back; the sites are then paired nevertheless.
+/// When this cluster's role does not allow pairing, the URLs or keys are invalid, the store fails,
+/// or the other cluster is unreachable or refuses. Also when the standby cannot call this cluster
+/// back; the sites are then paired nevertheless.
 #[dyn_async]
 pub async fn add(
     site: &LocalSite,
     asked: NewStandby,
     gives_up_other: bool,
 ) -> Result<(), StoreError> {
-    site.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
     let before = site.state().read().await?;
     if !matches!(before.role, ClusterRole::None | ClusterRole::Primary) {
         return Err(wrong_role(&before, "run this command at the primary"));

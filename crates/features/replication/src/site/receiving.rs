@@ -18,7 +18,7 @@ use holdfast_services::{
     site::{SiteRevocation, SiteState},
     users,
 };
-use holdfast_types::{ClusterLevel, OperationId, limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
+use holdfast_types::{OperationId, limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
 use serde_json::Value;
 
 use super::{
@@ -64,7 +64,8 @@ pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8
         LinkRequest::Describe => to_json(&compare::describe(site).await?),
         LinkRequest::Revocations => {
             let entries = site.state().revocations.entries().await?;
-            to_json(&(entries, site.store.level() >= ClusterLevel::GROWTH))
+            // The flag says that the list is complete.
+            to_json(&(entries, true))
         }
         LinkRequest::Settings(bucket) => {
             let settings = buckets::unless_deleted(site.store.newest_settings(&bucket).await)?;
@@ -220,10 +221,6 @@ async fn put_users(
     sent: &[u8],
 ) -> Result<bool, StoreError> {
     let primary = Directory::read(sent, keys, &[]).map_err(|error| refused(error.to_string()))?;
-    if primary.external().is_extended() && site.store.level() < ClusterLevel::INTEGRITY {
-        let why = "the LDAP and OpenID users need cluster level 5; raise this site's level";
-        return Err(refused(why));
-    }
     let local = site.services.users.begin_replacement().await?;
     // A revocation that is logged after this read also changes the users' document. The replacement
     // below then either fails, or is stored before that change.

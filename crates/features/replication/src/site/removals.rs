@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine_api::{StoreError, replication::IgnoredWrites, shared_settings::SITE_BUCKET};
 use holdfast_services::site::SiteState;
-use holdfast_types::ClusterLevel;
 
 use super::{
     buckets::SiteBuckets,
@@ -48,9 +47,6 @@ pub(super) async fn find_due(
         }
         if let Some(micros) = site.state().deletion_time(identity).await? {
             deleted.insert((micros, name));
-        } else if site.store.level() < ClusterLevel::INTEGRITY {
-            // Nodes of the previous release record no deletions.
-            due.insert(name.clone());
         } else {
             let record = |history: &mut SiteHistory| {
                 if history.loss.is_none() {

@@ -129,7 +129,7 @@ async fn same_bucket(
         open(&mut opened, peer.state.term, Some(theirs));
         theirs.get(SITE_BUCKET) == settings.texts.get(SITE_BUCKET)
             && !theirs.contains_key(SITE_LOCAL)
-            && check_change(&settings.texts, &opened, site.store.level()).is_ok()
+            && check_change(&settings.texts, &opened).is_ok()
     }))
 }
 
@@ -141,7 +141,6 @@ async fn rescue(
 ) -> Result<(), StoreError> {
     let term = peer.state.term;
     let mut theirs = same_bucket(site, peer, bucket, settings).await?;
-    let level = site.store.level();
     let store = buckets::while_unchanged(site, settings);
     let target = RescueBucket::new(site, term);
     let mover = VersionMover { site, peer, store: &*store, target, bucket };
@@ -149,7 +148,7 @@ async fn rescue(
     // If the versions that remain need settings that the primary's bucket lacks, treat the whole
     // bucket as one that the primary does not have.
     let own = shared_settings(&settings.texts);
-    if theirs.take_if(|it| has_leftovers && check_change(&own, it, level).is_err()).is_some() {
+    if theirs.take_if(|it| has_leftovers && check_change(&own, it).is_err()).is_some() {
         mover.move_all(false).await?;
     }
     let edit = |texts: &mut BucketTexts| {

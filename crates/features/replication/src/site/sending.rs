@@ -6,16 +6,13 @@
 //! The primary asks for the standby's revision first, then reads its own state, and replaces only
 //! that revision. So a late request never brings back an older state (INV-SITE-5).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine_api::{
     StoreError,
     shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
 };
-use holdfast_services::{minio_origin, site::SiteState, users};
+use holdfast_services::{minio_origin, users};
 use holdfast_types::OperationId;
 
 use super::{
@@ -61,26 +58,6 @@ async fn send_users(
     }
     send_document(site, peer, users::DOCUMENT, sent).await?;
     site.state().revocations.remove(&unconfirmed).await
-}
-
-/// Removes the logged revocations if the standby has the current users. This is needed during an
-/// upgrade: a node of the previous release may send the users, and it does not clear the log of
-/// revocations.
-pub(super) async fn confirm_revocations(
-    site: &LocalSite,
-    state: Arc<SiteState>,
-) -> Result<(), StoreError> {
-    let unconfirmed = site.state().revocations.entries().await?;
-    if unconfirmed.is_empty() {
-        return Ok(());
-    }
-    let (revision, _) = documents::read(site, users::DOCUMENT).await?;
-    let peer = SitePeer::new(site, state).await?;
-    let summary: StandbySummary = peer.call(site, Standby(StandbyRequest::Summary)).await?;
-    if summary.documents.get(users::DOCUMENT) == Some(&revision) {
-        site.state().revocations.remove(&unconfirmed).await?;
-    }
-    Ok(())
 }
 
 async fn send_document(

@@ -14,21 +14,18 @@ use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_services::site::SiteState;
-use holdfast_types::{ClusterLevel, view::ClusterRole};
+use holdfast_types::view::ClusterRole;
 use tokio::time::timeout;
 
 use super::{
     history::SiteReport,
     link::{self, LinkMessage, SitePeer},
     local::LocalSite,
-    losses, refused, sending, worker,
+    losses, refused, worker,
 };
 
 /// The time limit for each of the two exchanges with the other site, during which clients wait.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A check of the standby's users must not delay the next read of the role for long.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WORKER: &str = "site-role";
 
@@ -106,11 +103,6 @@ async fn check_role(site: &LocalSite, state: Arc<SiteState>) -> Result<Duration,
                 return Ok(STARTING_PAUSE);
             }
         }
-    } else if site.store.level() < ClusterLevel::GROWTH && !site.config.is_gateway {
-        site.state().release_clients();
-        // After a failure the revocations stay in the log, and the status reports them.
-        let confirm = Box::pin(sending::confirm_revocations(site, state.clone()));
-        drop(timeout(CONFIRMATION_TIMEOUT, confirm).await);
     }
     site.state().release_clients();
     Ok(if state.is_paired() { PAIRED_PAUSE } else { UNPAIRED_PAUSE })

@@ -13,7 +13,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallBody, ErrorDocument, PooledClient, S3Call, expect_root};
 use holdfast_s3_gateway::replica_headers::LOSSES;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
-use holdfast_types::{ClusterLevel, replica};
+use holdfast_types::replica;
 use http::Method;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -161,7 +161,7 @@ impl Verifier {
         destination: &RemoteDestination,
     ) -> Result<(), StoreError> {
         let store = &self.context.store;
-        if destination.kind != DestinationKind::Mirror || store.level() < ClusterLevel::INTEGRITY {
+        if destination.kind != DestinationKind::Mirror {
             return Ok(());
         }
         let settings = store.known_settings(&destination.bucket).await?;

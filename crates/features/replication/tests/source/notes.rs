@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use holdfast_engine_api::{
-    ObjectMeta, StoreError,
+    ObjectMeta,
     api::{DeleteKey, Replica, ReplicaSender, Revision},
     replication::ReplicationStatus,
 };
 use holdfast_memory_cluster::Fuse;
-use holdfast_types::{ClusterLevel, VersionId};
+use holdfast_types::VersionId;
 
 use super::*;
 
@@ -188,30 +188,4 @@ async fn a_replica_delete_is_passed_on_once_and_only_by_rules_with_deletes() {
         source.store().delete_replica("b", &KEY, &replica).await.unwrap();
         assert_eq!(source.receivers().await, expected);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_stored_for_replication_below_level_4() {
-    let cluster = Cluster { level: ClusterLevel(3), ..Cluster::new(4, 1) };
-    let engine = cluster.engine(None, 1, Knobs::default());
-    engine.store.create_bucket("b", "").await.unwrap();
-    let attempt = async || {
-        let change = VersionChange { key: KEY.clone(), ..VersionChange::default() };
-        let mut outcomes = vec![engine.feed.changes().enqueue("rule", vec![change]).await];
-        for name in ["replication", "site"] {
-            let setting = BTreeMap::from([(name.to_owned(), "{}".to_owned())]);
-            let edit = |texts: &mut BTreeMap<String, String>| {
-                texts.extend(setting.clone());
-                Ok(())
-            };
-            outcomes.push(engine.store.configure("b", &edit).await);
-            outcomes.push(engine.store.create_bucket_with(name, "", setting).await.map(drop));
-        }
-        outcomes
-    };
-    for outcome in attempt().await {
-        assert!(matches!(outcome, Err(StoreError::LevelTooLow { .. })), "{outcome:?}");
-    }
-    engine.store_level(ClusterLevel::RECOVERY).await.unwrap();
-    assert_eq!(attempt().await, vec![Ok(()); 5]);
 }

@@ -94,20 +94,16 @@ impl BucketPlan {
                 self.new.remove(OBJECT_LOCK);
             }
             SettingSpec::Quota(bytes) => {
-                quota::check_level(admin, *bytes).await?;
                 quota::edit(&mut self.new, *bytes);
             }
             SettingSpec::DropsLeadingSlash(drops) => {
                 leading_slash::edit(&mut self.new, *drops);
-                if self.starts_to_drop_slashes() {
-                    leading_slash::check_level(admin).await?;
-                    if !self.is_new {
-                        leading_slash::check_keys(admin, &self.name).await?;
-                    }
+                if self.starts_to_drop_slashes() && !self.is_new {
+                    leading_slash::check_keys(admin, &self.name).await?;
                 }
             }
         }
-        Ok(check_change(&self.old, &self.new, admin.store.level())?)
+        Ok(check_change(&self.old, &self.new)?)
     }
 
     async fn set_anonymous(&mut self, admin: &Admin, access: AnonymousAccess) -> AdminResult<()> {

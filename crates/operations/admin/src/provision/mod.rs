@@ -28,14 +28,13 @@ mod returning;
 use std::collections::BTreeSet;
 
 use holdfast_engine_api::StoreError;
-use holdfast_iam::directory::{Directory, DistinguishedName};
+use holdfast_iam::directory::Directory;
 use holdfast_macros::dyn_async;
 use holdfast_provision::{
-    ApplyReport, BucketSpec, Difference, LineError, Manifest, OmittedAction, OmittedFields,
-    ProvisionHistory, StartupFile,
+    ApplyReport, BucketSpec, Difference, Manifest, OmittedAction, OmittedFields, ProvisionHistory,
+    StartupFile,
 };
 use holdfast_s3_gateway::admin::error::AdminResult;
-use holdfast_types::ClusterLevel;
 
 use self::{
     buckets::BucketPlan,
@@ -177,7 +176,6 @@ async fn apply_part(
     let mut directory = Directory::clone(&stored);
     let (mut of_users, _) = edit_users(&mut directory, admin.clock.wall_micros())?;
     new_names::check(admin, manifest, &buckets, &stored, &directory).await?;
-    check_level_for_ldap(admin, manifest).await?;
     if !is_dry_run {
         // Buckets come first, because their policies may deny something to the new users.
         for bucket in &buckets {
@@ -383,21 +381,6 @@ pub async fn is_in_use(admin: &Admin) -> Result<bool, StoreError> {
 #[dyn_async]
 pub async fn reencrypt_ledger(admin: &Admin) -> AdminResult<()> {
     ProvisionLedger(admin).reencrypt().await
-}
-
-/// Fails if the manifest names an LDAP DN and the cluster level is too low. Writing the directory
-/// checks this too, but only after the buckets were written.
-async fn check_level_for_ldap(admin: &Admin, manifest: &Manifest) -> Result<(), ProvisionError> {
-    let users = manifest.users.iter().map(|user| &user.name);
-    let names = users.chain(manifest.groups.iter().map(|group| &group.name));
-    let dns = names.filter(|name| DistinguishedName::parse(&name.value).is_some());
-    let Some(line) = dns.map(|name| name.line).min() else { return Ok(()) };
-    match admin.store.require_level(ClusterLevel::RECOVERY, "a policy for an LDAP DN").await {
-        Err(error @ StoreError::LevelTooLow { .. }) => {
-            Err(ProvisionError::Invalid(LineError { line, cause: error.to_string() }))
-        }
-        checked => Ok(checked?),
-    }
 }
 
 async fn write_bucket(admin: &Admin, plan: &BucketPlan) -> Result<(), StoreError> {

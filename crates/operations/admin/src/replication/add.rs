@@ -13,7 +13,7 @@ use holdfast_s3_gateway::admin::{
     error::{AdminResult, denied},
 };
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
-use holdfast_types::{ClusterLevel, view::NodeQuery};
+use holdfast_types::view::NodeQuery;
 use serde::Deserialize;
 
 use super::{bucket_id, overlap, probe::probe, unusable};
@@ -62,14 +62,7 @@ pub(crate) async fn add(
     permissions: &Permissions,
     request: &DestinationRequest,
 ) -> AdminResult<RemoteDestination> {
-    admin.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
     request.validate().map_err(unusable)?;
-    if !request.remote_prefix.is_empty() {
-        admin.store.require_level(ClusterLevel::INTEGRITY, "a mirror with a prefix").await?;
-    }
-    if request.take_over {
-        admin.store.require_level(ClusterLevel::INTEGRITY, "taking over a mirror").await?;
-    }
     let bucket = &request.bucket;
     // The request's prefix is not enough, because any later rule can name the destination.
     if !may_read_prefix(&*admin.store, permissions, (bucket, "")).await? {

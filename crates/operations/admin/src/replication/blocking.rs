@@ -4,10 +4,7 @@
 use holdfast_engine_api::replication::{SendObstacle, VersionChange};
 use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
 use holdfast_services::destinations::RemoteDestination;
-use holdfast_types::{
-    ClusterLevel,
-    view::{DestinationView, NodeQuery},
-};
+use holdfast_types::view::{DestinationView, NodeQuery};
 
 use super::changes;
 use crate::operations::Admin;
@@ -69,10 +66,6 @@ pub(crate) async fn unblock(
     path: &str,
     expire: bool,
 ) -> AdminResult<String> {
-    if expire {
-        admin.store.require_level(ClusterLevel::GROWTH, "the expiry of unsent versions").await?;
-    }
-    admin.store.require_level(ClusterLevel::INTEGRITY, "unblocking deletes").await?;
     admin.destinations.refresh().await?;
     let wrong = |message: String| invalid("InvalidArgument", message);
     let stored = admin.destinations.get(id).ok_or_else(|| {
@@ -87,12 +80,8 @@ pub(crate) async fn unblock(
     admin.require_bucket(bucket).await?;
     let mut destination = RemoteDestination::clone(&stored);
     let released = expire.then_some(&mut destination.released);
-    // The recovery point ignores unsendable versions under a *waived* path. Waiving needs cluster
-    // level `GROWTH`, because an older node would show the recovery point without warning of the
-    // missing versions.
-    let waives = admin.store.level() >= ClusterLevel::GROWTH;
-    let waived = waives.then_some(&mut destination.waived);
-    for paths in released.into_iter().chain(waived).chain([&mut destination.unblocked]) {
+    // The recovery point ignores unsendable versions under a *waived* path.
+    for paths in released.into_iter().chain([&mut destination.waived, &mut destination.unblocked]) {
         paths.retain(|other, _| !other.starts_with(path));
         paths.insert(path.to_owned(), admin.clock.wall_micros());
     }
@@ -101,9 +90,9 @@ pub(crate) async fn unblock(
     admin.query_all_nodes(&NodeQuery::SendRepairs).await;
     tracing::warn!(%url, path, expire, "deletes no longer wait for failing writes");
     let lifecycle = if expire { "may delete them unsent" } else { "keep them" };
-    let point = if waives { "passes only those that cannot be sent" } else { "waits for them" };
     Ok(format!(
         "deletes for {url} no longer wait for the present versions under {path} that fail; these \
-         are still retried, the recovery point {point}, and lifecycle rules {lifecycle}"
+         are still retried, the recovery point passes only those that cannot be sent, and \
+         lifecycle rules {lifecycle}"
     ))
 }

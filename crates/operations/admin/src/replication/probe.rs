@@ -22,8 +22,8 @@ const IS_SOURCE: &str = "this is the source bucket itself; choose another bucket
 
 const NOT_S3: &str = "the server does not respond like S3; check the port, and http or https";
 
-const NO_REPLICAS: &str = "the server does not accept replicas, as only MinIO and Holdfast from \
-                           cluster level 4 do; `adminctl replicate mirror` works with any server";
+const NO_REPLICAS: &str = "the server does not accept replicas, as only MinIO and Holdfast do; \
+                           `adminctl replicate mirror` works with any server";
 
 /// Returns the destination with its kind and remote IDs, or the cause and fix of its failure.
 /// Listings and test writes use only the remote keys for `prefix`, because the access key may be

@@ -6,7 +6,7 @@ use holdfast_engine_api::replication::{SendObstacle, VersionChange};
 use holdfast_replication::verify::waits::{self, HeldVersion, RepairNeed};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::RemoteDestination;
-use holdfast_types::{ClusterLevel, view::FailingKeyView};
+use holdfast_types::view::FailingKeyView;
 
 use super::{
     blocking::path_of,
@@ -60,7 +60,6 @@ async fn describe(
         cause,
         path: path.unwrap_or_default(),
         left_out: left_out.unwrap_or_default(),
-        needs_level: admin.store.level() < ClusterLevel::GROWTH,
         held,
     })
 }
@@ -88,10 +87,9 @@ async fn find_failing(
         found = unblocked.into_iter().find(fails);
     }
     let Some(write) = found else { return Ok(None) };
-    let can_waive = admin.store.level() >= ClusterLevel::GROWTH;
     let cause = match write.obstacle {
         SendObstacle::NoSpace => DestinationWaitCause::Full,
-        SendObstacle::Unsendable if can_waive => DestinationWaitCause::FailingWrite,
+        SendObstacle::Unsendable => DestinationWaitCause::FailingWrite,
         _ if write.gone_micros == 0 => DestinationWaitCause::FailingWrite,
         _ => DestinationWaitCause::UnblockedWrite,
     };

@@ -8,7 +8,6 @@ use holdfast_s3_gateway::{
     CredentialSource as _,
     admin::error::{AdminResult, invalid},
 };
-use holdfast_types::ClusterLevel;
 
 use crate::operations::Admin;
 
@@ -17,7 +16,6 @@ pub(crate) async fn list(admin: &Admin, bucket: &str) -> AdminResult<Vec<String>
 }
 
 pub(crate) async fn allow(admin: &Admin, bucket: &str, key: &str) -> AdminResult<String> {
-    admin.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
     if admin.users.users.secret_key(key).await.is_none() {
         let message = format!("{key} is not an enabled user or access key of this cluster");
         return Err(invalid("InvalidArgument", message));

@@ -41,7 +41,6 @@ pub(crate) async fn finish(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
 /// Validates `document` as the bucket setting that the parameter `file` names. Without `file`,
 /// checks that an import could start. The response is the problem as JSON, or null.
 pub(crate) async fn check(
-    admin: &Admin,
     request: &AdminRequest<'_>,
     document: &[u8],
 ) -> AdminResult<Response<AdminBody>> {
@@ -53,7 +52,7 @@ pub(crate) async fn check(
             if request.value("dialect") == "minio" { Dialect::Minio } else { Dialect::Aws };
         request.bucket_documents().check(bucket, kept, document, dialect).await
     } else {
-        import::check_start(admin, bucket).await
+        import::check_start(bucket)
     };
     match outcome {
         Err(error) if error.is_temporary() => Err(error),

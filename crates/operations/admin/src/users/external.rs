@@ -187,8 +187,8 @@ pub(crate) async fn resolve_user(
     })
 }
 
-/// Builds the change that revokes a user's temporary credentials. From cluster level 5, if the name
-/// is that of an unknown OpenID user, this applies the change at once and then returns an error.
+/// Builds the change that revokes a user's temporary credentials. If the name is that of an
+/// unknown OpenID user, this applies the change at once and then returns an error.
 pub(crate) async fn end_sessions_of(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -198,17 +198,16 @@ pub(crate) async fn end_sessions_of(
     let directory = admin.directory().await?;
     let parent = admin.lookup(request, &directory, scope, "admin:EnableUser").subject(name).await?;
     let is_unknown = directory.parent(name).is_openid()
-        && admin.users.has_extended_records()
         && directory.external().user(directory.name_of(&parent)).is_none();
     let order = DirectoryTransaction::from(admin.end_sessions(parent));
     if !is_unknown {
         return Ok(order);
     }
-    // Sessions from before cluster level 5 have no record, and must be revocable too.
+    // Sessions from releases before 0.3 have no record, and must be revocable too.
     admin.authorize_and_apply(request, order).await?;
     let message = format!(
         "user `{name}` does not exist; check the name, which is ISSUER/SUBJECT without https://. \
-         Any sessions that this name got before cluster level 5 were ended"
+         Any sessions of this name were ended"
     );
     Err(coded("XMinioAdminNoSuchUser", StatusCode::NOT_FOUND, message))
 }

@@ -19,12 +19,12 @@ use std::{
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec, endpoint::authority_of};
-use holdfast_types::{ClusterLevel, DriveId, NodeIndex, drive_path::volume_of, seam::Clock};
+use holdfast_types::{DriveId, NodeIndex, drive_path::volume_of, seam::Clock};
 
 use crate::{
     cluster::{
         bootstrap::{NodeSurvey, current_layout_on_drives, drives},
-        layout_discovery::{LocalStartup, StartupNode, WaitLogger},
+        layout_discovery::{StartupNode, WaitLogger},
         peers::Peers,
     },
     drives::{
@@ -42,14 +42,13 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// of all nodes in the volumes, and `own` has the contents of this node's directories.
 ///
 /// # Errors
-/// [`FatalError`] when the node has moved and the move is refused: the cluster level is too low, a
-/// node with the same drives still runs at the old address, or the resulting layout is invalid.
+/// [`FatalError`] when the node has moved and the move is refused: a node with the same drives
+/// still runs at the old address, or the resulting layout is invalid.
 #[dyn_async]
 pub async fn enter_own(
     document: &LayoutDocument,
     named: &[String],
     own: &NodeSurvey,
-    startup: &LocalStartup,
     peers: &Peers,
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
@@ -61,16 +60,6 @@ pub async fn enter_own(
         FatalError::new(format!("cannot move this node from {old} to {new}: {cause}"), cure)
             .in_setting("HOLDFAST_VOLUMES")
     };
-    // A single node has no peers that could run an older release or have a copy of its drives.
-    if layout.nodes.len() > 1 {
-        startup.level.read_drives(startup.directories.paths(), layout.cluster).await;
-        if startup.level.level.get() < ClusterLevel::POOLS {
-            return Err(refused(
-                "the cluster level is too low",
-                "start all nodes at their old addresses, and run `adminctl level raise` first",
-            ));
-        }
-    }
     if is_elsewhere(layout, named) {
         if layout.nodes.len() > 1 {
             wait_for_most_nodes(named, new, peers, clock).await;

@@ -8,7 +8,11 @@
 //! 3. The level is stored in the registry, which enables the level's features.
 //!
 //! After a crash between steps 2 and 3, a node whose mark is above the stored level repeats the
-//! raise. A new cluster and a single node reach the newest level that way, too.
+//! raise. A new cluster reaches the newest level that way, too.
+//!
+//! A cluster below the floor needs no command, because the last release supports the floor too. The
+//! first process of this release takes steps 1 and 2 with the nodes that it reaches, before it
+//! opens a drive or serves a request. That needs no quorum. Step 3 follows once there is one.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -18,14 +22,11 @@ use holdfast_engine::Engine;
 use holdfast_engine_api::StoreError;
 use holdfast_fabric::{Host, PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
-use holdfast_placement::Layout;
-use holdfast_proto::{v1, value};
+use holdfast_proto::{RELEASE_MIN, v1, value};
 use holdfast_services::control::LevelControl;
-use holdfast_types::{
-    ClusterId, ClusterLevel, SharedLevel, node_url::authority_of, view::LevelView,
-};
+use holdfast_types::{ClusterId, ClusterLevel, SharedLevel, seam::Clock, view::LevelView};
 
-use super::node_level::NodeLevel;
+use super::layout_discovery::WaitLogger;
 
 /// The stored level is read this often while it is below the newest.
 const READ_EVERY: Duration = Duration::from_secs(2);
@@ -44,6 +45,9 @@ const STARTUP_TRIES: u32 = 6;
 /// The pause between those attempts, which is longer than a link waits before it reconnects.
 const STARTUP_PAUSE: Duration = Duration::from_millis(500);
 
+/// A node's reply, or a sentence that names the node and the problem.
+type LevelResult = Result<v1::LevelReply, String>;
+
 /// A node with drives, as this process reaches it.
 enum LevelNode {
     /// This process, and its URL.
@@ -59,8 +63,7 @@ impl LevelNode {
         }
     }
 
-    /// The node's reply, or a sentence that names the node and the problem.
-    async fn call(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, String> {
+    async fn call(&self, request: v1::LevelRequest) -> LevelResult {
         let name = self.name();
         let reply = match self {
             Self::Me(host, _) => host.level(request).await,
@@ -98,36 +101,56 @@ impl LevelNodes {
         me.into_iter().chain(self.others.now().into_iter().map(LevelNode::Peer)).collect()
     }
 
-    /// Raises the mark of a starting node to the highest mark on its drives at `paths` or on a
-    /// peer, and to `GROWTH` if the layout needs that level. A node without peers gets the newest
-    /// level.
+    /// Raises the mark of a starting process to the highest mark of a node, and at least to the
+    /// floor. While the cluster is below the floor, this waits until no process of a release
+    /// without the floor is left, because the mark would lock that process out.
     #[dyn_async]
-    pub async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], layout: &Layout) {
-        let cluster = layout.cluster;
-        if layout.needs_growth_level() {
-            mark.level.raise(ClusterLevel::GROWTH);
-        }
-        // A single node has no peers to stay compatible with.
-        if self.others.now().is_empty() {
-            mark.level.raise(ClusterLevel::NEWEST);
-            return;
-        }
-        mark.read_drives(paths.to_vec(), cluster).await;
-        if mark.level.get() < ClusterLevel::NEWEST {
-            for reply in Self::query(&self.all(), cluster).await.into_iter().flatten() {
-                mark.level
-                    .raise(ClusterLevel(reply.level.min(ClusterLevel::NEWEST.0.into()) as u8));
+    pub async fn learn_mark(&self, mark: &SharedLevel, cluster: ClusterId, clock: &dyn Clock) {
+        let mut logger = WaitLogger::new(clock);
+        while mark.get() < ClusterLevel::NEWEST {
+            let nodes = self.all();
+            let replies = Self::query(&nodes, cluster).await;
+            for reply in replies.iter().flatten() {
+                mark.raise(ClusterLevel(reply.level.min(ClusterLevel::NEWEST.0.into()) as u8));
             }
+            let too_old = self.too_old_for_floor(&replies);
+            if mark.get() >= ClusterLevel::FLOOR || too_old.is_empty() {
+                mark.raise(ClusterLevel::FLOOR);
+                return Self::mark_floor(&nodes, &replies, cluster).await;
+            }
+            logger.calling(&format!(
+                "a release before {RELEASE_MIN} runs on {}; install {RELEASE_MIN} here and upgrade \
+                 the cluster to it first, or stop all nodes and gateways and start them with this \
+                 release",
+                Vec::from_iter(too_old).join(", ")
+            ));
+            tokio::time::sleep(READ_EVERY).await;
         }
     }
 
-    /// Step 1 of a raise.
-    async fn check(&self, cluster: ClusterId, level: ClusterLevel) -> Result<(), String> {
-        let obstacles = self.obstacles(cluster, level).await;
-        if obstacles.is_empty() {
-            return Ok(());
+    /// The running nodes and gateways whose release does not support the floor.
+    fn too_old_for_floor(&self, replies: &[LevelResult]) -> BTreeSet<String> {
+        let refused = self.others.now().into_iter().filter(|peer| peer.is_incompatible());
+        // A node reports the peers that do not support its own newest level.
+        let replies = replies.iter().flatten();
+        let of_floor = replies.filter(|reply| reply.newest == u32::from(ClusterLevel::FLOOR.0));
+        let reported = of_floor.flat_map(|reply| reply.older_peers.clone());
+        refused.map(|peer| peer.name().to_owned()).chain(reported).collect()
+    }
+
+    /// Marks the nodes that have replied with a level below the floor. Any other node adopts the
+    /// mark in its next handshake, or reads the stored level.
+    async fn mark_floor(nodes: &[LevelNode], replies: &[LevelResult], cluster: ClusterId) {
+        let floor = ClusterLevel::FLOOR.0;
+        let mut calls = Vec::new();
+        for (node, reply) in nodes.iter().zip(replies) {
+            if reply.as_ref().is_ok_and(|reply| reply.level < floor.into()) {
+                calls.push(node.call(request(cluster, floor)));
+            }
         }
-        Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")))
+        for why in join_all(calls).await.into_iter().filter_map(Result::err) {
+            tracing::warn!("a node is not marked with cluster level {floor} yet: {why}");
+        }
     }
 
     /// Steps 1 and 2 of a raise.
@@ -135,7 +158,10 @@ impl LevelNodes {
     /// # Errors
     /// A message that names every node and gateway in the way.
     pub async fn mark(&self, cluster: ClusterId, level: ClusterLevel) -> Result<(), String> {
-        self.check(cluster, level).await?;
+        let obstacles = self.obstacles(cluster, level).await;
+        if !obstacles.is_empty() {
+            return Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")));
+        }
         let nodes = self.all();
         let calls = nodes.iter().map(|node| node.call(request(cluster, level.0)));
         let failures: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
@@ -162,7 +188,7 @@ impl LevelNodes {
         self.mark(cluster, ClusterLevel::NEWEST).await
     }
 
-    async fn query(nodes: &[LevelNode], cluster: ClusterId) -> Vec<Result<v1::LevelReply, String>> {
+    async fn query(nodes: &[LevelNode], cluster: ClusterId) -> Vec<LevelResult> {
         let query = async |node: &LevelNode| {
             let reply = tokio::time::timeout(QUERY_TIMEOUT, node.call(request(cluster, 0))).await;
             reply.unwrap_or_else(|_| Err(is_unreachable(node.name())))
@@ -208,28 +234,11 @@ impl LevelKeeper {
         self.engine.membership.current_layout().cluster
     }
 
-    /// Returns a keeper whose raise leaves out the nodes at these URLs. If one of them returns, it
-    /// either adopts the mark in its first handshake or is refused (INV-LEVEL-2).
-    pub fn without(&self, urls: &[String]) -> Self {
-        let mut peers = self.nodes.others.now();
-        peers.retain(|peer| urls.iter().all(|url| authority_of(url) != authority_of(peer.name())));
-        let nodes = LevelNodes { me: self.nodes.me.clone(), others: PeerList::default() };
-        nodes.others.set(peers);
-        Self { engine: self.engine.clone(), nodes, mark: self.mark.clone() }
-    }
-
-    /// Fails if a node or gateway prevents a raise to `level`.
-    pub async fn check(&self, level: ClusterLevel) -> Result<(), StoreError> {
-        let checked = self.nodes.check(self.cluster(), level).await;
-        checked.map_err(|message| StoreError::InvalidRequest { message })
-    }
-
     /// Finishes a raise that has begun, so that a ready node of a new cluster has all features.
     #[dyn_async]
     pub async fn catch_up_at_startup(&self) {
         for _ in 0..STARTUP_TRIES {
-            self.catch_up().await;
-            if self.engine.level() >= self.mark.get() {
+            if self.catch_up().await >= self.mark.get() {
                 return;
             }
             tokio::time::sleep(STARTUP_PAUSE).await;
@@ -237,20 +246,25 @@ impl LevelKeeper {
         tracing::warn!("the cluster level is not raised yet; `adminctl level show` says why");
     }
 
-    /// Reads the stored level, and finishes a raise that has begun.
-    async fn catch_up(&self) {
-        if let Err(error) = self.raise(self.mark.get()).await {
-            tracing::debug!(%error, "cannot update the cluster level");
-        }
+    /// Reads the stored level, and finishes a raise that has begun. Returns a level that is
+    /// certainly stored.
+    async fn catch_up(&self) -> ClusterLevel {
+        let raised = self.raise(self.mark.get()).await;
         self.mark.raise(self.engine.level().min(ClusterLevel::NEWEST));
+        match raised {
+            Ok(()) => self.engine.level(),
+            Err(error) => {
+                tracing::debug!(%error, "cannot update the cluster level");
+                ClusterLevel::default()
+            }
+        }
     }
 
     /// Follows the stored level until it is the newest.
     #[dyn_async]
     pub async fn follow_until_newest(&self) {
-        while self.engine.level().min(self.mark.get()) < ClusterLevel::NEWEST {
+        while self.catch_up().await < ClusterLevel::NEWEST {
             tokio::time::sleep(READ_EVERY).await;
-            self.catch_up().await;
         }
     }
 }
@@ -258,7 +272,7 @@ impl LevelKeeper {
 #[dyn_async]
 impl LevelControl for LevelKeeper {
     async fn view(&self) -> Result<LevelView, StoreError> {
-        let level = self.engine.read_level().await?;
+        let level = self.engine.read_level().await?.max(ClusterLevel::FLOOR);
         let newest = ClusterLevel::NEWEST;
         let obstacles = match level < newest {
             true => self.nodes.obstacles(self.cluster(), newest).await,
@@ -273,12 +287,16 @@ impl LevelControl for LevelKeeper {
             let message = format!("this node supports levels up to {newest}, not {level}");
             return Err(StoreError::InvalidArgument { message });
         }
+        let level = level.max(ClusterLevel::FLOOR);
         if self.engine.read_level().await? >= level {
             return Ok(());
         }
-        let marked = self.nodes.mark(self.cluster(), level).await;
-        marked.map_err(|message| StoreError::InvalidRequest { message })?;
-        self.mark.raise(level);
+        // The nodes have been marked with the floor at the start of this process.
+        if level > ClusterLevel::FLOOR {
+            let marked = self.nodes.mark(self.cluster(), level).await;
+            marked.map_err(|message| StoreError::InvalidRequest { message })?;
+            self.mark.raise(level);
+        }
         let mut tries = 1;
         while let Err(error) = self.engine.store_level(level).await {
             if tries == STORE_TRIES {

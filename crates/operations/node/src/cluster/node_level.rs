@@ -33,7 +33,7 @@ pub struct NodeLevel {
 
 impl NodeLevel {
     /// Raises the level to the highest mark on the drives of `cluster` at `paths`.
-    pub(crate) async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
+    pub async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
         let storage = self.storage.clone();
         let read =
             move || paths.iter().filter_map(|path| level_of_drive(&*storage, path, cluster)).max();

@@ -22,7 +22,8 @@ use holdfast_drive_api::Standing;
 use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
 use holdfast_types::{
-    ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, drive_path::volume_of, seam::Clock,
+    ClusterId, ClusterLevel, DriveId, NodeIndex, SetIndex, SharedLevel, drive_path::volume_of,
+    seam::Clock,
 };
 
 use crate::{
@@ -120,7 +121,8 @@ impl DriveDirectories {
         let claims = paths.iter().filter_map(|path| storage.open(path).ok()).collect();
         let claims = Mutex::new(claims);
         // A new drive gets the cluster's level when it is opened.
-        let options = DriveOptions { level: SharedLevel::default(), ..DriveOptions::default() };
+        let level = SharedLevel::new(ClusterLevel::FLOOR);
+        let options = DriveOptions { level, ..DriveOptions::default() };
         let (changing, past, cluster) = (Mutex::default(), Mutex::default(), OnceLock::new());
         let paths = Mutex::new(paths);
         Ok(Self {

@@ -193,7 +193,7 @@ mod tests {
         identity
             .store(
                 &*LocalStorage.open(&path).expect("a folder"),
-                holdfast_types::ClusterLevel::FIRST,
+                holdfast_types::ClusterLevel::FLOOR,
             )
             .expect("stored");
         let [whole, proposed, named] =

@@ -7,9 +7,9 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::future::join_all;
 use holdfast_engine_api::StoreError;
 use holdfast_placement::{DriveSlot, Layout, PoolState, SetLayout};
-use holdfast_services::control::{CommandOptions, LevelControl as _};
+use holdfast_services::control::CommandOptions;
 use holdfast_types::{
-    ClusterLevel, DriveId, SetIndex,
+    DriveId, SetIndex,
     limits::SET_SILENCE_MIN,
     view::{BucketLoss, NodeQuery, PoolPlanView},
 };
@@ -72,22 +72,12 @@ impl AbandonCommand<'_> {
         let losses = self.manager.engine.lost_sets().buckets_in(&sets).await?;
         let mut lines = describe_losses(&subject, &losses);
         lines.extend(self.describe_effects(&layout, &sets, &live)?);
-        let level = self.manager.level.without(&self.dead_nodes(&layout, &live));
-        let needed = ClusterLevel::RECOVERY;
-        if self.manager.engine.read_level().await? < needed {
-            level.check(needed).await?;
-            lines.push(format!(
-                "The cluster level is raised to {needed} without the dead nodes, so the previous \
-                 release cannot be used again."
-            ));
-        }
         let summary = lines.join("\n");
         if !options.dry_run {
             // Check again after a pause, so that nodes that are only restarting do not count as
             // dead.
             tokio::time::sleep(SET_SILENCE_MIN).await;
             check_dead(&layout, pool, &sets, &self.live_drives().await)?;
-            level.raise(needed).await?;
             self.manager.engine.lost_sets().declare_lost(&layout, &sets).await?;
             lines.iter().for_each(|line| tracing::warn!("abandoned {subject}: {line}"));
             self.finish(&subject).await?;
@@ -133,16 +123,6 @@ impl AbandonCommand<'_> {
             join_all(peers.map(drives_seen_by))
         );
         LiveDrives(own.into_iter().chain(theirs.concat()).collect())
-    }
-
-    /// The URLs of the unreachable nodes that have no drive in a set that is alive.
-    fn dead_nodes(&self, layout: &Layout, live: &LiveDrives) -> Vec<String> {
-        let hosts = self.manager.engine.membership.nodes_of_sets();
-        let alive = layout.active_sets().filter(|set| live.is_alive(set));
-        let needed: BTreeSet<_> = alive.flat_map(|set| &hosts[set.index.get()]).collect();
-        let nodes = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.node);
-        let dead = nodes.filter(|node| !needed.contains(node) && !self.manager.nodes.is_up(*node));
-        dead.map(|node| layout.nodes[node.get()].url.clone()).collect()
     }
 
     /// What happens to the sets' drives and to the other pools, one sentence each.

@@ -12,13 +12,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use holdfast_drive_api::{DriveRequest, MemberRequest};
-use holdfast_engine_api::{ObjectStore as _, StoreError};
+use holdfast_engine_api::StoreError;
 use holdfast_placement::{
     DriveSlot, Layout, NamedVolumes, ParitySettings, PoolChange, PoolSpace, PoolSpec, PoolState,
     Scheme, parse_volumes,
 };
 use holdfast_services::control::CommandOptions;
-use holdfast_types::{ClusterLevel, NodeIndex, Parity, amount::show_bytes, view::PoolPlanView};
+use holdfast_types::{NodeIndex, Parity, amount::show_bytes, view::PoolPlanView};
 
 use super::{PoolManager, invalid, refused, shorten, view::plan_view};
 use crate::{
@@ -62,10 +62,6 @@ impl PoolManager {
             }
         };
         let joining = joining.map_err(invalid)?;
-        if joining.needs_growth_level() {
-            let feature = "a pool with a parity other than the default";
-            self.engine.store.require_level(ClusterLevel::GROWTH, feature).await?;
-        }
         let size_of = |it: &DriveSlot| nodes.get(&it.node)?.usable_bytes.get(&it.path).copied();
         let usable_bytes = joining.pools[pool].usable_bytes(size_of);
         let usable_bytes = usable_bytes
@@ -120,7 +116,7 @@ impl PoolManager {
     /// Adds a pool that was appended to the volumes, once more than half of the nodes list it. The
     /// first of those nodes adds the pool, and all other nodes make only a dry run.
     pub(super) async fn add_appended(&self, spec: &PoolSpec) -> Result<(), StoreError> {
-        let layout = self.read_layout().await?;
+        let layout = self.engine.read_layout().await?;
         let lists_it = |inventory: &NodeInventory| {
             let volumes = parse_volumes(&inventory.arguments).ok()?;
             let named = NamedVolumes::compare(&volumes, &layout);

@@ -1,7 +1,7 @@
 //! Operators' pool commands. Each is planned on the current layout, and most store a new map.
 
 use holdfast_engine::BackupRequest;
-use holdfast_engine_api::{ObjectStore as _, StoreError};
+use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{
     Layout, MapReason, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState,
@@ -9,7 +9,6 @@ use holdfast_placement::{
 };
 use holdfast_services::control::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 use holdfast_types::{
-    ClusterLevel,
     amount::show_bytes,
     moves::{LostVersionPage, PoolProof},
     view::{PoolPlanView, PoolsView},
@@ -77,13 +76,7 @@ impl PoolControl for PoolManager {
     }
 
     async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
-        // A cluster below the level `POOLS` has no backups, and its layout cannot record a restore.
-        if control == MoveControl::NoteRestore
-            && self.engine.read_level().await? < ClusterLevel::POOLS
-        {
-            return Ok(String::new());
-        }
-        let layout = self.read_layout().await?;
+        let layout = self.engine.read_layout().await?;
         let moves = &self.engine.moves;
         Ok(match control {
             MoveControl::Pause(paused) => {
@@ -118,15 +111,9 @@ impl PoolControl for PoolManager {
 }
 
 impl PoolManager {
-    /// The stored layout of a cluster whose level allows pool commands.
-    pub(super) async fn read_layout(&self) -> Result<Layout, StoreError> {
-        self.engine.store.require_level(ClusterLevel::POOLS, "pool management").await?;
-        self.engine.read_layout().await
-    }
-
     /// The stored layout, if it can take a new map.
     async fn changeable_layout(&self) -> Result<Layout, StoreError> {
-        let layout = self.read_layout().await?;
+        let layout = self.engine.read_layout().await?;
         check_changeable(&layout)?;
         Ok(layout)
     }
@@ -138,7 +125,7 @@ impl PoolManager {
         name: Option<&str>,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
-        let layout = self.read_layout().await?;
+        let layout = self.engine.read_layout().await?;
         let named = name.map(|name| find_pool(&layout, name)).transpose()?;
         let names = |pool: usize| {
             named == Some(pool) || named.is_some_and(|it| layout.disk_partner(it) == Some(pool))

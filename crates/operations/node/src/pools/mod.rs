@@ -39,7 +39,6 @@ use holdfast_types::{NodeIndex, drive_path::volume_of, seam::Random, view::PoolV
 
 use crate::cluster::{
     layout_discovery::{LocalStartup, StartupNode},
-    level::LevelKeeper,
     nodes::ClusterNodes,
 };
 
@@ -61,8 +60,6 @@ pub struct PoolManager {
     pub local: Option<Arc<LocalStartup>>,
     /// The scheme that nodes use.
     pub scheme: Scheme,
-    /// The cluster level.
-    pub level: Arc<LevelKeeper>,
     /// The source of drive IDs.
     pub random: Arc<dyn Random>,
     /// Runs the workers of [`upkeep`], and records why their last rounds failed.

@@ -10,7 +10,7 @@ use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebalance};
 use holdfast_services::control::CommandOptions;
-use holdfast_types::{ClusterLevel, SetIndex, moves::PoolProof};
+use holdfast_types::{SetIndex, moves::PoolProof};
 use tokio::sync::watch;
 
 use super::{
@@ -126,9 +126,6 @@ impl PoolUpkeep {
     /// few connected nodes, their addresses may have changed. In both cases, the layout is also
     /// read from the drives of connected nodes.
     async fn follow_layout(&mut self, known: &Layout) -> Result<(), StoreError> {
-        if self.manager.level.mark.get() < ClusterLevel::POOLS && !known.needs_pool_level() {
-            return Ok(());
-        }
         let read = self.manager.engine.search_layout().await;
         if read.is_err() || self.manager.nodes.missing(&self.manager.engine).is_some() {
             self.learn_from_peers().await;
@@ -172,14 +169,13 @@ impl PoolUpkeep {
             self.manager.engine.lost_sets().finish_losses().await?;
         }
         if known.adding().is_some() || !pools_to_retire(known).is_empty() {
-            let layout = self.manager.read_layout().await?;
+            let layout = self.manager.engine.read_layout().await?;
             return match layout.adding() {
                 Some(pool) => self.manager.continue_adding(&layout, pool).await,
                 None => self.retire_emptied(&layout, is_slow_round).await,
             };
         }
-        let may_rebalance = self.manager.engine.level() >= ClusterLevel::POOLS;
-        if is_slow_round && may_rebalance && known.unretired_pools().count() > 1 {
+        if is_slow_round && known.unretired_pools().count() > 1 {
             self.rebalance_if_needed(known).await?;
         }
         Ok(())

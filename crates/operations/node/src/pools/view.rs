@@ -5,7 +5,6 @@ use std::time::Duration;
 use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec, PoolState};
 use holdfast_services::control::{CommandOptions, PoolCommand, PoolControl as _};
 use holdfast_types::{
-    ClusterLevel,
     drive_path::volume_of,
     moves::{MoveBlocker, MoveStatus},
     view::{
@@ -78,9 +77,6 @@ async fn has_space_to_cancel(manager: &PoolManager) -> bool {
 /// Reads the status of the move. It reads the layout first, so that the view includes a command
 /// that another node just stored.
 async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
-    if manager.level.mark.get() < ClusterLevel::POOLS {
-        return Ok(MoveStatus::default());
-    }
     let read = async {
         manager.engine.read_layout().await?;
         manager.engine.moves.status().await

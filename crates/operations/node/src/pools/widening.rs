@@ -12,14 +12,14 @@ use std::{
 
 use futures::future::join_all;
 use holdfast_engine::LargeKeys;
-use holdfast_engine_api::{ObjectStore as _, StoreError};
+use holdfast_engine_api::StoreError;
 use holdfast_placement::{
     DriveSlot, Endpoint, Layout, ParitySettings, PlanError, PoolChange, PoolShape, PoolSpace,
     PoolSpec, PoolState, WORK_RESERVE_PERCENT, WideningOutcome, kept_parity, parse_volumes,
 };
 use holdfast_services::control::CommandOptions;
 use holdfast_types::{
-    ClusterLevel, DriveId, NodeIndex,
+    DriveId, NodeIndex,
     amount::show_bytes,
     drive_path::volume_of,
     node_url::host_of,
@@ -54,8 +54,7 @@ impl WidenCommand<'_> {
         parity: Option<u8>,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
-        self.manager.engine.store.require_level(ClusterLevel::GROWTH, "widening a pool").await?;
-        let layout = self.manager.read_layout().await?;
+        let layout = self.manager.engine.read_layout().await?;
         let cluster = self.manager.engine.overview.cluster().await;
         let (old, spec) = self.find_widened(&layout, &cluster, arguments)?;
         let named = keys_of(&layout, &spec);

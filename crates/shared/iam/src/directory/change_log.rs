@@ -143,9 +143,8 @@ pub fn close(directory: &Directory, content: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Gives a directory that is about to be written an empty log, which begins after the pages of its
-/// former one. Needs cluster level 7.
+/// former one.
 pub fn restart(directory: &mut Directory, random: u128) {
-    directory.extend_external();
     let at = ChangeLogPosition { checksum: random as u64, ..ChangeLogPosition::default() };
     let (id, page) = directory.log.map_or((random, 0), |it| (it.id, it.page.saturating_add(1)));
     directory.log = Some(DirectoryLog { id, page, kind: DirectoryLogKind::Changes(at) });
@@ -181,9 +180,7 @@ pub fn inherit(directory: &mut Directory, replaced: Option<&Directory>) {
 }
 
 fn position(directory: &Directory) -> Option<(DirectoryLog, ChangeLogPosition)> {
-    let log = directory.log?;
-    let DirectoryLogKind::Changes(at) = log.kind else { return None };
-    Some((log, at))
+    directory.log?.of_changes()
 }
 
 /// The entries in `content` after the position; `None` if the page has not begun.
@@ -207,7 +204,7 @@ fn extend(directory: &Directory, content: &[u8], entry: &[u8]) -> Option<Vec<u8>
     let mut out = Writer::new();
     if at.offset == 0 {
         out.raw(&CHANGES_MAGIC);
-        log.write(&mut out);
+        log.write(at, &mut out);
     } else {
         out.raw(content);
     }

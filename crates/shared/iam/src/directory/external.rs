@@ -237,7 +237,6 @@ pub struct ExternalUsers {
     pub(super) groups: SharedMap<String, Arc<ExternalGroup>>,
     /// The stored size of the names in `groups`.
     pub(super) group_bytes: usize,
-    pub(super) is_extended: bool,
     /// The policies of LDAP users, by [`DistinguishedName::key`].
     pub user_policies: RecordMap<LdapPolicies>,
     /// The policies of LDAP groups, by [`DistinguishedName::key`].
@@ -245,17 +244,10 @@ pub struct ExternalUsers {
 }
 
 impl ExternalUsers {
-    /// Whether there are no external users and no LDAP policies. Only then can the directory be
-    /// stored in the format that nodes below cluster level 4 read.
+    /// Whether there are no external users and no LDAP policies.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.len() + self.user_policies.len() + self.group_policies.len() == 0
-    }
-
-    /// Whether the records have the format of cluster level 5, with IDs, token times and flags.
-    #[must_use]
-    pub const fn is_extended(&self) -> bool {
-        self.is_extended
     }
 
     /// Whether an administrator has disabled the user.
@@ -292,7 +284,7 @@ impl ExternalUsers {
             return self.records.get(name).is_some_and(|record| record.namesake_id == user.id);
         }
         let adds_id = known.id.is_empty() && !user.id.is_empty();
-        let adds = self.is_extended && (adds_id || user.token_micros > known.token_micros);
+        let adds = adds_id || user.token_micros > known.token_micros;
         user.token_micros < known.token_micros || known.grants_same(user) && !adds
     }
 

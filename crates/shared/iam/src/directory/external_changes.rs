@@ -112,7 +112,6 @@ pub(super) fn enable(
         }
     });
     found.ok_or_else(|| ChangeError::NoSuchUser { user: name.to_owned() })?;
-    external.is_extended |= !is_enabled;
     Ok(())
 }
 
@@ -148,7 +147,7 @@ pub(super) fn end_sessions(directory: &mut Directory, name: &str, now: u64) {
 /// See [`Directory::keep_local_sign_ins`]. The records from the standby's sign-ins are kept,
 /// because a session without a record would fall back to the policies in its own token.
 pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) {
-    for (name, record) in local.external.records.iter().filter(|_| local.external.is_extended) {
+    for (name, record) in local.external.records.iter() {
         let parent = Parent::Federated(name.clone());
         let is_removed = directory.external.user(name).is_none()
             && directory.sessions_since(&parent) > local.sessions_since(&parent);
@@ -168,7 +167,6 @@ pub(super) fn keep_local_sign_ins(directory: &mut Directory, local: &Directory) 
             }
             let keys_follow = directory.external.user(name).cloned();
             let external = Arc::make_mut(&mut directory.external);
-            external.is_extended = true;
             external.put(name, kept, record.sessions_end_micros);
             if let Some(other) = keys_follow.filter(|it| it.client() != user.client()) {
                 external.put(name, other, 0);

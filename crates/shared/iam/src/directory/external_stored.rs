@@ -44,7 +44,6 @@ fn write_user(out: &mut Writer, user: &ExternalUser, positions: &HashMap<usize, 
 
 /// Adds the records to `external`.
 pub(super) fn read(from: &mut Reader<'_>, external: &mut ExternalUsers) -> Result<(), CodecError> {
-    external.is_extended = true;
     let groups: Vec<_> = read_all(from, |from| Ok(external.shared_group(read_text(from)?)))?;
     read_all(from, |from| {
         let name = Arc::<str>::from(read_text(from)?);

@@ -24,7 +24,7 @@ pub(super) struct DirectoryLog {
 
 #[derive(Clone, Copy)]
 pub(super) enum DirectoryLogKind {
-    /// The log of cluster level 6.
+    /// The log of release 0.4, which is only read.
     SignIns {
         /// How many entries of the page the directory includes.
         entries: u64,
@@ -49,16 +49,18 @@ pub(super) struct ChangeLogPosition {
 }
 
 impl DirectoryLog {
-    pub(super) fn write(self, out: &mut Writer) {
+    /// This log and its position, if it is a change log.
+    pub(super) const fn of_changes(self) -> Option<(Self, ChangeLogPosition)> {
+        let DirectoryLogKind::Changes(at) = self.kind else { return None };
+        Some((self, at))
+    }
+
+    /// Appends the position `at` of this change log.
+    pub(super) fn write(self, at: ChangeLogPosition, out: &mut Writer) {
+        debug_assert_eq!(at.offset, 0, "a rewrite restarts or detaches the log");
         out.raw(&self.id.to_be_bytes());
         out.varint(self.page);
-        match self.kind {
-            DirectoryLogKind::SignIns { entries, .. } => out.varint(entries),
-            DirectoryLogKind::Changes(at) => {
-                debug_assert_eq!(at.offset, 0, "a rewrite restarts or detaches the log");
-                out.raw(&at.checksum.to_be_bytes());
-            }
-        }
+        out.raw(&at.checksum.to_be_bytes());
     }
 
     pub(super) fn read_of_sign_ins(from: &mut Reader<'_>) -> Result<Self, CodecError> {

@@ -29,7 +29,7 @@
 //! | `external_changes`, `external_stored` | Changing and storing the records of external users |
 //! | `record_map`, `record_kinds`, `shared_map` | The maps of records, with sizes and indexes |
 //! | [`change_log`], `log_position` | Storing a change without rewriting the directory |
-//! | `sign_in_log` | Reading the log of cluster level 6 |
+//! | `sign_in_log` | Reading the log of release 0.4 |
 //! | `configured` | The identity providers in the node's settings |
 //! | [`caller`] | The signer of a request, and their policies |
 //! | [`change`] | The possible changes and their errors |
@@ -306,13 +306,6 @@ impl Directory {
     /// sign-in.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
-    }
-
-    /// Stores external users in the format of cluster level 5 from now on.
-    pub fn extend_external(&mut self) {
-        if !self.external.is_extended {
-            Arc::make_mut(&mut self.external).is_extended = true;
-        }
     }
 
     /// Whether an OpenID user's sessions were ended after `token_micros`, the time at which the

@@ -1,9 +1,6 @@
 //! The size of each kind of record, and what it refers to.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Account,
@@ -90,7 +87,7 @@ impl DirectoryRecord for ExternalRecord {
     fn bytes(&self, name: &Arc<str>) -> usize {
         let bytes = |user: &ExternalUser| {
             let groups = user.groups.len() * MEMBERSHIP_BYTES;
-            external_bytes(user, &user.claims) + user.id.len() + groups
+            external_bytes(user) + user.id.len() + groups
         };
         name.len() + self.clients().map(bytes).sum::<usize>()
     }
@@ -101,8 +98,8 @@ impl DirectoryRecord for ExternalRecord {
     }
 }
 
-pub(super) fn external_bytes(user: &ExternalUser, claims: &BTreeMap<String, String>) -> usize {
-    let texts = user.policies.iter().chain(claims.keys()).chain(claims.values());
+fn external_bytes(user: &ExternalUser) -> usize {
+    let texts = user.policies.iter().chain(user.claims.keys()).chain(user.claims.values());
     RECORD_BYTES + texts.map(|text| text.len() + 4).sum::<usize>()
 }
 

@@ -1,7 +1,7 @@
-//! Reads the sign-in log, which nodes of release 0.4 write at cluster level 6.
+//! Reads the sign-in log, which release 0.4 wrote.
 //!
-//! It uses the same ring of documents as the change log, which replaces it at level 7. An entry
-//! only says what a provider reported, so it is valid after any concurrent rewrite.
+//! It uses the same ring of documents as the change log, which replaces it at the next change. An
+//! entry only says what a provider reported, so it is valid after any concurrent rewrite.
 
 use std::sync::Arc;
 

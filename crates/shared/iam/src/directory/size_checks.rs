@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Account, Directory, ExternalUser, ExternalUsers,
+    Account, Directory,
     change::ChangeError,
     limits::{DOCUMENT_BYTES_MAX, KEYS_OF_A_USER_BYTES_MAX},
-    record_kinds::{external_bytes, key_bytes},
+    record_kinds::key_bytes,
     record_map::RecordMap,
     records::Parent,
 };
@@ -35,7 +35,7 @@ pub(super) fn measure(directory: &Directory) -> usize {
     let Directory { accounts, groups, policies, sessions_since, external, .. } = directory;
     let local = accounts.bytes() + groups.bytes() + policies.bytes() + sessions_since.bytes();
     let attached = external.user_policies.bytes() + external.group_policies.bytes();
-    local + attached + records_bytes(external)
+    local + attached + external.records.bytes() + external.group_bytes
 }
 
 /// Checks the limit on the keys of each user who has a key that differs from `before`. Root's keys
@@ -54,12 +54,4 @@ fn check_key_owners(before: &RecordMap<Account>, after: &Directory) -> Result<()
         }
     }
     Ok(())
-}
-
-fn records_bytes(external: &ExternalUsers) -> usize {
-    if external.is_extended {
-        return external.records.bytes() + external.group_bytes;
-    }
-    let bytes = |user: &ExternalUser| external_bytes(user, &user.all_claims());
-    external.users().map(|(name, user)| name.len() + bytes(user)).sum()
 }

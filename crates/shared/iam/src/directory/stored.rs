@@ -9,10 +9,10 @@ use super::{
     Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, LdapPolicies,
     external_stored,
     fields::{
-        read_all, read_claims, read_flag, read_parent, read_text, write_all, write_claims,
-        write_parent, write_text,
+        read_all, read_claims, read_flag, read_parent, read_text, write_all, write_parent,
+        write_text,
     },
-    log_position::{DirectoryLog, DirectoryLogKind},
+    log_position::DirectoryLog,
     read_error::{DirectoryError, VERSION},
     record_map::{DirectoryRecord, RecordMap},
     records::{
@@ -23,13 +23,14 @@ use super::{
 use crate::Policy;
 
 const MAGIC: &[u8; 7] = b"HFUSERS";
-/// The version that cluster level 6 allows, with the position in a sign-in log.
+/// The version with the position in a sign-in log, which is only read.
 const FOURTH_VERSION: u8 = 4;
-/// The version that cluster level 5 allows, with extended records of external users.
+/// The version without a log, in which a standby gets the users.
 const THIRD_VERSION: u8 = 3;
-/// The version that cluster level 4 allows, which is the first with external users.
+/// The first version with external users, which is only read.
 const SECOND_VERSION: u8 = 2;
-/// The version without external users. It is written whenever it suffices.
+/// The version without external users. A standby gets it if it suffices, because release 0.5
+/// refuses the third version until its cluster has level 5.
 const FIRST_VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 16;
 
@@ -39,19 +40,18 @@ type Result<T> = std::result::Result<T, DirectoryError>;
 pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRandom<'_>) -> Vec<u8> {
     // Most users and keys need less than 192 bytes each.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
-    let version = match directory.log.map(|log| log.kind) {
-        Some(DirectoryLogKind::Changes(_)) => VERSION,
-        Some(DirectoryLogKind::SignIns { .. }) => FOURTH_VERSION,
+    let log = directory.log.and_then(DirectoryLog::of_changes);
+    let version = match log {
+        Some(_) => VERSION,
         None if directory.external.is_empty() => FIRST_VERSION,
-        None if directory.external.is_extended => THIRD_VERSION,
-        None => SECOND_VERSION,
+        None => THIRD_VERSION,
     };
     out.raw(MAGIC);
     out.u8(version);
     out.raw(&keys.current.number.to_be_bytes());
     write_records(&mut out, version, &Directory::new(&[]), directory, &keys.current, random);
-    if let Some(log) = directory.log {
-        log.write(&mut out);
+    if let Some((log, at)) = log {
+        log.write(at, &mut out);
     }
 
     let mut bytes = out.into_bytes();
@@ -99,7 +99,7 @@ fn write_records(
         write_user(out, name, user, &user.secret.sealed(name, key, &mut *random));
     });
     if version != FIRST_VERSION {
-        write_external(out, version, &before.external, &after.external);
+        write_external(out, &before.external, &after.external);
     }
     let keys = accounts.iter().filter_map(|&(name, it)| Some((name, it.as_key()?)));
     write_all(out, keys.collect::<Vec<_>>().into_iter(), |out, (name, access_key)| {
@@ -176,19 +176,8 @@ fn write_user(out: &mut Writer, name: &str, user: &User, secret: &[u8]) {
     out.varint(user.updated_micros);
 }
 
-fn write_external(out: &mut Writer, version: u8, before: &ExternalUsers, after: &ExternalUsers) {
-    let records = after.records.changed_since(&before.records);
-    if version != SECOND_VERSION {
-        external_stored::write(out, &records);
-    } else {
-        write_all(out, records.into_iter(), |out, (name, record)| {
-            write_text(out, name);
-            out.u8(record.user.is_active.into());
-            write_all(out, record.user.policies.iter(), |out, policy| write_text(out, policy));
-            write_claims(out, &record.user.all_claims());
-            out.varint(record.sessions_end_micros);
-        });
-    }
+fn write_external(out: &mut Writer, before: &ExternalUsers, after: &ExternalUsers) {
+    external_stored::write(out, &after.records.changed_since(&before.records));
     let of_users = after.user_policies.changed_since(&before.user_policies);
     for changed in [of_users, after.group_policies.changed_since(&before.group_policies)] {
         write_all(out, changed.into_iter(), |out, (_, attached)| {

@@ -219,9 +219,8 @@ fn a_new_cluster_secret_needs_a_rewrite_and_another_site_gets_no_log() {
 
 /// Builds version 4 and a page of sign-ins as docs/internals/format/directory.md describes them.
 #[test]
-fn the_sign_in_log_of_level_6_is_read_and_then_replaced() {
+fn the_sign_in_log_of_release_0_4_is_read_and_then_replaced() {
     let mut old = cluster();
-    old.extend_external();
     let known = [("idp/ann".into(), ExternalUser::of_openid(&[], &Default::default()))];
     old.put_external(&known, NOW + SECOND, NOW).expect("stored");
     let mut stored = to_bytes(&old);
@@ -245,7 +244,7 @@ fn the_sign_in_log_of_level_6_is_read_and_then_replaced() {
         |it: &Directory| it.external().users().map(|it| it.0.to_owned()).collect::<Vec<_>>();
     let read = documents.read().expect("read");
     assert_eq!(names(&read), ["idp/ann", "idp/eve"]);
-    assert_eq!((change_log::open_slot(&read), to_bytes(&read)[7]), (None, 4));
+    assert_eq!((change_log::open_slot(&read), to_bytes(&read)[7]), (None, 3));
 
     let mut directory = documents.rewrite(Directory::clone(&read));
     documents.change(&mut directory, Change::RemoveUser { user: "idp/ann".into() });

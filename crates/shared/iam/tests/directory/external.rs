@@ -6,6 +6,8 @@ use holdfast_iam::directory::{
     export_import::{ImportUpdate, export},
     limits::{DOCUMENT_BYTES_MAX, OPENID_KEY_MICROS_MAX},
 };
+use holdfast_types::codec::Writer;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::*;
 
@@ -85,7 +87,7 @@ fn random_dns_normalise_to_one_stable_line() {
 #[test]
 fn external_keys_survive_storage_and_export() {
     let directory = with_external_users();
-    assert_eq!([to_bytes(&cluster())[7], to_bytes(&directory)[7]], [1, 2]);
+    assert_eq!([to_bytes(&cluster())[7], to_bytes(&directory)[7]], [1, 3]);
     let stored = Directory::read(&to_bytes(&directory), &keys(), &[ROOT]).expect("read");
     let mut imported = Directory::new(&[ROOT]);
     imported.import(&Import { files: export(&directory), roots: vec![] }, NOW).expect("imported");
@@ -95,6 +97,25 @@ fn external_keys_survive_storage_and_export() {
         let removal = copy.change(Change::RemovePolicy { policy: "spare".into() }, NOW);
         assert!(matches!(removal, Err(ChangeError::PolicyInUse { .. })));
     }
+}
+
+/// Builds version 2 as docs/internals/format/directory.md describes it.
+#[test]
+fn the_external_users_of_version_2_are_read() {
+    let mut out = Writer::from(to_bytes(&Directory::new(&[ROOT]))[..16].to_vec());
+    // No policies, groups or users, and then one active external user with one policy and claim.
+    out.raw(b"\x00\x00\x00\x01\x07idp/eve\x01\x01\x08readonly\x01\x03sub\x03eve");
+    out.varint(NOW);
+    // No policies of LDAP users or groups, no access keys, and no revocations.
+    out.raw(&[0; 4]);
+    let mut bytes = out.into_bytes();
+    bytes[7] = 2;
+    bytes.extend(xxh3_128(&bytes).to_be_bytes());
+    let read = Directory::read(&bytes, &keys(), &[ROOT]).expect("read");
+    let eve = read.external().user("idp/eve").expect("recorded");
+    assert!(eve.is_active && eve.policies.iter().eq(["readonly"]));
+    assert_eq!(eve.claim("sub"), Some("eve"));
+    assert_eq!(read.external().sessions_end_micros("idp/eve"), NOW);
 }
 
 #[test]
@@ -144,7 +165,7 @@ fn a_person_in_200_groups_takes_less_than_600_bytes() {
     };
     let people: Vec<_> = (0..200).map(person).collect();
     let mut directory = Directory::new(&[ROOT]);
-    directory.extend_external();
+
     directory.put_external(&people, NOW + SECOND, NOW).expect("stored");
     let bytes = to_bytes(&directory);
     assert!(bytes.len() < 600 * people.len(), "{}", bytes.len());
@@ -177,7 +198,7 @@ fn a_full_directory_accepts_revocations() {
 fn the_primary_does_not_undo_a_demotion_that_only_the_standby_has_seen() {
     let with_token = |name: &str, seconds, policies: &[&str]| {
         let mut directory = with_external_users();
-        directory.extend_external();
+
         let mut user = ExternalUser::of_openid(&strings(policies), &Default::default());
         user.token_micros = seconds * SECOND;
         directory.put_external(&[(name.to_owned(), user)], NOW + SECOND, NOW).expect("stored");
@@ -219,7 +240,7 @@ fn a_moved_entry_keeps_its_keys_policies_and_ban() {
     // At the new DN: nobody, the entry as an older node has recorded it, and another person.
     for present in [None, Some("7"), Some("8")] {
         let mut directory = with_external_users();
-        directory.extend_external();
+
         put(&mut directory, ZOE, "7");
         directory.change(enable(ZOE, false), NOW).expect("disabled");
         directory.change(attach(user(MOVED), &["pictures"]), NOW).expect("attached");

@@ -99,7 +99,6 @@ fn a_token_from_before_the_last_sign_in_at_the_source_changes_nothing() {
         "svcaccts": {"key": {"parent": "hash", "claims": claims, "secretKey": "a secret"}},
     }));
     let mut directory = cluster();
-    directory.extend_external();
     import_twice(&mut directory, files);
     for (seconds, policy) in [(49, "readonly"), (50, "readwrite")] {
         let claims = [(ExternalUser::CLIENT_CLAIM.to_owned(), "store".to_owned())].into();

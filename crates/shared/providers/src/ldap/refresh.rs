@@ -111,12 +111,7 @@ async fn refresh(
     lockouts: &mut Lockouts,
 ) -> Result<(), String> {
     let mut queries = client.connect().await?;
-    let mut before = users.directory().await.map_err(|error| error.to_string())?;
-    if users.has_extended_records() {
-        // Records that were written at a lower cluster level have no entry ID. This makes them
-        // count as changed, so that they are stored again with their IDs.
-        Arc::make_mut(&mut before).extend_external();
-    }
+    let before = users.directory().await.map_err(|error| error.to_string())?;
     let mut found = RefreshFindings::default();
     let mut failures = Vec::new();
     let mut stored_micros = client.clock.monotonic_micros();
@@ -196,7 +191,7 @@ fn users_to_refresh(directory: &Directory, now_micros: u64) -> Vec<Distinguished
     let recorded =
         in_use.filter_map(|(_, user)| DistinguishedName::parse(user.claim("ldap:user")?));
     let attached = external.user_policies.iter();
-    let new = attached.filter(|(name, _)| external.is_extended() && external.user(name).is_none());
+    let new = attached.filter(|(name, _)| external.user(name).is_none());
     recorded.chain(new.map(|(_, attached)| attached.dn.clone())).collect()
 }
 

@@ -83,8 +83,8 @@ pub struct RemoteDestination {
     /// command. If a write under such a path is older than the command and fails, deletes do not
     /// wait for it (INV-FEED-5).
     pub unblocked: BTreeMap<String, u64>,
-    /// The paths that were unblocked at cluster level 6 or later. The recovery point may pass the
-    /// writes under them. See [`Self::is_left_out`].
+    /// The paths that were unblocked since release 0.4. The recovery point may pass the writes
+    /// under them. See [`Self::is_left_out`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub waived: BTreeMap<String, u64>,
     /// The paths under which lifecycle rules may delete older versions that are unsent

@@ -9,7 +9,7 @@ use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
-use holdfast_types::{ClusterLevel, seam::Random};
+use holdfast_types::seam::Random;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -34,7 +34,6 @@ type SealedDestinations = SealedEntries<RemoteDestination>;
 pub struct DestinationRegistry {
     /// Notified when an S3 request to this node has changed a bucket's replication rules.
     pub rules_changed: Notify,
-    store: Arc<dyn ObjectStore>,
     users: Arc<Users>,
     random: Arc<dyn Random>,
     /// Opens the connections to destinations and to the other site.
@@ -55,8 +54,7 @@ impl DestinationRegistry {
             random: config.random.clone(),
             connector: config.destination_connector.clone().with_guard(config.outbound.clone()),
             opened: RwLock::default(),
-            document: EncryptedEntries::new(DOCUMENT, store.clone(), config.clock.clone()),
-            store,
+            document: EncryptedEntries::new(DOCUMENT, store, config.clock.clone()),
         })
     }
 
@@ -131,11 +129,10 @@ impl DestinationRegistry {
     /// Adds a destination, or replaces the one with its ID. The caller has checked that it works.
     ///
     /// # Errors
-    /// When the cluster level is too low, a limit is reached, another destination connects the same
-    /// buckets and prefix, or the store fails.
+    /// When a limit is reached, another destination connects the same buckets and prefix, or the
+    /// store fails.
     #[dyn_async]
     pub async fn insert(&self, destination: &RemoteDestination) -> Result<(), StoreError> {
-        self.store.require_level(ClusterLevel::RECOVERY, "replication").await?;
         let sealed = self.seal(self.users.keys().await?, destination);
         if serde_json::to_vec(&sealed).expect("the value serializes to JSON").len()
             > DESTINATION_BYTES_MAX

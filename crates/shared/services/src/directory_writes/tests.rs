@@ -182,7 +182,6 @@ async fn logged_changes_match_a_plain_directory_despite_conflicts_and_crashes() 
         let mut nodes = [start(), start(), start()];
         let history = &Mutex::new(EditHistory::default());
         let mut model = Directory::new(&["admin"]);
-        model.extend_external();
         let mut versions = BTreeSet::new();
         let mut failures = 0;
         for _ in 0..60 {
@@ -227,27 +226,23 @@ async fn logged_changes_match_a_plain_directory_despite_conflicts_and_crashes() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_are_logged_only_from_level_7() {
-    for (level, format, is_logged) in
-        [(ClusterLevel::GROWTH, 1, false), (ClusterLevel::SCALE, 5, true)]
-    {
-        let clock = Arc::new(TokioClock::default());
-        let store = memory_store(clock.clone(), level);
-        let users = node(&store, clock, "secret", 1);
-        change(&users, put_user("ann", 1)).await;
-        let first = stored(&store, DOCUMENT).await.unwrap();
-        change(&users, put_user("bob", 1)).await;
-        let second = stored(&store, DOCUMENT).await.unwrap();
-        let has_page = stored(&store, "directory/log-00").await.is_some();
-        assert_eq!((second.1[7], first == second, has_page), (format, is_logged, is_logged));
-    }
+async fn changes_after_the_first_are_logged() {
+    let clock = Arc::new(TokioClock::default());
+    let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
+    let users = node(&store, clock, "secret", 1);
+    change(&users, put_user("ann", 1)).await;
+    let first = stored(&store, DOCUMENT).await.unwrap();
+    change(&users, put_user("bob", 1)).await;
+    let second = stored(&store, DOCUMENT).await.unwrap();
+    let has_page = stored(&store, "directory/log-00").await.is_some();
+    assert_eq!((second.1[7], first == second, has_page), (5, true, true));
 }
 
 /// INV-USERS-1 and INV-SITE-10. The replacement stalls, as if its node had crashed.
 #[tokio::test(start_paused = true)]
 async fn a_replacement_does_not_undo_a_revocation_that_overtakes_it() {
     let clock = Arc::new(TokioClock::default());
-    let store = memory_store(clock.clone(), ClusterLevel::SCALE);
+    let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
     let [slow, other] = [1, 2].map(|seed| node(&store, clock.clone(), "secret", seed));
     change(&other, put_user("ann", 1)).await;
     let (expected, _) = stored(&store, DOCUMENT).await.unwrap();
@@ -262,7 +257,7 @@ async fn a_replacement_does_not_undo_a_revocation_that_overtakes_it() {
 #[tokio::test(start_paused = true)]
 async fn a_reset_keeps_the_logged_users_up_to_an_unreadable_page() {
     let clock = Arc::new(TokioClock::default());
-    let store = memory_store(clock.clone(), ClusterLevel::SCALE);
+    let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
     let start = |secret| node(&store, clock.clone(), secret, 1);
     let users = start("secret");
     change(&users, put_user("ann", 1)).await;
@@ -288,7 +283,7 @@ async fn a_reset_keeps_the_logged_users_up_to_an_unreadable_page() {
 #[tokio::test(start_paused = true)]
 async fn a_rotation_leaves_no_logged_secret_under_the_old_key() {
     let clock = Arc::new(TokioClock::default());
-    let store = memory_store(clock.clone(), ClusterLevel::SCALE);
+    let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
     let before = node(&store, clock.clone(), "old", 1);
     change(&before, put_user("ann", 1)).await;
     change(&before, put_user("bob", 1)).await;

@@ -18,7 +18,7 @@ use holdfast_notify::{
     settings::{TargetName, TargetSettings},
     target::{EventTarget, TargetContext},
 };
-use holdfast_types::{ClusterLevel, seam::Random};
+use holdfast_types::seam::Random;
 use parking_lot::RwLock;
 
 use crate::{
@@ -41,7 +41,6 @@ type SealedTargets = SealedEntries<String>;
 /// The targets as this node knows them.
 pub struct TargetRegistry {
     pub(super) context: TargetContext,
-    store: Arc<dyn ObjectStore>,
     users: Arc<Users>,
     random: Arc<dyn Random>,
     targets: RwLock<BTreeMap<String, Arc<EventTarget>>>,
@@ -67,9 +66,9 @@ impl TargetRegistry {
         });
         let targets = RwLock::new(targets.collect());
         let has_any = AtomicBool::new(!config.event_targets.is_empty());
-        let document = EncryptedEntries::new(DOCUMENT, store.clone(), config.clock.clone());
+        let document = EncryptedEntries::new(DOCUMENT, store, config.clock.clone());
         let random = config.random.clone();
-        Self { context, store, users, random, targets, has_any, document }
+        Self { context, users, random, targets, has_any, document }
     }
 
     /// Whether there is a target. Takes no lock.
@@ -125,21 +124,17 @@ impl TargetRegistry {
     ///
     /// # Errors
     /// When the settings are invalid, a limit is reached, environment variables define the target,
-    /// or the target to remove does not exist. Also when the cluster level is too low, the site is
-    /// read-only or changes its role, or the store fails.
+    /// or the target to remove does not exist. Also when the site is read-only or changes its role,
+    /// or the store fails.
     #[dyn_async]
     pub async fn change(
         &self,
         name: &TargetName,
         changes: Option<&TargetSettings>,
     ) -> Result<(), StoreError> {
-        self.store.require_level(ClusterLevel::EVENTS, "bucket notifications").await?;
         let text = name.to_string();
         let invalid =
             |why: String| StoreError::InvalidArgument { message: format!("target {text}: {why}") };
-        if changes.is_some_and(TargetSettings::skips_verification) {
-            self.store.require_level(ClusterLevel::RECOVERY, "tls_skip_verify").await?;
-        }
         if self.get(&text).is_some_and(|target| target.is_from_environment) {
             return Err(invalid("MINIO_NOTIFY_* variables define it; change it there".to_owned()));
         }

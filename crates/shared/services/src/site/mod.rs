@@ -30,7 +30,7 @@ use holdfast_iam::directory::SealingKeys;
 use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    ClusterLevel, OperationId,
+    OperationId,
     seam::{Clock, Random},
     view::ClusterRole,
 };
@@ -202,7 +202,7 @@ impl SiteDocument {
     /// Changes the state, and returns the result. `edit` may be called several times.
     ///
     /// # Errors
-    /// When `edit` fails, the cluster level is too low, or the document cannot be read or stored.
+    /// When `edit` fails, or the document cannot be read or stored.
     #[dyn_async]
     pub async fn change(
         &self,
@@ -353,7 +353,6 @@ impl DocumentOwner<Arc<SiteState>> for SiteDocument {
     }
 
     async fn encode(&self, state: &Arc<SiteState>) -> Result<Vec<u8>, StoreError> {
-        self.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
         Ok(serde_json::to_vec(&**state).expect("the value serializes to JSON"))
     }
 }
@@ -361,7 +360,10 @@ impl DocumentOwner<Arc<SiteState>> for SiteDocument {
 #[cfg(test)]
 mod tests {
     use holdfast_memory_cluster::memory_store;
-    use holdfast_types::seam::{ManualClock, SeededRandom};
+    use holdfast_types::{
+        ClusterLevel,
+        seam::{ManualClock, SeededRandom},
+    };
 
     use super::*;
 

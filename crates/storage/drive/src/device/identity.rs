@@ -59,10 +59,6 @@ impl Identity {
     }
 
     fn encode(&self, level: ClusterLevel) -> Vec<u8> {
-        // Older releases must refuse a drive whose parity is not the default, from the moment that
-        // it is formatted.
-        let level =
-            if self.parity == Parity::DEFAULT { level } else { level.max(ClusterLevel::GROWTH) };
         let mut out = Writer::with_capacity(IDENTITY_BYTES as usize);
         out.raw(&MAGIC);
         out.raw(&[level.0]);
@@ -184,7 +180,7 @@ fn is_of_another_version(bytes: &[u8], copy: &[u8]) -> bool {
 }
 
 fn is_supported(level: u8) -> bool {
-    (ClusterLevel::FIRST..=ClusterLevel::NEWEST).contains(&ClusterLevel(level))
+    (1..=ClusterLevel::NEWEST.0).contains(&level)
 }
 
 #[cfg(test)]
@@ -205,8 +201,8 @@ mod tests {
             formatted_at: 9,
         };
         assert_eq!(Identity::load(&disk), Ok(None));
-        identity.store(&disk, ClusterLevel::FIRST).unwrap();
-        assert_eq!(Identity::load_with_level(&disk), Ok(Some((identity, ClusterLevel::GROWTH))));
+        identity.store(&disk, ClusterLevel::FLOOR).unwrap();
+        assert_eq!(Identity::load_with_level(&disk), Ok(Some((identity, ClusterLevel::FLOOR))));
         disk.crash(&holdfast_types::seam::SeededRandom::new(1));
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         for at in 0..IDENTITY_BYTES {

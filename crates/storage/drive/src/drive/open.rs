@@ -211,7 +211,7 @@ fn recover(
     // corruption (see `maintenance::recount`) has to start again.
     (table.tallied, table.are_references_verified) = (None, false);
     syncs.fetch_add(replayed.visited.len() as u64, Ordering::Relaxed);
-    let has_lost_volumes = adopt_volumes(&volumes, &table, &identity, level);
+    let has_lost_volumes = adopt_volumes(&volumes, &table, &identity);
     let volumes = Arc::new(volumes);
     let open_count = next_open_count(table.facts.open_count.max(replayed.generation), &options);
     let previous = check_age(&*disk, &table.facts, &replayed, open_count, &options)?;
@@ -258,20 +258,13 @@ fn recover(
 }
 
 /// Marks the blocks of shards and holes as allocated. Returns whether a volume with shards is lost.
-fn adopt_volumes(
-    volumes: &VolumeSet,
-    table: &Table,
-    identity: &Identity,
-    level: ClusterLevel,
-) -> bool {
+fn adopt_volumes(volumes: &VolumeSet, table: &Table, identity: &Identity) -> bool {
     let lost = volumes.adopt(&table.usage.recorded);
     if !lost.is_empty() {
         let drive = identity.drive;
         tracing::error!(%drive, volumes = ?lost, "volumes are lost: their shards are missing");
     }
-    if level >= ClusterLevel::INTEGRITY {
-        volumes.assume_holes();
-    }
+    volumes.assume_holes();
     !lost.is_empty()
 }
 
@@ -335,7 +328,7 @@ fn identify(
         Some(expected) if expected != identity.cluster => {
             Err(DriveFault::Foreign { path: path(), found: identity.cluster, expected })
         }
-        _ => Ok((identity, marked.max(options.level.get()))),
+        _ => Ok((identity, marked.max(options.level.get()).max(ClusterLevel::FLOOR))),
     }
 }
 

@@ -13,8 +13,7 @@ use holdfast_drive_api::{
 };
 use holdfast_register::KeyState;
 use holdfast_types::{
-    Ballot, BucketId, ClusterLevel, DriveId, HybridTime, Lsn, OperationId, RegisterKey, SetEpoch,
-    SharedLevel, seam::Clock,
+    Ballot, BucketId, DriveId, HybridTime, Lsn, OperationId, RegisterKey, SetEpoch, seam::Clock,
 };
 
 use crate::{
@@ -280,6 +279,25 @@ impl SimDrive {
 /// What a lost shard is overwritten with.
 const ERASED: u8 = 0xe5;
 
+/// The records with which releases before 0.3 gave up whole corrupt ranges. A log may still have
+/// them.
+impl Drive {
+    /// Opens the ranges of registers that were hidden before `epoch`, without their intact keys.
+    pub fn void_registers(&mut self, epoch: SetEpoch) {
+        let core = &mut self.parts.core;
+        let floor = core.promises.highest().max(core.table.highest).max(core.table.facts.floor);
+        assert!(core.record(&Record::Fill { epoch, floor }, true).is_ok(), "the log has space");
+        self.flush();
+    }
+
+    /// Begins a recount of the hidden ranges of shard locations, without their intact keys.
+    pub fn void_locations(&mut self) {
+        let recount = Record::Recount { pending: false };
+        assert!(self.parts.core.record(&recount, true).is_ok(), "the log has space");
+        self.flush();
+    }
+}
+
 /// Faults.
 impl SimDrive {
     /// Leaves only enough space for deletes and the cluster's records, or frees the space again.
@@ -290,16 +308,6 @@ impl SimDrive {
         self.disk.set_capacity(if is_full { full } else { CAPACITY_BYTES });
         core.room.device = self.disk.space().expect("the disk works");
         core.share_space();
-    }
-
-    /// Makes the drive behave as it does at cluster level `level`, even if it has already been at a
-    /// higher level.
-    pub fn set_level(&mut self, level: ClusterLevel) {
-        let core = &mut self.drive.parts.core;
-        if core.level != level {
-            core.level = level;
-            core.options.level = SharedLevel::new(level);
-        }
     }
 
     /// Promises `ballot` for every key. A restart does the same with the promise ceiling, which is
@@ -320,6 +328,16 @@ impl SimDrive {
             epoch: self.set_epoch(),
             standing: RepairStage::Hidden,
         }));
+    }
+
+    /// As [`Self::hide`], but no key of the range is intact, and the drive is ready to be filled.
+    pub fn lose(&mut self, first: RegisterKey, end: RegisterKey) {
+        self.hide(first.clone(), end.clone());
+        self.drive.void_registers(SetEpoch(self.set_epoch().0 + 1));
+        self.hide(first, end);
+        for _ in 0..MISSED_TICKS_MAX {
+            self.checkpoint();
+        }
     }
 
     /// Flips a bit in the middle of the operation's shard. Returns whether the shard exists.

@@ -113,8 +113,7 @@ pub struct Checkpoint {
     pub corruption: CorruptRanges,
     /// The state of the scrub.
     pub scrub: ScrubState,
-    /// The usage of the buckets that are not empty. `None` if the usage is unknown, or if the
-    /// cluster level is too low for a manifest to contain it.
+    /// The usage of the buckets that are not empty. `None` if the usage is unknown.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
     /// The [`Footprint`] of each bucket in `usage`. A footprint explains why a bucket takes more
     /// space than its size plus the usual parity. A manifest without `usage` has no footprints.

@@ -7,8 +7,8 @@
 //! 1. The *recount* recreates the shard locations and pending items of corrupt ranges. It voids the
 //!    ranges (`Record::Recount`), logs `Record::Named` for each register that has a location or a
 //!    pending item in them, and marks the ranges as filled. The affected shards are then missing,
-//!    and the healer restores them. A drive that keeps its intact locations (INV-FILL-3) recounts
-//!    only pending items.
+//!    and the healer restores them. Locations are recounted only if a release before 0.3 has
+//!    voided them. Otherwise the drive keeps the intact ones (INV-FILL-3).
 //! 2. The *census* corrects the reference count of every shard location (`Record::References`), and
 //!    removes the locations without references. See `state::table::census`.
 //! 3. The *tally* recomputes the drive's counters and used space (`Record::Tally`), and frees the
@@ -144,7 +144,7 @@ impl Recount {
         let corruption = core.table.layers.corruption();
         let locations =
             || corruption.of_data().filter(|it| it.is_hidden() && !it.is_of_registers());
-        if core.keeps_intact_keys() && locations().next().is_some() {
+        if locations().next().is_some() {
             // A recount would void the intact locations too (INV-FILL-3).
             let Some(opened) = core.saved.opened(locations()) else { return Ok(None) };
             core.record(&Record::Filled(opened), true)?;

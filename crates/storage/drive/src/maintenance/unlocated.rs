@@ -136,11 +136,9 @@ fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, R
     Ok(found)
 }
 
-/// Whether an unlocated shard's reference count still has to be set to [`UNCOUNTED`]. A drive that
-/// voids its corrupt ranges as a whole (see `Core::keeps_intact_keys`) never needs that, because
-/// `recount` then restores the counts.
+/// Whether an unlocated shard's reference count still has to be set to [`UNCOUNTED`].
 fn is_uncounted(core: &Core, operation: OperationId) -> Result<bool, Rejection> {
-    Ok(core.keeps_intact_keys() && core.table.location(operation)?.0.references < UNCOUNTED / 2)
+    Ok(core.table.location(operation)?.0.references < UNCOUNTED / 2)
 }
 
 /// Hands an entry to the healer, which restores its shard or quarantines it.

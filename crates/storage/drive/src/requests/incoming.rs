@@ -2,7 +2,7 @@
 
 use holdfast_drive_api::{ShardSource, UploadHandle};
 use holdfast_register::{Held, Refusal, RegisterState, ShardStatus};
-use holdfast_types::{ClusterLevel, DriveId, Entry, ShardIndex};
+use holdfast_types::{DriveId, Entry, ShardIndex};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -79,9 +79,7 @@ impl IncomingShard {
     /// Sets the status to `Missing` if the drive lacks the shard of one of the entry's parts.
     ///
     /// This is checked for an entry that is already stored as `Missing`, and for a new revision,
-    /// because no other record says that a revision's bytes are missing (INV-REF-2). Revisions are
-    /// not checked below [`ClusterLevel::VERSIONS`], because coordinators at those levels do not
-    /// expect the check.
+    /// because no other record says that a revision's bytes are missing (INV-REF-2).
     pub fn with_parts(
         self,
         core: &Core,
@@ -89,8 +87,7 @@ impl IncomingShard {
         entry: &Entry,
     ) -> Result<Self, Rejection> {
         let held = register.and_then(|register| register.of_operation(entry.operation));
-        let is_revision = entry.is_rewritten() && core.level >= ClusterLevel::VERSIONS;
-        if entry.parts.is_empty() || held.map_or(!is_revision, Held::is_whole) {
+        if entry.parts.is_empty() || held.map_or(!entry.is_rewritten(), Held::is_whole) {
             return Ok(self);
         }
         let parts = entry.parts.iter().filter(|part| part.geometry.has_data());

@@ -147,10 +147,7 @@ impl DriveMembership {
         }
         let known = core.table.highest.max(core.table.facts.floor);
         let floor = core.promises.highest().max(known);
-        basis.add(match core.keeps_intact_keys() {
-            true => open_with_intact_keys(core, issue.epoch, floor)?,
-            false => core.record(&Record::Fill { epoch: issue.epoch, floor }, true)?.batch,
-        });
+        basis.add(open_with_intact_keys(core, issue.epoch, floor)?);
         core.promises.floor = core.promises.floor.max(floor);
         // The drive has lost entries in these ranges, and must not report their accepts
         // (INV-REG-4).

@@ -139,14 +139,6 @@ impl Core {
         self.identity.drive
     }
 
-    /// Whether the drive keeps the intact keys of a corrupt range (INV-FILL-3). A key is intact if
-    /// the drive can prove that its value is current. The only drive of a set always keeps them.
-    /// Other drives do so from [`ClusterLevel::INTEGRITY`] on, because below that level their node
-    /// can still be rolled back to the previous release.
-    pub(crate) fn keeps_intact_keys(&self) -> bool {
-        self.options.is_only_drive || self.level >= ClusterLevel::INTEGRITY
-    }
-
     /// The current wall-clock time.
     pub fn now(&self) -> HybridTime {
         HybridTime::from_micros(self.clock.wall_micros())

@@ -23,7 +23,7 @@
 
 use std::sync::atomic::Ordering;
 
-use holdfast_types::{ClusterLevel, Entry, EntryKind, ErrorClass, Keyspace, limits};
+use holdfast_types::{Entry, EntryKind, ErrorClass, Keyspace, limits};
 
 use crate::{device::BLOCK_U64, volume::VolumeLimits};
 
@@ -204,8 +204,7 @@ impl Core {
         spare < self.options.segments_spare.max(1) && (!can_grow || self.room.is_refused())
     }
 
-    /// Rejects a write while too much data is waiting to be written to the log or to a run, or
-    /// while a corrupt range is being opened (see `lsm::corruption` for the states of a range).
+    /// Rejects a write while too much data is waiting to be written to the log or to a run.
     pub(crate) fn check_write_backlog(&self) -> Result<(), Rejection> {
         let is_crowded = self.log.pending_bytes() > self.options.pending_bytes_max
             || self.table.layers.memtable().weight() > 2 * self.options.memtable_bytes_max;
@@ -213,23 +212,7 @@ impl Core {
             let message = "too many writes are waiting for the log or for a sorted run";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
-        if self.is_opening_range() {
-            let message = "a corrupt key range is being reopened; retry";
-            return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
-        }
         Ok(())
-    }
-
-    /// Whether the drive has opened a corrupt range to requests, but the last manifest still hides
-    /// that range. The range has kept the keys whose values are provably current. The previous
-    /// release ignores the log record that opens such a range, so a rollback now would lose new
-    /// writes to it. The result can be true only if the set has a single drive and the cluster
-    /// level is below `ClusterLevel::INTEGRITY`.
-    fn is_opening_range(&self) -> bool {
-        let mut hidden = self.saved.last.corruption.of_data().filter(|range| range.is_hidden());
-        self.options.is_only_drive
-            && self.level < ClusterLevel::INTEGRITY
-            && hidden.any(|range| !self.table.layers.corruption().hides(&range.start))
     }
 
     /// Passes the current space limits to the volumes, where the threads that write uploads read
@@ -241,8 +224,6 @@ impl Core {
             document_floor: self.floor(SpaceClass::Record),
             is_full: self.is_full_for(class),
             shares_disk: self.shares_disk(),
-            // The previous release would write into holes without allocating them.
-            allows_holes: self.level >= ClusterLevel::INTEGRITY,
         });
     }
 

@@ -37,9 +37,9 @@ impl VolumeSet {
         self.files.sparse_at_open().iter().for_each(|volume| inner.maps.assume_holes(*volume));
     }
 
-    /// Whether the cluster level allows holes, and the file system has not refused one.
+    /// Whether the file system has not refused a hole.
     pub(crate) fn can_punch(&self) -> bool {
-        self.allows_holes.load(Ordering::Relaxed) && !self.lacks_holes.load(Ordering::Relaxed)
+        !self.lacks_holes.load(Ordering::Relaxed)
     }
 
     /// Whether some holes may still occupy space.

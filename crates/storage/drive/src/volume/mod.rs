@@ -122,8 +122,6 @@ pub(crate) struct VolumeLimits {
     pub is_full: bool,
     /// Whether another drive needs the free space too, so that volumes grow in smaller steps.
     pub shares_disk: bool,
-    /// Whether the cluster level allows holes in volumes.
-    pub allows_holes: bool,
 }
 
 /// A new volume has at least 1/`SMALLEST_SHARE` of the size of the largest one. Otherwise the last
@@ -142,8 +140,6 @@ pub(crate) struct VolumeSet {
     /// uploads may run before the drive is fenced, and must not repeat a failed sync
     /// (INV-DRIVE-FENCE).
     growth_failure: OnceLock<DiskError>,
-    /// See [`VolumeLimits::allows_holes`].
-    allows_holes: AtomicBool,
     /// See [`VolumeLimits::shares_disk`].
     shares_disk: AtomicBool,
     /// The file system cannot punch holes.
@@ -182,7 +178,6 @@ impl VolumeSet {
             files,
             resizing: Mutex::new(()),
             growth_failure: OnceLock::new(),
-            allows_holes: AtomicBool::new(false),
             shares_disk: AtomicBool::new(false),
             lacks_holes: AtomicBool::new(false),
             reserve: AtomicU64::new(sizes.reserve),

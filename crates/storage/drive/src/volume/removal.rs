@@ -14,7 +14,6 @@ impl VolumeSet {
         self.document_reserve.store(limits.document_floor, Ordering::Relaxed);
         self.full.store(limits.is_full, Ordering::Relaxed);
         self.shares_disk.store(limits.shares_disk, Ordering::Relaxed);
-        self.allows_holes.store(limits.allows_holes, Ordering::Relaxed);
     }
 
     /// Whether the drive is so full that it refuses uploads, because it would refuse their Accepts

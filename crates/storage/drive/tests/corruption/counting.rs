@@ -10,7 +10,7 @@ use super::{locations::corrupt_block, *};
 /// on a large drive. With 60,000 registers and a corrupt block of locations, two ticks are enough.
 #[test]
 fn a_count_does_not_wait_for_ticks() {
-    let mut rig = Rig::with(at_level_4(patient()));
+    let mut rig = Rig::with(patient());
     (1..=500).for_each(|n| rig.put(&object(n, 100)));
     for n in 10_000..70_000 {
         let done = Box::new(|answer: DriveResult| drop(answer.unwrap()));
@@ -32,6 +32,11 @@ fn a_count_does_not_wait_for_ticks() {
             known: None,
         }));
     }
+    // An earlier release records the range, and is stopped at the start of its recount.
+    drop(rig.drive.tick());
+    rig.drive.flush();
+    rig.reopen();
+    rig.drive.void_locations();
     for ticks in 1.. {
         rig.clock.advance_micros(200_000);
         let jobs = rig.drive.tick();

@@ -10,7 +10,7 @@ use holdfast_drive_api::{
 use holdfast_register::{KeyExtent, KeyView, Refusal};
 use holdfast_types::{Ballot, EntryKind, ErrorClass, Geometry, SetEpoch, SetIndex, VersionId};
 
-use super::{EPOCH, Object, Rig, accept, at_level_4, locations::indexed, object, patient, scope};
+use super::{EPOCH, Object, Rig, accept, locations::indexed, object, patient, scope};
 
 /// Enough objects for many blocks of registers.
 const OBJECTS: u64 = 1500;
@@ -156,19 +156,23 @@ fn holds(view: &KeyView, object: &Object) -> bool {
 /// report a gap. Installed entries are returned, but the keys count only once the range is filled.
 ///
 /// The test restores every second key and restarts at each step. It runs with and without an index,
-/// at level 4 and at the newest level.
+/// and also with a range that an earlier release has opened without its intact keys.
 #[test]
 fn a_range_is_opened_filled_and_leaves_the_record() {
     for (options, keeps) in
         [(patient(), true), (indexed(), true), (patient(), false), (indexed(), false)]
     {
-        let mut rig = Rig::layered(if keeps { options } else { at_level_4(options) });
+        let mut rig = Rig::layered(options);
         let (mut silent, mut border) = silent(&mut rig);
-        // From level 5 on, the third layer stays, but counts only once the range is filled.
+        // The third layer is intact and stays, but counts only once the range is filled.
         border.extend(silent.extract_if(.., |n| keeps && *n % 50 == 1));
         assert!(silent.len() > 50 && silent.len() < 750, "{}", silent.len());
         assert_eq!(rig.fill(1), Ok(DriveReply::Done));
         assert_eq!(rig.ranges()[0].standing, RepairStage::Hidden, "of the same epoch");
+        if !keeps {
+            rig.drive.void_registers(SetEpoch(2));
+            rig.reopen();
+        }
         assert_eq!(rig.fill(2), Ok(DriveReply::Done));
         let opened = rig.ranges();
         assert!(matches!(opened[0].standing, RepairStage::Open(_)) && opened.len() == 1);
@@ -363,13 +367,13 @@ fn newer_records_are_kept_and_may_be_corrupted_again() {
 }
 
 /// INV-FILL-1 in memory: a range does not open while a memtable with older entries is being
-/// flushed. At level 4, opening it drops the memtable's entries in the range.
+/// flushed. An earlier release's `Fill` record drops the memtable's entries in the range.
 ///
 /// The checkpoint that follows the corruption never ends. After a restart, replay puts the third
-/// layer back into the memtable, and the Fill arrives before any tick.
+/// layer back into the memtable, and the record follows before any tick.
 #[test]
 fn the_memtable_forgets_what_is_void() {
-    let mut rig = Rig::layered(at_level_4(patient()));
+    let mut rig = Rig::layered(patient());
     for n in 1..=OBJECTS {
         let read = Read {
             scope: scope(),
@@ -382,15 +386,14 @@ fn the_memtable_forgets_what_is_void() {
     }
     drop(rig.drive.tick());
     rig.drive.flush();
-    let order = || DriveRequest::Member(MemberRequest::Fill(issue(2)));
-    let busy = rig.only(order());
+    let busy = rig.only(DriveRequest::Member(MemberRequest::Fill(issue(2))));
     assert!(
         matches!(busy, Some(Err(DriveError::Failed { class: ErrorClass::Overloaded, .. }))),
         "{busy:?}"
     );
     EPOCH.set(2);
     rig.reopen();
-    assert_eq!(rig.only(order()), Some(Ok(DriveReply::Done)));
+    rig.drive.void_registers(SetEpoch(2));
     let ranges = rig.ranges();
     let opened = |n: &u64| {
         let register = object(*n, 100).key.encode_register(VersionId::NULL);

@@ -276,11 +276,13 @@ fn a_location_that_reads_again_without_its_register_frees_no_blocks() {
     assert_recovered(&mut rig);
 }
 
-/// Does what the previous release does with a closed drive: it merges the run at `path` without its
-/// corrupt blocks, if one is given, and stores the ranges in its own form.
-fn run_previous_release(rig: &Rig, path: Option<&str>) {
+/// Leaves a closed drive as an earlier release would: it has only the runs in `known`, and so no
+/// copies of intact keys. The run at `path`, if one is given, is merged without its corrupt blocks.
+/// The ranges are stored in that release's form.
+fn run_earlier_release(rig: &Rig, known: &[String], path: Option<&str>) {
     let disk: Arc<dyn Disk> = Arc::new(rig.sim.clone());
     let (mut manifests, mut last) = ManifestStore::open(disk.clone(), DRIVE).unwrap();
+    last.runs.retain(|run| known.contains(&run.id.path()));
     let store = RunStore::open(disk, DRIVE, &last.runs, |_| true, 0).unwrap();
     if let Some(at) = last.runs.iter().position(|run| Some(&run.id.path()[..]) == path) {
         let merged = store.merge(&store.set().runs()[at..=at], false, &last.corruption).unwrap();
@@ -294,25 +296,23 @@ fn run_previous_release(rig: &Rig, path: Option<&str>) {
     manifests.store(&last).unwrap();
 }
 
-/// After the previous release has merged a corrupt block away, a second corrupt block revives no
+/// After an earlier release has merged a corrupt block away, a second corrupt block revives no
 /// value that the first one had replaced. If the block is still there, all current keys are kept.
 /// The second block is in a newer run and spans all objects.
 #[test]
-fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
+fn a_block_that_an_earlier_release_merged_away_revives_no_old_value() {
     for is_merged in [true, false] {
         let (mut rig, second) =
-            three_layers_with(at_level_4(DriveOptions { is_only_drive: true, ..options() }));
+            three_layers_with(DriveOptions { is_only_drive: true, ..options() });
         rig.options.runs.fan_in = 20;
         rig.reopen();
         checkpoint(&mut rig);
         let spanning = write_spanning_run(&mut rig);
         corrupt_blocks(&rig, &second, |space| space < LOCATION_SPACE);
-        // This records the ranges and copies no key, as the previous release does.
-        rig.options.is_only_drive = false;
+        let before = runs(&rig);
         rig.reopen();
         find_damage(&mut rig);
-        run_previous_release(&rig, is_merged.then_some(&second));
-        rig.options.is_only_drive = true;
+        run_earlier_release(&rig, &before, is_merged.then_some(&second));
         rig.sim.flip_bits(&spanning, 10, 0x10);
         rig.reopen();
         accept_loss(&mut rig, 1);
@@ -324,34 +324,6 @@ fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
             assert_current(&mut rig);
         }
     }
-}
-
-/// While a rollback is possible, no write in a range is acknowledged until a manifest has the range
-/// open, because the previous release ignores the log record that opens it. The test tries a write
-/// after each step of the drive.
-#[test]
-fn below_level_5_writes_wait_until_a_manifest_has_the_open_range() {
-    let (mut rig, second) =
-        three_layers_with(at_level_4(DriveOptions { is_only_drive: true, ..options() }));
-    corrupt_blocks(&rig, &second, |space| space < LOCATION_SPACE);
-    rig.reopen();
-    find_damage(&mut rig);
-    let issue = Issue { set: SetIndex(0), epoch: SetEpoch(1), membership: "members 1".into() };
-    let opened = rig.only(DriveRequest::Member(MemberRequest::Fill(issue)));
-    assert_eq!(opened, Some(Ok(DriveReply::Done)));
-    EPOCH.set(1);
-    rig.clock.advance_micros(60_000_000);
-    let new = rewritten(55, 500);
-    let mut threads = Threads::default();
-    let is_accepted = (0..50).any(|_| {
-        let reply = rig.only(accept(&new, ShardSource::Inline(new.shard.clone())));
-        let is_accepted = reply.is_some_and(|reply| reply.is_ok());
-        threads.steps(&mut rig, u32::from(!is_accepted), true);
-        is_accepted
-    });
-    assert!(is_accepted);
-    let (_, stored) = ManifestStore::open(Arc::new(rig.sim.fork()), DRIVE).unwrap();
-    assert!(!stored.corruption.hides(&new.key.encode_register(VersionId::NULL)));
 }
 
 /// A drive of a larger set keeps its current keys and shards too, because the other drives may have

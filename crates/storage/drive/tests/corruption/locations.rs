@@ -18,7 +18,7 @@ use holdfast_drive_api::{CorruptRange, DriveReply, DriveRequest, ListPending, Pe
 use holdfast_register::{Held, HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
-use super::{Object, Rig, SHARD, at_level_4, made_of, object, patient};
+use super::{Object, Rig, SHARD, made_of, object, patient};
 
 thread_local! {
     /// The number of objects without parts in this test.
@@ -231,9 +231,7 @@ fn check_whole(rig: &mut Rig) {
 /// and without an index.
 #[test]
 fn a_range_of_locations_is_known_again() {
-    for (options, nth) in
-        [(patient(), 1), (patient(), 4), (indexed(), 1), (at_level_4(patient()), 1)]
-    {
+    for (options, nth) in [(patient(), 1), (patient(), 4), (indexed(), 1)] {
         let mut rig = Rig::two_layers(options, MANY);
         let used = rig.drive.facts().used_bytes;
         corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, nth);

@@ -33,10 +33,9 @@ use holdfast_drive_api::{
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
-    Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId,
-    Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, Parity, PartList, PartRef,
-    RegisterKey, SetEpoch, SetIndex, ShardIndex, SharedLevel, VersionId, WriterId,
-    seam::ManualClock,
+    Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
+    ErrorClass, Geometry, HybridTime, OperationId, Parity, PartList, PartRef, RegisterKey,
+    SetEpoch, SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 use requests::{accept, install, settle};
@@ -116,11 +115,6 @@ fn options() -> DriveOptions {
 /// Options with segments so long that no checkpoint happens until the test starts one.
 fn patient() -> DriveOptions {
     DriveOptions { segment_bytes: 48 << 20, ..options() }
-}
-
-/// At this level, a node can still be rolled back to the previous release.
-fn at_level_4(options: DriveOptions) -> DriveOptions {
-    DriveOptions { level: SharedLevel::new(ClusterLevel::RECOVERY), ..options }
 }
 
 impl Rig {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_drive::{DriveOptions, device::sim::SimDisk, drive::run_jobs};
+use holdfast_drive::{device::sim::SimDisk, drive::run_jobs};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind, Scope, ShardSource};
-use holdfast_types::{BucketEpoch, BucketPhase, BucketStamp, ClusterLevel, Geometry, SharedLevel};
+use holdfast_types::{BucketEpoch, BucketPhase, BucketStamp, Geometry};
 
 use crate::rig::*;
 
@@ -14,10 +14,9 @@ fn write(rig: &mut Rig, name: &str, ballot: u64, data_shards: u8) {
     rig.call(DriveRequest::Accept(Box::new(accept(name, entry, ShardSource::Missing)))).unwrap();
 }
 
-/// A reopened drive with 2,500 objects, of which the first and the last five are narrow.
-fn reopened(level: ClusterLevel) -> Rig {
-    let options = DriveOptions { level: SharedLevel::new(level), ..options() };
-    let mut rig = Rig::with(Arc::new(SimDisk::new(1 << 30)), options);
+/// A drive with 2,500 objects in its runs, of which the first and the last five are narrow.
+fn filled() -> Rig {
+    let mut rig = Rig::new(Arc::new(SimDisk::new(1 << 30)));
     for at in 0..2_500 {
         write(&mut rig, &format!("{at:04}"), at + 1, if (5..2_495).contains(&at) { 12 } else { 8 });
         if at % 50 == 0 {
@@ -26,7 +25,6 @@ fn reopened(level: ClusterLevel) -> Rig {
     }
     rig.drive.begin_checkpoint();
     run_jobs(&mut rig.drive);
-    rig.reopen();
     rig
 }
 
@@ -50,7 +48,8 @@ fn listed(rig: &mut Rig, limit: u32) -> (usize, usize) {
 
 #[test]
 fn counts_survive_a_restart_and_one_scan_finds_the_versions() {
-    let mut rig = reopened(ClusterLevel::RECOVERY);
+    let mut rig = filled();
+    rig.reopen();
     assert_eq!(counted(&rig), Some((10, 1_000_000)));
     assert_eq!(listed(&mut rig, 3).0, 10);
     assert_eq!(listed(&mut rig, 100), (10, 1), "the second listing needs no scan");
@@ -64,8 +63,9 @@ fn counts_survive_a_restart_and_one_scan_finds_the_versions() {
 }
 
 #[test]
-fn a_manifest_of_level_3_is_counted_in_the_background_and_keeps_its_usage() {
-    let mut rig = reopened(ClusterLevel::POOLS);
+fn a_manifest_without_footprints_is_counted_in_the_background_and_keeps_its_usage() {
+    let mut rig = filled();
+    rig.reopen_with(|manifest| manifest.footprints = None);
     assert_eq!(counted(&rig), None);
     let usage = rig.call(DriveRequest::Usage(vec![BUCKET.id]));
     assert!(matches!(usage, Ok(DriveReply::Usage(Some(_)))), "{usage:?}");

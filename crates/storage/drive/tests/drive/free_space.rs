@@ -10,7 +10,7 @@ use holdfast_drive::{
 };
 use holdfast_drive_api::{Accept, DriveRequest, Install, ShardSource};
 use holdfast_register::HolderMask;
-use holdfast_types::{ClusterLevel, DriveState, ErrorClass, SharedLevel, seam::SeededRandom};
+use holdfast_types::{DriveState, ErrorClass, seam::SeededRandom};
 
 use crate::{
     rig::*,
@@ -174,24 +174,6 @@ fn a_restored_shard_that_is_not_needed_frees_its_blocks() {
         assert_eq!(installed.is_ok(), object == restored);
         check(&disk, &mut rig, &[restored]);
     }
-}
-
-/// A drive that can still be rolled back has no holes, and reports its free blocks as stranded.
-/// After the level is raised, they serve small objects.
-#[test]
-fn holes_wait_for_the_cluster_level() {
-    let level = SharedLevel::new(ClusterLevel::RECOVERY);
-    let (disk, mut rig) = drive(64 * MIB, DriveOptions { level: level.clone(), ..without_moves() });
-    let large = fill(&mut rig, LARGE);
-    let kept = thin_out(&mut rig, &large, 2);
-    fill(&mut rig, SMALL);
-    assert_eq!(disk.hole_bytes(), 0);
-    assert!(rig.drive.metrics().stranded_bytes > 20 * MIB);
-    level.raise(ClusterLevel::INTEGRITY);
-    tend(&mut rig);
-    assert!(rig.drive.metrics().stranded_bytes < 4 * MIB);
-    use_free_space(&mut rig, SMALL, 12 * MIB);
-    check(&disk, &mut rig, &kept);
 }
 
 #[test]

@@ -19,36 +19,34 @@ fn marks(disk: &SimDisk) -> [u8; 2] {
     })
 }
 
-fn first_level() -> (SimDisk, SharedLevel, Rig) {
-    let disk = SimDisk::new(1 << 30);
-    let level = SharedLevel::default();
-    let rig = Rig::with(Arc::new(disk.clone()), DriveOptions { level: level.clone(), ..options() });
-    (disk, level, rig)
-}
-
 #[test]
 fn an_open_drive_reports_a_raised_level_only_once_it_is_durable() {
-    let (disk, level, mut rig) = first_level();
+    let disk = SimDisk::new(1 << 30);
+    let level = SharedLevel::new(ClusterLevel::FLOOR);
+    let options = DriveOptions { level: level.clone(), ..options() };
+    let mut rig = Rig::with(Arc::new(disk.clone()), options);
     run_jobs(&mut rig.drive);
-    assert_eq!(marks(&disk), [1, 1]);
-    level.raise(ClusterLevel::VERSIONS);
+    assert_eq!(marks(&disk), [ClusterLevel::FLOOR.0; 2]);
+    let next = ClusterLevel(ClusterLevel::FLOOR.0 + 1);
+    level.raise(next);
     let jobs = rig.drive.tick();
-    assert_eq!(rig.drive.metrics().level, ClusterLevel::FIRST);
+    assert_eq!(rig.drive.metrics().level, ClusterLevel::FLOOR);
     for job in jobs {
         rig.drive.job_done(job.run());
     }
-    assert_eq!(rig.drive.metrics().level, ClusterLevel::VERSIONS);
+    assert_eq!(rig.drive.metrics().level, next);
     disk.crash(&SeededRandom::new(1));
-    assert_eq!(marks(&disk), [2, 2]);
+    assert_eq!(marks(&disk), [next.0; 2]);
 }
 
 #[test]
-fn a_drive_is_marked_when_it_opens_and_keeps_the_mark() {
-    let (disk, level, mut rig) = first_level();
-    level.raise(ClusterLevel::VERSIONS);
-    rig.reopen();
-    assert_eq!(marks(&disk), [2, 2]);
+fn a_drive_of_any_earlier_level_is_raised_to_the_floor_when_it_opens() {
+    let (disk, mut rig) = Rig::sim();
     rig.options.level = SharedLevel::default();
-    rig.reopen();
-    assert_eq!((marks(&disk), rig.drive.metrics().level), ([2, 2], ClusterLevel::VERSIONS));
+    for level in (1..=ClusterLevel::NEWEST.0).map(ClusterLevel) {
+        identity().store(&disk, level).unwrap();
+        rig.reopen();
+        let expected = level.max(ClusterLevel::FLOOR);
+        assert_eq!((marks(&disk), rig.drive.metrics().level), ([expected.0; 2], expected));
+    }
 }

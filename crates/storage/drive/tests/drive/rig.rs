@@ -6,6 +6,7 @@ use bytes::Bytes;
 use holdfast_drive::{
     Drive, DriveOptions, Identity,
     device::{Disk, sim::SimDisk},
+    lsm::{checkpoint::Checkpoint, manifest::ManifestStore},
     volume::{VolumeSizes, read::ShardReader},
 };
 use holdfast_drive_api::{
@@ -116,6 +117,16 @@ impl Rig {
     pub fn reopen(&mut self) {
         let clock = Arc::new(self.clock.clone());
         self.drive = Drive::open(self.disk.clone(), self.options.clone(), clock).unwrap();
+    }
+
+    /// Reopens the drive with a manifest that `edit` has turned into that of an earlier release.
+    pub fn reopen_with(&mut self, edit: impl FnOnce(&mut Checkpoint)) {
+        let opened = ManifestStore::open(self.disk.clone(), identity().drive);
+        let (mut manifests, mut last) = opened.unwrap();
+        edit(&mut last);
+        last.sequence = manifests.next_sequence();
+        manifests.store(&last).unwrap();
+        self.reopen();
     }
 
     pub fn syncs(&self) -> u64 {

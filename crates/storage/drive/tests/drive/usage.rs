@@ -2,23 +2,16 @@
 
 use std::sync::Arc;
 
-use holdfast_drive::{DriveOptions, device::sim::SimDisk, drive::run_jobs};
+use holdfast_drive::{device::sim::SimDisk, drive::run_jobs};
 use holdfast_drive_api::{DriveReply, DriveRequest, Scope};
 use holdfast_types::{
-    BucketEpoch, BucketPhase, BucketStamp, BucketUsage, ClusterLevel, EntryKind, SharedLevel,
-    seam::SeededRandom,
+    BucketEpoch, BucketPhase, BucketStamp, BucketUsage, EntryKind, seam::SeededRandom,
 };
 
 use crate::{rig::*, versions::Subject};
 
 const PUT: (EntryKind, u64) = (EntryKind::Put, 10);
 const TOMBSTONE: (EntryKind, u64) = (EntryKind::Tombstone, 0);
-
-fn at_level(level: ClusterLevel) -> Subject {
-    let disk = SimDisk::new(1 << 30);
-    let options = DriveOptions { level: SharedLevel::new(level), ..options() };
-    Subject::on(disk.clone(), Rig::with(Arc::new(disk), options))
-}
 
 /// The usage that the drive reports, or `None` while it is counting.
 fn reported(subject: &mut Subject) -> Option<BucketUsage> {
@@ -63,12 +56,13 @@ fn usage_is_exact_at_once_after_changes_and_crashes() {
     }
 }
 
-/// A drive whose manifest has no counts, as at the first cluster level, counts its objects while
+/// A drive whose manifest has no counts, as those of the first release, counts its objects while
 /// they change. The test's keys span several pages, and change after each page of the scan.
 #[test]
 fn usage_is_counted_beside_changes_when_the_manifest_has_none() {
     let random = SeededRandom::new(1);
-    let mut subject = at_level(ClusterLevel::FIRST);
+    let disk = SimDisk::new(1 << 30);
+    let mut subject = Subject::on(disk.clone(), Rig::new(Arc::new(disk)));
     for count in 0..4_000 {
         subject.write(["a", "b", "e"][count % 3], None, PUT, true);
         if count % 200 == 0 {
@@ -77,7 +71,7 @@ fn usage_is_counted_beside_changes_when_the_manifest_has_none() {
     }
     for _ in 0..3 {
         subject.checkpoint();
-        subject.rig.reopen();
+        subject.rig.reopen_with(|manifest| (manifest.usage, manifest.footprints) = (None, None));
         assert_eq!(reported(&mut subject), None);
         let mut jobs = subject.rig.drive.tick();
         let mut pages = 0;

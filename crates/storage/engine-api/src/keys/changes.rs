@@ -17,12 +17,8 @@ use holdfast_crypt::{
     key_ring::{KeyVersionId, NAME_BYTES_MAX, RingDocument, WrappedVersion, is_key_name},
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::ClusterLevel;
 
-use crate::{
-    cached_document::{ATTEMPTS_MAX, DocumentOwner as _},
-    error::StoreError,
-};
+use crate::{cached_document::ATTEMPTS_MAX, error::StoreError};
 
 use super::{
     rewrap::{Rewrapped, merge, wrapped_by},
@@ -37,24 +33,12 @@ impl KeyRing {
         self.settings().default_key.as_deref().unwrap_or(DEFAULT_KEY).to_owned()
     }
 
-    /// Fails while the cluster level allows a node to run a release without encryption, which would
-    /// serve an object's ciphertext as its body.
-    pub async fn require_level(&self) -> Result<(), StoreError> {
-        self.store()?.require_level(ClusterLevel::VERSIONS, "encryption").await
-    }
-
-    /// Fails while a node may run a release that reads only the first format of the ring.
-    pub(super) async fn require_recovery_level(&self) -> Result<(), StoreError> {
-        let feature = "removing an encryption key, or leaving it under an old root key,";
-        self.store()?.require_level(ClusterLevel::RECOVERY, feature).await
-    }
-
     /// Fails unless new objects can be encrypted with this key now. If `name` is the default key
     /// and does not exist yet, it is created.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchKmsKey`] if the key does not exist. Other errors if the cluster level is
-    /// too low, the ring cannot be read or updated, or the key cannot be unwrapped.
+    /// [`StoreError::NoSuchKmsKey`] if the key does not exist. Other errors if the ring cannot be
+    /// read or updated, or the key cannot be unwrapped.
     #[dyn_async]
     pub async fn check(&self, name: &str) -> Result<(), StoreError> {
         self.for_writing(name).await.map(drop)
@@ -63,12 +47,9 @@ impl KeyRing {
     /// The version of a key that new objects use. The default key is created on its first use.
     pub async fn for_writing(&self, name: &str) -> Result<(KeyVersionId, Key), StoreError> {
         let mut id = self.current(name).await?;
-        if id.is_none() {
-            self.require_level().await?;
-            if name == self.default_key() {
-                Box::pin(self.create_on_first_use(name)).await?;
-                id = self.current(name).await?;
-            }
+        if id.is_none() && name == self.default_key() {
+            Box::pin(self.create_on_first_use(name)).await?;
+            id = self.current(name).await?;
         }
         if id.is_some_and(|id| self.must_replace(name, id)) {
             Box::pin(self.protect_key(name)).await?;
@@ -90,8 +71,8 @@ impl KeyRing {
     /// Creates a key. Returns `false` if it exists already.
     ///
     /// # Errors
-    /// When the name is invalid, the cluster level is too low, the root key fails to create a
-    /// version, or this node cannot read, open or write the ring.
+    /// When the name is invalid, the root key fails to create a version, or this node cannot read,
+    /// open or write the ring.
     #[dyn_async]
     pub async fn create(&self, name: &str) -> Result<bool, StoreError> {
         if !is_key_name(name) {
@@ -193,9 +174,8 @@ impl KeyRing {
     /// an earlier root key. Keys that exist keep their current version.
     ///
     /// # Errors
-    /// When the bytes are not a ring, the cluster level is too low, or this node cannot open one of
-    /// the two rings. Also when a version cannot be wrapped, or the cluster's ring cannot be read
-    /// or written.
+    /// When the bytes are not a ring, or this node cannot open one of the two rings. Also when a
+    /// version cannot be wrapped, or the cluster's ring cannot be read or written.
     #[dyn_async]
     pub async fn import(&self, exported: &[u8]) -> Result<Rewrapped, StoreError> {
         let exported = RingDocument::from_bytes(exported).map_err(invalid)?;
@@ -309,7 +289,6 @@ impl KeyRing {
     async fn open_for_adding(
         &self,
     ) -> Result<(KnownRing, RingDocument, Arc<dyn RootKey>), StoreError> {
-        self.require_level().await?;
         let known = self.read().await?;
         let Some(ring) = known.content.as_deref().cloned() else {
             let root = self.first_root()?;

@@ -16,11 +16,9 @@ use super::{
 /// Fails unless [`remove`] can be called.
 ///
 /// # Errors
-/// When the ring cannot be read or has no such key, this node lacks the ring's root key, or the
-/// cluster level is too low.
+/// When the ring cannot be read or has no such key, or this node lacks the ring's root key.
 #[dyn_async]
 pub async fn check_remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
-    keys.require_recovery_level().await?;
     let ring = keys.read().await?.content.filter(|ring| ring.keys.contains_key(name));
     let ring = ring.ok_or_else(|| StoreError::NoSuchKmsKey { name: name.to_owned() })?;
     keys.root(&ring.root).map(drop).map_err(unavailable)
@@ -80,7 +78,7 @@ pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), Store
 ///
 /// # Errors
 /// When this node can open the ring, or cannot test that because the KMS is unavailable or refuses
-/// a key. Also when the ring does not exist or cannot be read, or the cluster level is too low.
+/// a key. Also when the ring does not exist or cannot be read.
 #[dyn_async]
 pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
     read_lost(keys).await.map(drop)
@@ -105,7 +103,6 @@ pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
 
 /// The ring, if it is certain that this node cannot open it.
 async fn read_lost(keys: &KeyRing) -> Result<(KnownRing, RingDocument), StoreError> {
-    keys.require_recovery_level().await?;
     let known = keys.read().await?;
     let ring = known.content.as_deref().cloned();
     let ring = ring.ok_or_else(|| refused("the cluster has no keys yet".to_owned()))?;

@@ -333,9 +333,6 @@ impl DocumentOwner<StoredRing> for KeyRing {
 
     async fn encode(&self, ring: &StoredRing) -> Result<Vec<u8>, StoreError> {
         let ring = ring.as_ref().expect("no change deletes the ring");
-        if ring.needs_recovery_format() {
-            self.require_recovery_level().await?;
-        }
         ring.to_bytes().map_err(invalid)
     }
 }

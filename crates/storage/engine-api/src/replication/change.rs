@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
-use holdfast_types::{BucketId, ClusterLevel, Entry, HybridTime, VersionId, codec::CodecError};
+use holdfast_types::{BucketId, Entry, HybridTime, VersionId, codec::CodecError};
 use prost::{Enumeration, Message};
 
 use crate::meta::ObjectMeta;
@@ -92,8 +92,7 @@ pub struct LocalVersion {
 /// and so that a search for deletes does not have to read the writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeQueue {
-    /// Deletes and delete markers, from cluster level 6 on. A sender gets them as if they came from
-    /// [`Self::Small`].
+    /// Deletes and delete markers. A sender gets them as if they came from [`Self::Small`].
     Deletes,
     /// Small bodies, and changes without a body.
     Small,
@@ -234,9 +233,9 @@ impl VersionChange {
         if self.kind == ChangeKind::Revised { 0 } else { self.size }
     }
 
-    /// The queue in which a cluster at this level stores the change.
-    pub fn queue(&self, level: ClusterLevel) -> ChangeQueue {
-        if self.is_delete() && level >= ClusterLevel::GROWTH {
+    /// The queue that stores the change.
+    pub fn queue(&self) -> ChangeQueue {
+        if self.is_delete() {
             ChangeQueue::Deletes
         } else if self.body_bytes() > LARGE_BODY_BYTES {
             ChangeQueue::Large

@@ -10,7 +10,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_engine_api::{
     StoreError,
     api::{BucketInfo, BucketPage},
-    settings::{Edit, VERSIONING},
+    settings::Edit,
     settings_check::check_change,
 };
 use holdfast_register::{
@@ -21,7 +21,7 @@ use holdfast_register::{
     },
 };
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, limits,
+    BucketId, BucketPhase, BucketStamp, EntryKind, Keyspace, RegisterKey, limits,
 };
 
 use crate::set::{
@@ -65,7 +65,6 @@ impl RecordContent<'_> {
         &self,
         met: Option<BucketRecord>,
         replacement: &Replacement,
-        level: ClusterLevel,
     ) -> Result<BucketRecord, StoreError> {
         let is_edit = replacement.from.is_some_and(|from| from.settings != replacement.to.settings);
         let mut record = match self {
@@ -75,7 +74,7 @@ impl RecordContent<'_> {
         if let (true, Self::Edited(edit)) = (is_edit, self) {
             let before = record.settings.clone();
             edit(&mut record.settings)?;
-            check_change(&before, &record.settings, level)?;
+            check_change(&before, &record.settings)?;
         }
         Ok(record)
     }
@@ -100,10 +99,7 @@ impl Buckets {
     ) -> Result<BucketInfo, StoreError> {
         let (id, now) = (BucketId::draw(self.sets.seams.random.as_ref()), self.sets.now_micros());
         let fresh = BucketRecord { settings, ..BucketRecord::creating(id, location, now) };
-        if fresh.settings.contains_key(VERSIONING) {
-            self.sets.require_level(ClusterLevel::VERSIONS, VERSIONING).await?;
-        }
-        check_change(&BTreeMap::new(), &fresh.settings, self.sets.level())?;
+        check_change(&BTreeMap::new(), &fresh.settings)?;
         let contents = RecordContent::Fresh(&fresh);
         self.change(name, BucketChange::create(id, now), &contents).await?;
         Ok(fresh.info(name))
@@ -219,7 +215,7 @@ impl Buckets {
             let registered = met.as_ref().map(BucketRecord::registration);
             Ok(match replacement.decide(registered) {
                 ReplacementDecision::Write => {
-                    let record = contents.of(met, &replacement, self.sets.level())?;
+                    let record = contents.of(met, &replacement)?;
                     let mut record = record.with(replacement.to);
                     if let Some(ownership) = &born_as {
                         record = record.owned_as(ownership);
@@ -280,9 +276,6 @@ impl Buckets {
         let lock = self.configuring.take(&RegisterKey::bucket(name), TURN_TIMEOUT).await;
         let busy = "too many concurrent changes to the bucket's settings; retry";
         let _turn = lock.ok_or_else(|| StoreError::Overloaded { message: busy.to_owned() })?;
-        if self.sets.level() < ClusterLevel::VERSIONS {
-            self.sets.read_level().await?;
-        }
         let change = BucketChange::configure(self.sets.draw_operation());
         self.change(name, change, &RecordContent::Edited(edit)).await.map(|_| ())
     }

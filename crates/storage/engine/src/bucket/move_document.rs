@@ -56,22 +56,21 @@ pub(crate) struct MoveDocument {
     /// The number of buckets when the move ended.
     #[prost(uint64, tag = "11")]
     pub(crate) buckets: u64,
-    /// The leases of *workers*: nodes that copy for another node's mover. From cluster level 4 on.
+    /// The leases of *workers*: nodes that copy for another node's mover.
     #[prost(message, repeated, tag = "12")]
     pub(crate) workers: Vec<MoverLease>,
-    /// The IDs of the offline drives whose shards count as lost. From cluster level 4 on.
+    /// The IDs of the offline drives whose shards count as lost.
     #[prost(string, repeated, tag = "13")]
     pub(crate) lost_drives: Vec<String>,
     /// The drives in `lost_drives` that were not serving when their loss was accepted. Each is
     /// removed from both lists when it serves again.
     #[prost(string, repeated, tag = "14")]
     pub(crate) stopped_drives: Vec<String>,
-    /// The time at which the backup in progress expires, or 0 if no backup is unfinished. From
-    /// cluster level 5 on.
+    /// The time at which the backup in progress expires, or 0 if no backup is unfinished.
     #[prost(uint64, tag = "15")]
     pub(crate) backup_until_micros: u64,
     /// The size of all versions of the largest key that was found since the last `pool widen`. A
-    /// widening keeps space for it. An older release drops the field, and movers report it again.
+    /// widening keeps space for it.
     #[prost(uint64, tag = "16")]
     pub(crate) largest_key_bytes: u64,
 }

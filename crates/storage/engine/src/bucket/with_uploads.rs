@@ -9,7 +9,7 @@ use std::{
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
 use holdfast_engine_api::StoreError;
-use holdfast_types::{BucketId, ClusterLevel};
+use holdfast_types::BucketId;
 
 use crate::{drives::SetDrives, set::sets::Sets};
 
@@ -39,9 +39,6 @@ pub(crate) async fn buckets_with_uploads(buckets: &Buckets) -> Result<Vec<String
 }
 
 async fn ids_with_uploads(sets: &Sets) -> Option<BTreeSet<BucketId>> {
-    if sets.level() < ClusterLevel::SCALE {
-        return None;
-    }
     let of_sets = join_all(sets.all().iter().map(|set| ids_in_set(&set.drives))).await;
     let of_sets: Vec<_> = of_sets.into_iter().collect::<Option<_>>()?;
     Some(of_sets.into_iter().flatten().collect())

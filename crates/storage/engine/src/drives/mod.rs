@@ -61,7 +61,7 @@ use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
     BucketStamp, ErrorClass, Geometry, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch,
-    SetIndex, ShardIndex, SharedLevel,
+    SetIndex, ShardIndex,
     seam::{Clock, Random},
     view::ACCEPT_COMMAND,
 };
@@ -97,7 +97,6 @@ pub(crate) struct SetDrives {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
     pub(crate) runner: Arc<WorkerRunner>,
-    pub(crate) level: SharedLevel,
     pub(crate) corruption_reports: CorruptionReports,
     pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
@@ -125,7 +124,7 @@ impl SetDrives {
         set: &SetLayout,
         actor: Recipient<SetReport>,
     ) -> Arc<Self> {
-        let EngineContext { nodes, local, clock, random, knobs, level, runner } = seams.clone();
+        let EngineContext { nodes, local, clock, random, knobs, runner, .. } = seams.clone();
         Arc::new(Self {
             index: set.index,
             quorum: set.quorum(),
@@ -138,7 +137,6 @@ impl SetDrives {
             random,
             knobs,
             runner,
-            level,
             corruption_reports: CorruptionReports::default(),
             missed_entries: MissedEntries::default(),
             size_hint: SizeHint::default(),

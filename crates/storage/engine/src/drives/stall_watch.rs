@@ -15,7 +15,7 @@ use std::{
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
-use holdfast_types::{ClusterLevel, DriveState, ErrorClass, quorum::DRIVES_MAX};
+use holdfast_types::{DriveState, ErrorClass, quorum::DRIVES_MAX};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -96,8 +96,8 @@ async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
 
 /// For how long the device has completed no I/O. Returns `None` if the device seems to hang but no
 /// duration is reported, and the caller then uses the time that requests have waited. The device
-/// seems to hang if the request for the facts timed out, or if an older release reports an
-/// unhealthy drive or a full queue. The exception is a drive that [`is_busy`].
+/// seems to hang if the request for the facts timed out, or if the drive is unhealthy and
+/// does not say for how long. The exception is a drive that [`is_busy`].
 fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<Duration> {
     let seems_hung = match reply {
         Ok(DriveReply::Facts(facts)) => match facts.device.stalled_micros {
@@ -105,9 +105,6 @@ fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<D
             None => facts.state != DriveState::Healthy,
         },
         Ok(_) => false,
-        Err(error) if error.class() == ErrorClass::Overloaded => {
-            drives.level.get() < ClusterLevel::INTEGRITY
-        }
         Err(error) => error.class() == ErrorClass::TimedOut,
     };
     (!seems_hung || is_busy(drives, slot)).then_some(Duration::ZERO)

@@ -96,14 +96,12 @@ pub(crate) async fn rewrap(
 async fn empty_envelope(keys: &KeyRing, sse: &Sse) -> Result<(Envelope, Key), StoreError> {
     let (mode, key_id, context) = match sse {
         Sse::Customer(key) => {
-            keys.require_level().await?;
             let envelope = Envelope { mode: Mode::Customer.into(), ..Envelope::default() };
             return Ok((envelope, key.clone()));
         }
         Sse::S3 => (Mode::S3, None, String::new()),
         Sse::Kms { key_id, context } => (Mode::Kms, key_id.clone(), context.clone()),
     };
-    // The cluster level needs no check here, because creating the ring has checked it.
     let key_id = key_id.unwrap_or_else(|| keys.default_key());
     let (KeyVersionId(key_version), key) = keys.for_writing(key_name(&key_id)).await?;
     Ok((Envelope { mode: mode.into(), key_id, key_version, context, ..Envelope::default() }, key))

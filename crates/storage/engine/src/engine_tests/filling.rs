@@ -42,14 +42,12 @@ async fn filled_world(nodes: usize) -> World {
     world
 }
 
-/// Hides a range on a drive below level 5, which drops the whole range, so that every key has to
-/// come from the other drives.
-fn hide(at: &At, first: usize, end: usize) {
-    at.0.with_drive(at.1, |d| d.is_old_release = true);
-    hide_intact(at, first, end);
+/// Hides a range without intact keys, so that every key has to come from the other drives.
+fn hide((node, drive): &At, first: usize, end: usize) {
+    node.with_drive(*drive, |d| d.lose(register(&name(first)), register(&name(end))));
 }
 
-/// From level 5 on, the drive first copies its intact keys, and refuses to be filled until then.
+/// The drive first copies its intact keys, and refuses to be filled until then.
 fn hide_intact((node, drive): &At, first: usize, end: usize) {
     node.with_drive(*drive, |d| d.hide(register(&name(first)), register(&name(end))));
 }

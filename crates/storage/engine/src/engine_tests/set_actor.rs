@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_engine_api::StoreError;
-use holdfast_types::{ClusterLevel, NodeIndex};
+use holdfast_types::NodeIndex;
 
 use crate::{
     Knobs, task,
@@ -166,19 +166,16 @@ async fn settles_of_many_writes_share_one_message_for_each_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settles_share_one_request_for_each_drive_once_older_nodes_are_gone() {
-    for (level, expected) in [(ClusterLevel::RECOVERY, 300), (ClusterLevel::INTEGRITY, 2)] {
-        let mut cluster = Cluster::new(4, 4);
-        cluster.level = level;
-        let engine = cluster.engine(None, 1, Knobs { background: false, ..Knobs::default() });
-        let world = World { engine, nodes: cluster.nodes.clone() };
-        let node = &world.nodes[0];
-        let requests = || node.with_drive(node.drives()[0], |drive| drive.requests);
-        put_keys(&world, 300).await;
-        let before = requests();
-        world.settle().await;
-        assert_eq!(requests() - before, expected);
-    }
+async fn settles_share_one_request_for_each_drive() {
+    let cluster = Cluster::new(4, 4);
+    let engine = cluster.engine(None, 1, Knobs { background: false, ..Knobs::default() });
+    let world = World { engine, nodes: cluster.nodes.clone() };
+    let node = &world.nodes[0];
+    let requests = || node.with_drive(node.drives()[0], |drive| drive.requests);
+    put_keys(&world, 300).await;
+    let before = requests();
+    world.settle().await;
+    assert_eq!(requests() - before, 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,6 @@
 //!
 //! A claim is a record without events, whose metadata has the *nonces* (random IDs) of the claimed
 //! records. It only prevents duplicates, so one that is lost, late or left behind loses no event.
-//! Claims need cluster level 4.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +12,7 @@ use std::{
 
 use futures::future::{join, join_all};
 use holdfast_engine_api::StoreError;
-use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
+use holdfast_types::{NodeIndex, SetIndex};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::set::{Set, sets::Sets};
@@ -46,9 +45,6 @@ pub(super) async fn while_claimed<T>(
     records: &[FeedRecord],
     delivery: impl Future<Output = T>,
 ) -> T {
-    if sets.level() < ClusterLevel::RECOVERY {
-        return delivery.await;
-    }
     let mut delivery = pin!(delivery);
     if let Ok(outcome) = timeout(CLAIM_AFTER, &mut delivery).await {
         return outcome;

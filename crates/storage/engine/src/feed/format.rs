@@ -9,7 +9,7 @@ use holdfast_engine_api::{
     events::{Event, EventRecipient, StoredNote, event_headers},
 };
 use holdfast_types::{
-    Ballot, BucketStamp, ClusterLevel, Entry, Keyspace, RegisterKey, VersionId,
+    Ballot, BucketStamp, Entry, Keyspace, RegisterKey, VersionId,
     codec::{CodecError, Reader, Writer},
     note::note_in,
 };
@@ -161,11 +161,10 @@ pub(super) fn decode_events(metadata: Bytes) -> Result<Vec<Event>, CodecError> {
 pub(super) fn events_of(
     (key, register): (&RegisterKey, VersionId),
     entry: &Entry,
-    level: ClusterLevel,
 ) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
     let note = StoredNote::decode(note_in(&entry.metadata).unwrap_or_default());
     let note = note.map_err(|_| CodecError::Unknown("event note"))?;
-    let changes = note.replication.map(|note| changes_of((key, register), entry, &note, level));
+    let changes = note.replication.map(|note| changes_of((key, register), entry, &note));
     let mut encoded = changes.transpose()?.unwrap_or_default();
     if note.recipients.is_empty() {
         return Ok(encoded);

@@ -46,7 +46,7 @@ use holdfast_engine_api::{
     replication::ExpiryGuard,
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::{BucketId, ClusterLevel, view::LossPage};
+use holdfast_types::{BucketId, view::LossPage};
 use tokio::sync::Notify;
 
 use crate::set::{Set, sets::Sets};
@@ -117,7 +117,7 @@ impl Feed {
     /// When a set has no read quorum.
     #[dyn_async]
     pub async fn backlog(&self) -> Result<Vec<TargetBacklog>, StoreError> {
-        let of_sets = try_join_all(self.sets_with_records().iter().map(backlog_in)).await?;
+        let of_sets = try_join_all(self.sets.all().iter().map(backlog_in)).await?;
         let mut sums: BTreeMap<String, TargetBacklog> = BTreeMap::new();
         for part in of_sets.into_iter().flatten() {
             if let Some(sum) = sums.get_mut(&part.target) {
@@ -139,7 +139,7 @@ impl Feed {
     #[dyn_async]
     pub async fn waiting_keys(&self, target: &str, marker: &str) -> Result<LossPage, StoreError> {
         let range = RecordRange::of(target, CLAIM_TIME_BASE);
-        let ranges = self.sets_with_records().iter().map(|set| (set, range.clone())).collect();
+        let ranges = self.sets.all().iter().map(|set| (set, range.clone())).collect();
         waiting_keys::page(ranges, marker, |record| {
             let events = decode_events(record)?.into_iter();
             Ok(events.map(|it| waiting_keys::not_sent(it.bucket, &it.key, it.version)).collect())
@@ -154,7 +154,7 @@ impl Feed {
     #[dyn_async]
     pub async fn drop_backlog(&self, target: &str) -> Result<u64, StoreError> {
         let range = RecordRange::of(target, self.sets.now_micros() + 1);
-        let sets = self.sets_with_records().iter();
+        let sets = self.sets.all().iter();
         Ok(try_join_all(sets.map(|set| drop_in(set, range.clone()))).await?.into_iter().sum())
     }
 
@@ -163,12 +163,6 @@ impl Feed {
     #[dyn_async]
     pub async fn has_all_events(&self, buckets: &BTreeSet<BucketId>) -> bool {
         unsettled::are_settled(self.sets.all(), buckets).await
-    }
-
-    /// The sets that can hold records. There are none below [`ClusterLevel::EVENTS`], because older
-    /// drives lack the feed's keyspace.
-    fn sets_with_records(&self) -> &[Set] {
-        if self.sets.level() >= ClusterLevel::EVENTS { self.sets.all() } else { &[] }
     }
 }
 

@@ -160,9 +160,7 @@ impl EventRecorder for Outbox {
         entry: &Entry,
     ) -> Result<(), StoreError> {
         let stopped = || StoreError::Internal { message: "the feed has stopped".to_owned() };
-        let level = self.sets.upgrade().ok_or_else(stopped)?.level();
-        let events =
-            events_of(register, entry, level).map_err(|error| damaged(register.0, &error))?;
+        let events = events_of(register, entry).map_err(|error| damaged(register.0, &error))?;
         let mut outcomes = Vec::with_capacity(events.len());
         for (target, encoded) in events {
             let (stored, outcome) = oneshot::channel();

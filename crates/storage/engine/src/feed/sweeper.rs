@@ -14,7 +14,7 @@ use futures::TryFutureExt as _;
 use holdfast_engine_api::{StoreError, events::EventSink, replication::ChangeQueue};
 use holdfast_jobs::WorkerTask;
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
+use holdfast_types::{NodeIndex, SetIndex};
 use tokio::sync::Mutex;
 
 use crate::{
@@ -103,7 +103,7 @@ impl RepairJob for Sweeper {
     async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError> {
         let Some(sets) = self.sets.upgrade() else { return Ok(()) };
         let set = &sets.every()[self.set.get()];
-        if sets.level() < ClusterLevel::EVENTS || !is_own_turn(set) {
+        if !is_own_turn(set) {
             self.last_sweep = Ok(());
         } else if is_sweep {
             self.last_sweep = self.sweep(&sets, set).await;

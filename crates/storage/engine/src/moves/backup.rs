@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::future::{join_all, try_join_all};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, limits, view::BackupView};
+use holdfast_types::{limits, view::BackupView};
 
 use crate::{
     bucket::{
@@ -85,13 +85,12 @@ impl Moves {
     /// rewrites objects any more, and the sets have been told to hold or record writes.
     ///
     /// # Errors
-    /// When the request is invalid, the cluster level is too low, a set has no write quorum, a
-    /// mover has not paused yet, or the hold ended too early. Also when the current backup has
-    /// become void. Only one call reports that.
+    /// When the request is invalid, a set has no write quorum, a mover has not paused yet, or the
+    /// hold ended too early. Also when the current backup has become void. Only one call reports
+    /// that.
     #[dyn_async]
     pub async fn start_backup(&self, request: BackupRequest) -> Result<String, StoreError> {
         request.check()?;
-        self.sets.require_level(ClusterLevel::INTEGRITY, "`adminctl backup`").await?;
         let earlier = read_progress(&self.buckets).await?;
         let is_new = earlier.backup_until_micros == 0;
         let latest_clock = self.sets.now_micros() + limits::CLOCK_SKEW_MICROS_MAX;

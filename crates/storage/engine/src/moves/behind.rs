@@ -5,30 +5,27 @@
 //! key is *in sync* if its copy there is current. The parent module describes all steps of a move.
 
 use bytes::Bytes;
-use holdfast_register::bucket::{KeyRange, Ownership, PLAIN_RANGES_MAX};
+use holdfast_register::bucket::{KeyRange, Ownership};
 
 use super::ledger::PassOutcome;
 
 /// The most bytes for a bucket's ranges. With its settings, the record then stays below 1 MiB.
 const OWNERSHIP_BYTES_MAX: usize = 704 << 10;
 
-/// The most ranges below cluster level 4. The other half of the format's limit is reserved for the
-/// bounds of later windows.
-const UNCOMPRESSED_RANGES_MAX: usize = PLAIN_RANGES_MAX / 2;
+/// The cause that is shown for a bucket whose record has no space for more ranges.
+pub(super) const RECORD_FULL: &str = "too many keys cannot be copied, so the keys after them wait; \
+    bring offline drives back, or give up the unreadable versions for good with `adminctl pool \
+    accept-loss`";
 
 /// Hands a frozen window over without the keys that are not in sync (INV-MOVE-3). If the bucket's
 /// record has no space for all their ranges, the last ranges are replaced by one that reaches to
 /// the end of the window.
-pub(super) fn hand_over(
-    frozen: &Ownership,
-    outcome: &mut PassOutcome,
-    may_compress: bool,
-) -> Ownership {
+pub(super) fn hand_over(frozen: &Ownership, outcome: &mut PassOutcome) -> Ownership {
     let mut ranges = ranges_behind(outcome);
     loop {
         let handed = frozen.handed_over(&ranges).expect("the window is frozen");
-        let fits = handed.range_count() <= frozen.range_count().max(UNCOMPRESSED_RANGES_MAX)
-            || (may_compress && handed.to_bytes().len() <= OWNERSHIP_BYTES_MAX);
+        let fits = handed.range_count() <= frozen.range_count()
+            || handed.to_bytes().len() <= OWNERSHIP_BYTES_MAX;
         if fits || ranges.first().is_none_or(|first| first.end.is_none()) {
             return handed;
         }
@@ -36,19 +33,6 @@ pub(super) fn hand_over(
         ranges.truncate(ranges.len().div_ceil(2));
         ranges.last_mut().expect("one range is kept").end = None;
     }
-}
-
-/// The message for a bucket whose record has no space for more ranges of keys that are left behind.
-pub(super) fn record_full(may_compress: bool) -> String {
-    let remedy = if may_compress {
-        "give up the unreadable versions for good with `adminctl pool accept-loss`"
-    } else {
-        "run `adminctl level raise`"
-    };
-    format!(
-        "too many keys cannot be copied, so the keys after them wait; bring offline drives back, \
-         or {remedy}"
-    )
 }
 
 /// The ranges that stay in the source. Consecutive keys whose copy failed share one range, whose
@@ -95,7 +79,7 @@ mod tests {
     use super::*;
 
     /// Hands over `count` random keys. Returns the record, and how many intact keys stayed behind.
-    fn handed(count: u32, fails: fn(usize) -> bool, may_compress: bool) -> (Ownership, usize) {
+    fn handed(count: u32, fails: fn(usize) -> bool) -> (Ownership, usize) {
         let key = |at: u32| format!("backups/daily/{:032x}.tar", xxh3_128(&at.to_be_bytes()));
         let synced = (0..count).map(|at| Bytes::from(key(at))).collect();
         let mut outcome = PassOutcome { synced, ..PassOutcome::default() };
@@ -103,7 +87,7 @@ mod tests {
             outcome.behind.insert(key.clone(), Some(StoreError::NoSuchVersion));
         }
         let open = Ownership::uniform(1).opened(KeyRange::default(), 2, OperationId(1)).unwrap();
-        let handed = hand_over(&open.frozen().unwrap(), &mut outcome, may_compress);
+        let handed = hand_over(&open.frozen().unwrap(), &mut outcome);
         assert!(outcome.behind.keys().all(|key| handed.map_of(key) == 1));
         let stayed = outcome.synced.iter().filter(|key| handed.map_of(key) == 1).count();
         assert_eq!(outcome.is_record_full, stayed > outcome.behind.len());
@@ -112,17 +96,18 @@ mod tests {
 
     #[test]
     fn fifty_thousand_scattered_keys_hold_up_no_other() {
-        assert_eq!(handed(100_000, |at| at % 2 == 0, true).1, 0);
+        assert_eq!(handed(100_000, |at| at % 2 == 0).1, 0);
     }
 
     #[test]
     fn neighbours_share_a_range() {
-        assert_eq!(handed(1_000, |at| (5..995).contains(&at), false).0.range_count(), 3);
+        assert_eq!(handed(1_000, |at| (5..995).contains(&at)).0.range_count(), 3);
     }
 
     #[test]
-    fn a_full_record_takes_the_start_of_the_window_and_stays_readable_for_older_nodes() {
-        let (record, stayed) = handed(1_000, |at| at % 2 == 0, false);
-        assert!(record.range_count() <= PLAIN_RANGES_MAX && (1..480).contains(&stayed));
+    fn a_full_record_takes_the_start_of_the_window() {
+        let (record, stayed) = handed(300_000, |at| at % 2 == 0);
+        assert!(record.to_bytes().len() <= OWNERSHIP_BYTES_MAX);
+        assert!((1..140_000).contains(&stayed), "{stayed}");
     }
 }

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use holdfast_engine_api::{StoreError, error::damaged, meta::ListedMeta};
 use holdfast_register::{Candidate, bucket::KeyRange};
 use holdfast_types::{
-    BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, VersionId,
+    BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId,
     codec::CodecError,
     moves::{LostVersion, LostVersionPage},
 };
@@ -103,10 +103,6 @@ pub(super) async fn accept_loss(moves: &Moves) -> Result<String, StoreError> {
         return Err(no_effect("moves are paused; run `adminctl pool resume` first"));
     }
     let offline = confirm_loss(moves, &progress.blockers).await?;
-    if !offline.is_empty() {
-        let feature = "giving up versions while a drive is offline";
-        moves.sets.require_level(ClusterLevel::RECOVERY, feature).await?;
-    }
     let lost: Vec<String> = offline.keys().cloned().collect();
     let serving = serving_among(moves, &lost).await;
     let accept = |progress: &mut MoveDocument| {

@@ -71,8 +71,7 @@ impl LostSets {
         Ok(losses)
     }
 
-    /// Step 1, for active sets of one pool. The caller checks the cluster level, and that the sets
-    /// are dead.
+    /// Step 1, for active sets of one pool. The caller checks that the sets are dead.
     ///
     /// # Errors
     /// When the layout has changed since `planned_on`, or the registry is in one of the sets or

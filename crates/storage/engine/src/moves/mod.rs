@@ -75,7 +75,7 @@ use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, MapId, PoolState};
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{
-    BucketId, ClusterLevel, SetIndex,
+    BucketId, SetIndex,
     moves::{ActiveMove, LostVersionPage, MoveBlocker, MoveStatus},
 };
 use tokio::sync::{Mutex, Semaphore};
@@ -246,12 +246,6 @@ impl Moves {
         Ok(())
     }
 
-    /// Whether the cluster level allows three features: copying for another node's mover, windows
-    /// over several ranges, and compressed ranges in a bucket's record.
-    fn has_recovery_level(&self) -> bool {
-        self.sets.level() >= ClusterLevel::RECOVERY
-    }
-
     /// The number of nodes with drives in service.
     fn node_count(&self) -> u64 {
         let mut nodes = BTreeSet::new();
@@ -392,8 +386,7 @@ impl Moves {
     ///
     /// # Errors
     /// When no version would be given up, moves are paused, the goal changes meanwhile, or the
-    /// registry's set has no write quorum. Below cluster level 4, also when a drive that may have
-    /// the missing shards is offline.
+    /// registry's set has no write quorum.
     #[dyn_async]
     pub async fn accept_loss(&self) -> Result<String, StoreError> {
         loss::accept_loss(self).await

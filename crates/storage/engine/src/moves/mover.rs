@@ -209,7 +209,7 @@ impl<'a> Mover<'a> {
             KeyRange { end: last.and_then(|last| last.end), ..range }
         };
         let all = trimmed(KeyRange { start: range.start.clone(), end: None });
-        if window == range && all != range && moves.has_recovery_level() {
+        if window == range && all != range {
             window = trimmed(fit(all).await?);
         }
         self.opened = Some(window.clone());
@@ -352,8 +352,7 @@ impl<'a> Mover<'a> {
             Ok(Ok(mut outcome)) => {
                 // The registry has no ranges, so it moves whole or not at all.
                 if self.subject.is_bucket() || outcome.behind.is_empty() {
-                    let may_compress = self.moves.has_recovery_level();
-                    let handed = behind::hand_over(ownership, &mut outcome, may_compress);
+                    let handed = behind::hand_over(ownership, &mut outcome);
                     self.ledger.lock().outcome = outcome;
                     tracing::debug!(rare_path = "hand-over", "handing a range of keys over");
                     return Ok(handed);
@@ -398,8 +397,7 @@ impl<'a> Mover<'a> {
         let is_retry = ledger.ownership_before.as_ref().is_some_and(has_gaps);
         if outcome.is_record_full {
             self.cursors.insert(window.from, None);
-            let cause = behind::record_full(self.moves.has_recovery_level());
-            self.claim.add_blocker(b"", &cause, false);
+            self.claim.add_blocker(b"", behind::RECORD_FULL, false);
         }
         for (key, error) in outcome.behind {
             match error {

@@ -58,7 +58,7 @@ const BUCKETS_POLLED: usize = 4;
 /// Splits the objects of a window into tasks. There are none if one node is enough.
 pub(super) async fn split(pass: Pass<'_>) -> Result<Vec<CopyTask>, StoreError> {
     let Pass { moves, subject, .. } = pass;
-    if !subject.is_bucket() || !moves.has_recovery_level() || moves.node_count() == 1 {
+    if !subject.is_bucket() || moves.node_count() == 1 {
         return Ok(Vec::new());
     }
     let keys = pass.work().await?;

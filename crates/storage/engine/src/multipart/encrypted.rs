@@ -8,10 +8,8 @@ use holdfast_crypt::{Envelope, Key, Mode};
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::{CompleteUpload, PartInfo},
-    cached_document::DocumentOwner as _,
     keys::KeyRing,
 };
-use holdfast_types::ClusterLevel;
 
 use crate::encryption::{self, ObjectKey, RecordKey};
 
@@ -51,7 +49,7 @@ pub(super) async fn assemble(
         && let Some(envelope) = &upload.envelope
         && let Some(key) = Key::from_slice(&upload.completion_key)
     {
-        check_without_key(keys, complete).await?;
+        check_without_key(complete)?;
         parts.values_mut().for_each(|part| part.record.part.checksum = None);
         return assemble_with(RecordKey::Completion(&key, envelope), upload, &parts, complete);
     }
@@ -63,14 +61,13 @@ pub(super) async fn assemble(
 }
 
 /// Fails unless this request can complete an SSE-C upload without the customer's key.
-async fn check_without_key(keys: &KeyRing, complete: &CompleteUpload) -> Result<(), StoreError> {
+fn check_without_key(complete: &CompleteUpload) -> Result<(), StoreError> {
     let has_part_checksums = complete.parts.iter().any(|part| part.checksum.is_some());
     if has_part_checksums || complete.announced.checksum.is_some() {
         let message = "the checksums of an SSE-C upload are encrypted; send its customer key";
         return Err(StoreError::InvalidRequest { message: message.to_owned() });
     }
-    let feature = "completing an SSE-C upload without its customer key";
-    keys.store()?.require_level(ClusterLevel::RECOVERY, feature).await
+    Ok(())
 }
 
 /// Assembles the object with plaintext checksums. If the upload is encrypted, the caller encrypts

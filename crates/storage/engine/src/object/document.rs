@@ -9,18 +9,14 @@
 //! gives the content two copies. Larger sets do not embed documents, because every check for a
 //! change would send the content over the network.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine_api::{StoreError, api::Document};
 use holdfast_register::Candidate;
 use holdfast_types::{
-    BucketStamp, ClusterLevel, Entry, EntryKind, OperationId, RegisterKey, VersionId, limits,
+    BucketStamp, Entry, EntryKind, OperationId, RegisterKey, VersionId, limits,
     view::ACCEPT_COMMAND,
 };
 use parking_lot::Mutex;
@@ -55,17 +51,17 @@ pub fn embedded_document(entry: &Entry) -> Option<Bytes> {
     entry.metadata.starts_with(EMBEDDED).then(|| entry.metadata.slice(EMBEDDED.len()..))
 }
 
-fn should_embed(set: &Set, level: ClusterLevel, len: u64) -> bool {
+fn should_embed(set: &Set, len: u64) -> bool {
     let fits = len <= limits::PLAIN_METADATA_BYTES_MAX as u64;
-    set.drives.n() == 1 && level >= ClusterLevel::INTEGRITY && fits
+    set.drives.n() == 1 && fits
 }
 
 /// Whether a document would now be stored in another form.
-fn needs_rewrite(set: &Set, level: ClusterLevel, entry: &Entry) -> bool {
+fn needs_rewrite(set: &Set, entry: &Entry) -> bool {
     if entry.metadata.starts_with(EMBEDDED) {
         return set.drives.n() > 1;
     }
-    entry.data_shards() > DOCUMENT_WIDTH || should_embed(set, level, entry.body_len())
+    entry.data_shards() > DOCUMENT_WIDTH || should_embed(set, entry.body_len())
 }
 
 /// Paces the rewrites of documents that an older release stored.
@@ -73,27 +69,9 @@ fn needs_rewrite(set: &Set, level: ClusterLevel, entry: &Entry) -> bool {
 pub(super) struct DocumentUpgrades {
     /// The earliest time of the next rewrite, by document name.
     next_at: Mutex<HashMap<String, Instant>>,
-    /// In a set of one drive: the documents that were read before the cluster level allowed
-    /// embedding them.
-    deferred: Mutex<BTreeSet<String>>,
 }
 
 impl DocumentUpgrades {
-    /// Defers the rewrite of `name` while the cluster level is too low, and otherwise starts the
-    /// deferred rewrites. Some documents are read only at startup, before the level is known, so a
-    /// later read of any document has to start their rewrites.
-    fn follow_level(&self, objects: &Arc<Objects>, name: &str) {
-        let sets = &objects.sets;
-        if sets.level() >= ClusterLevel::INTEGRITY {
-            let deferred = std::mem::take(&mut *self.deferred.lock());
-            for name in deferred {
-                self.start(objects, &name);
-            }
-        } else if sets.at(sets.layout().registry).is_ok_and(|set| set.drives.n() == 1) {
-            self.deferred.lock().insert(name.to_owned());
-        }
-    }
-
     /// Starts to rewrite a document in the current form, unless that was tried a moment ago.
     fn start(&self, objects: &Arc<Objects>, name: &str) {
         let mut next_at = self.next_at.lock();
@@ -129,7 +107,6 @@ pub(super) async fn read(
     name: &str,
     known: OperationId,
 ) -> Result<Document, StoreError> {
-    upgrades.follow_level(objects, name);
     let mut looks = 1;
     loop {
         match look(objects, name, known).await {
@@ -152,11 +129,8 @@ async fn look(
     name: &str,
     known: OperationId,
 ) -> Result<(Document, bool), StoreError> {
-    let level = objects.sets.level();
     let look = |set, scope| async move {
-        read_from_set(set, scope, level, name, known)
-            .await
-            .map_err(|error| explain(set, name, error))
+        read_from_set(set, scope, name, known).await.map_err(|error| explain(set, name, error))
     };
     objects.sets.with_registry(look).await
 }
@@ -177,7 +151,6 @@ fn explain(set: &Set, name: &str, mut error: StoreError) -> StoreError {
 async fn read_from_set(
     set: &Set,
     scope: BucketStamp,
-    level: ClusterLevel,
     name: &str,
     known: OperationId,
 ) -> Result<(Document, bool), StoreError> {
@@ -189,7 +162,7 @@ async fn read_from_set(
     match set.read(scope, &key, version).await?.filter(there) {
         None => return Ok((Document::Absent, false)),
         Some(found) if found.entry.operation == known => {
-            return Ok((Document::Unchanged, needs_rewrite(set, level, &found.entry)));
+            return Ok((Document::Unchanged, needs_rewrite(set, &found.entry)));
         }
         Some(_) => {}
     }
@@ -197,7 +170,7 @@ async fn read_from_set(
     let found = set.read_with_inline(&query).await?.filter(|found| there(&found.candidate));
     let Some(found) = found else { return Ok((Document::Absent, false)) };
     let (operation, size) = (found.candidate.entry.operation, found.candidate.entry.body_len());
-    let is_outdated = needs_rewrite(set, level, &found.candidate.entry);
+    let is_outdated = needs_rewrite(set, &found.candidate.entry);
     if let Some(content) = embedded_document(&found.candidate.entry) {
         return Ok((Document::Changed(operation, content), is_outdated));
     }
@@ -218,17 +191,12 @@ pub(super) async fn replace(
     from: OperationId,
     bytes: Bytes,
 ) -> Result<bool, StoreError> {
-    let level = objects.sets.level();
-    objects
-        .sets
-        .with_registry(|set, scope| replace_in(set, scope, level, name, from, bytes.clone()))
-        .await
+    objects.sets.with_registry(|set, scope| replace_in(set, scope, name, from, bytes.clone())).await
 }
 
 async fn replace_in(
     set: &Set,
     scope: BucketStamp,
-    level: ClusterLevel,
     name: &str,
     from: OperationId,
     bytes: Bytes,
@@ -236,7 +204,7 @@ async fn replace_in(
     let key = RegisterKey::document(name);
     let operation = OperationId::draw(set.drives.random.as_ref());
     let length = bytes.len() as u64;
-    let draft = if should_embed(set, level, length) {
+    let draft = if should_embed(set, length) {
         Draft::record(operation, [EMBEDDED, &bytes[..]].concat().into())
     } else {
         let body = digested(stream::once(async { Ok(bytes) }).boxed(), None);

@@ -16,8 +16,7 @@ use holdfast_engine_api::{
 };
 use holdfast_register::Candidate;
 use holdfast_types::{
-    BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, OperationId, RegisterKey,
-    VersionId, limits,
+    BucketPhase, BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
 };
 
 use crate::{
@@ -65,16 +64,12 @@ impl Lists {
             let is_object = candidate.entry.kind == EntryKind::Put;
             is_object.then(|| listed_object(key, candidate, list.with_attributes)).transpose()
         };
-        // Below this level, some drives may run an older release, which cannot skip keys with
-        // delete markers. If only the other drives skipped them, each such key would cost a read of
-        // its own.
-        let can_skip = self.buckets.sets.level() >= ClusterLevel::INTEGRITY;
         let fetch = |set, live: &LiveBucket, fetch| {
-            let skip_markers = can_skip && live.settings.versioning() != Versioning::Unversioned;
+            let skip_markers = live.settings.versioning() != Versioning::Unversioned;
             fetch_keys(set, live.stamp, (Keyspace::Object, skip_markers), fetch, &look)
         };
         let page =
-            self.merged(&list.bucket, self.query_of(list, NameMapping::Objects), fetch).await?;
+            self.merged(&list.bucket, Self::query_of(list, NameMapping::Objects), fetch).await?;
         let next = page.last.filter(|_| page.truncated);
         let objects = page.items.into_iter().map(|(_, object)| object).collect();
         Ok(ObjectPage { objects, prefixes: page.prefixes, next, resume_at: page.resume_at })
@@ -83,7 +78,7 @@ impl Lists {
     /// S3: `ListObjectVersions`.
     pub(super) async fn versions(&self, asked: &ListVersions) -> Result<VersionPage, StoreError> {
         let list = &asked.list;
-        let mut query = self.query_of(list, NameMapping::Versions);
+        let mut query = Self::query_of(list, NameMapping::Versions);
         if let Some(marker) = asked.after_version.filter(|_| !list.after.is_empty()) {
             let is_position = marker.order().is_some();
             let rank = if is_position { marker } else { self.rank_of_marker(list, marker).await? };
@@ -136,7 +131,6 @@ impl Lists {
             after: list.after_key.clone(),
             after_name: list.after_upload.filter(|_| !list.after_key.is_empty()).map(marker),
             limit: list.limit.min(limits::PAGE_KEYS_MAX),
-            drives_roll_up: self.can_drives_roll_up(),
             ..Query::default()
         };
         let look = |key: &RegisterKey, candidate: &Candidate| {
@@ -145,10 +139,8 @@ impl Lists {
             let visible = state.filter(UploadState::is_visible);
             Ok(visible.map(|state| state.info(name, upload)))
         };
-        // As with delete markers, each upload that only some drives skip would cost a read.
-        let skip_completed = self.buckets.sets.level() >= ClusterLevel::SCALE;
         let fetch = |set, live: &LiveBucket, fetch| {
-            fetch_keys(set, live.stamp, (Keyspace::Upload, skip_completed), fetch, &look)
+            fetch_keys(set, live.stamp, (Keyspace::Upload, true), fetch, &look)
         };
         let page = self.merged(&list.bucket, query, fetch).await?;
         let uploads = page.items.into_iter().map(|(_, upload)| upload).collect();
@@ -247,7 +239,7 @@ impl Lists {
         }
     }
 
-    fn query_of(&self, list: &ListObjects, names: NameMapping) -> Query {
+    fn query_of(list: &ListObjects, names: NameMapping) -> Query {
         Query {
             names,
             prefix: list.prefix.clone(),
@@ -257,14 +249,7 @@ impl Lists {
             resume_at: list.resume_at.clone(),
             may_end_early: list.may_end_early,
             limit: list.limit.min(limits::PAGE_KEYS_MAX),
-            drives_roll_up: self.can_drives_roll_up(),
         }
-    }
-
-    /// Whether all drives can skip common prefixes. The page of a drive that cannot would end
-    /// within the first prefix, and so waste what the other drives have read.
-    fn can_drives_roll_up(&self) -> bool {
-        self.buckets.sets.level() >= ClusterLevel::SCALE
     }
 }
 

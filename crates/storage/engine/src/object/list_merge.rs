@@ -130,18 +130,16 @@ pub(super) struct Query {
     pub(super) may_end_early: bool,
     /// The most keys and common prefixes together.
     pub(super) limit: usize,
-    /// Whether drives are asked to skip common prefixes.
-    pub(super) drives_roll_up: bool,
 }
 
 impl Query {
-    /// The delimiter for drives, if they are asked to skip common prefixes.
+    /// The delimiter with which drives skip common prefixes.
     fn rollup(&self) -> Option<Rollup> {
         let prefix_bytes = match self.names {
             NameMapping::Objects | NameMapping::Versions => self.prefix.len(),
             NameMapping::Uploads => self.names.position(&self.prefix).len(),
         };
-        Rollup::new(prefix_bytes as u32, self.delimiter.clone()).filter(|_| self.drives_roll_up)
+        Rollup::new(prefix_bytes as u32, self.delimiter.clone())
     }
 
     /// A range with all keys that a page may show.

@@ -9,8 +9,7 @@
 //!   can still be lifted.
 //! - A copy onto itself needs a new ETag or checksum.
 //! - Some drive lacks the bytes, and would accept the new entry without marking its shard as
-//!   missing. This is possible if the cluster is at its first level, or if the write is a copy onto
-//!   itself, which takes a new order.
+//!   missing. This is possible if the write is a copy onto itself, which takes a new order.
 
 use std::future::ready;
 
@@ -26,10 +25,7 @@ use holdfast_engine_api::{
     replication::WriteCause,
 };
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
-use holdfast_types::{
-    BucketStamp, ClusterLevel, Entry, OperationId, PartList, PartRef, RegisterKey, VersionId,
-    limits,
-};
+use holdfast_types::{BucketStamp, Entry, OperationId, PartList, PartRef, RegisterKey, VersionId};
 
 use crate::{
     body::{
@@ -218,13 +214,6 @@ impl MetadataRewrite<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Whether the cluster has reached `ClusterLevel::VERSIONS`, from which on a drive notices that
-    /// it lacks the bytes that a revision refers to. A version ID other than `null` can exist only
-    /// from that level on, so it proves the level even if this node's cached level is older.
-    fn has_level(&self, version: VersionId) -> bool {
-        !version.is_null() || self.objects.sets.level() >= ClusterLevel::VERSIONS
-    }
-
     /// The entry that replaces `found`.
     async fn draft(
         &self,
@@ -236,7 +225,8 @@ impl MetadataRewrite<'_> {
         let operation = self.objects.sets.draw_operation();
         let entry = &found.candidate.entry;
         let is_inline = entry.parts.is_empty() && is_inline_geometry(&entry.geometry);
-        let drives_notice = sums == DigestPolicy::Stay && self.has_level(found.candidate.version);
+        // A drive notices that it lacks the bytes of a revision, but not those of a copy.
+        let drives_notice = sums == DigestPolicy::Stay;
         let parts = parts_of(entry);
         let refer =
             |meta: ObjectMeta| (Draft::record(operation, meta.to_bytes()).with_parts(parts), meta);
@@ -248,9 +238,6 @@ impl MetadataRewrite<'_> {
         }
         let size = entry.body_len();
         let kind = match sums {
-            DigestPolicy::Stay if size > limits::STORED_BODY_BYTES_MAX => {
-                return Err(too_large(set));
-            }
             DigestPolicy::Stay => None,
             DigestPolicy::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
         };
@@ -357,18 +344,4 @@ async fn is_everywhere(part: StoredBody) -> bool {
         matches!(answer, Ok(DriveReply::Accepted(ShardStatus::Present)))
     };
     answers.len() == usize::from(drives.n()) && answers.iter().all(is_there)
-}
-
-/// The error for an object that must be stored again because some drive lacks its shards, but is
-/// too large for one body.
-fn too_large(set: &Set) -> StoreError {
-    let (need, down) = (set.drives.n(), set.drives.health.down_count());
-    let detail = "the metadata of an object larger than 5 GiB can only be changed while all its \
-                  shards are available, until you run `adminctl level raise`";
-    StoreError::BelowQuorum {
-        set: set.index(),
-        need,
-        have: need - down.clamp(1, need),
-        detail: detail.to_owned(),
-    }
 }

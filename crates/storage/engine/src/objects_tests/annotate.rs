@@ -5,20 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectMeta, ObjectStore, StoreError,
-    api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted},
+    api::{DeleteKey, GetObject, ObjectInfo, Revision},
     attributes::{AttributeTimes, Tags},
 };
-use holdfast_types::{ClusterLevel, OperationId, RegisterKey, VersionId};
+use holdfast_types::{OperationId, RegisterKey, VersionId};
 
 use super::{
     down,
     multipart::{at, completion, create, part},
-    pattern, put_object, quiet, read_whole, with_bucket,
+    pattern, put_object, read_whole, with_bucket,
 };
-use crate::{
-    Engine,
-    testing::{Cluster, MemoryNode},
-};
+use crate::{Engine, testing::MemoryNode};
 
 async fn tag(engine: &Engine, key: &str, value: &str) -> Result<ObjectInfo, StoreError> {
     let tags = Revision::Tags([("tag".to_owned(), value.to_owned())].into());
@@ -114,43 +111,6 @@ async fn parts_go_with_the_last_who_names_them() {
     engine.store.delete_object("b", delete).await.unwrap();
     settled().await;
     assert_eq!(shards(&nodes), 0, "nobody else names them");
-}
-
-/// At the first level a drive would not notice that it lacks a revision's bytes, so they are
-/// copied. Both objects are written while a node is down, and tagged when it is back.
-#[tokio::test(start_paused = true)]
-async fn bytes_that_a_drive_lacks_are_written_anew() {
-    let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };
-    let engine = cluster.engine(None, 1, quiet());
-    let nodes = cluster.nodes;
-    engine.store.buckets.create("b", "").await.unwrap();
-    let whole = pattern(1, 3 << 20);
-    let upload = create(&engine, "parts").await;
-    down(&nodes[3], true);
-    put_object(&engine, "piece", whole.clone(), None).await.unwrap();
-    let bytes = [pattern(2, 5 << 20), pattern(3, 10)];
-    let mut named = vec![part(&engine, &upload, 1, bytes[0].clone()).await.unwrap()];
-    down(&nodes[3], false);
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    named.push(part(&engine, &upload, 2, bytes[1].clone()).await.unwrap());
-    engine.store.complete_upload(completion(&upload, named)).await.unwrap();
-    for key in ["piece", "parts"] {
-        let (before, written) = (head(&engine, key).await, bytes_of(&engine, key).await);
-        let after = tag(&engine, key, "x").await.unwrap().meta;
-        let times = AttributeTimes { tags: 0, ..after.times };
-        assert_eq!(ObjectMeta { tags: Tags::new(), times, ..after }, before);
-        assert!(bytes_of(&engine, key).await.iter().all(|now| !written.contains(now)), "{key}");
-    }
-    settled().await;
-    for lost in [0, 1] {
-        down(&nodes[lost], true);
-    }
-    assert!(read_whole(&engine, "piece").await == whole);
-    let wanted = Wanted::Part(2);
-    let get =
-        GetObject { bucket: "b".to_owned(), key: "parts".into(), wanted, ..GetObject::default() };
-    let read = engine.store.get_object(get).await.expect("two of four drives are enough");
-    assert_eq!(read.range, 5 << 20..(5 << 20) + 10, "its parts are those it was sent in");
 }
 
 /// Tagging that races with a PUT never hides or undoes that PUT.

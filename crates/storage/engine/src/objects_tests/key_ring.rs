@@ -13,14 +13,11 @@ use holdfast_engine_api::{
     keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal},
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, NodeIndex, OperationId};
+use holdfast_types::OperationId;
 use parking_lot::Mutex;
 
-use super::{quiet, two_engines, with_bucket};
-use crate::{
-    Engine,
-    testing::{Cluster, Fuse},
-};
+use super::{two_engines, with_bucket};
+use crate::{Engine, testing::Fuse};
 
 pub(super) fn root(byte: u8) -> Arc<dyn RootKey> {
     Arc::new(LocalRootKey::of_cluster_secret(&[byte]))
@@ -211,18 +208,6 @@ async fn keys_outlast_an_unreachable_kms_for_an_hour_but_not_a_refusal() {
     assert!(matches!(refused, Err(StoreError::AccessDenied { .. })), "{refused:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_ring_is_created_below_level_2() {
-    let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };
-    let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
-    use_roots(&engine, &[1]);
-    for outcome in [engine.keys.check("default").await, engine.keys.create("a").await.map(drop)] {
-        assert!(matches!(outcome, Err(StoreError::LevelTooLow { .. })), "{outcome:?}");
-    }
-    let document = engine.store.document("key-ring", OperationId::NIL).await;
-    assert_eq!(document, Ok(holdfast_engine_api::api::Document::Absent));
-}
-
 fn use_unprotected(engine: &Engine, preferred: Option<u8>) {
     let mut roots = Vec::from_iter(preferred.map(root));
     roots.push(Arc::new(LocalRootKey::unprotected()));
@@ -293,22 +278,6 @@ async fn an_export_under_an_earlier_root_key_recovers_lost_keys_but_undoes_no_re
     assert!(has(&engine, "default", &lost).await && !has(&engine, "a", &removed).await);
     assert_eq!(removal::restore(&engine.keys, "a").await, Ok((1, 0)));
     assert!(has(&engine, "a", &removed).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_ring_below_level_4_is_protected_but_keeps_the_first_format() {
-    let cluster = Cluster { level: ClusterLevel::POOLS, ..Cluster::new(4, 1) };
-    let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
-    use_unprotected(&engine, None);
-    let exposed = current(&engine, "default").await.unwrap();
-    use_unprotected(&engine, Some(1));
-    assert_ne!(current(&engine, "default").await.unwrap(), exposed);
-    let removal = removal::remove(&engine.keys, "default").await;
-    use_roots(&engine, &[2]);
-    for outcome in [removal, removal::reset(&engine.keys).await] {
-        assert!(matches!(outcome, Err(StoreError::LevelTooLow { .. })), "{outcome:?}");
-    }
-    assert!(engine.keys.export().await.unwrap().unwrap().starts_with(br#"{"format":1,"#));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::{ClusterLevel, NodeIndex};
+use holdfast_types::NodeIndex;
 
 use super::{
     down,
@@ -16,25 +16,22 @@ use crate::testing::Cluster;
 const SETTLING: Duration = Duration::from_secs(2);
 
 #[tokio::test(start_paused = true)]
-async fn drives_send_no_delete_markers_once_all_of_them_can_skip() {
-    for (level, skips) in [(ClusterLevel::RECOVERY, false), (ClusterLevel::INTEGRITY, true)] {
-        let mut cluster = Cluster::new(4, 1);
-        cluster.level = level;
-        let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
-        engine.store.buckets.create("b", "").await.unwrap();
-        set_versioning(&engine, "Enabled").await;
-        for n in 0..200 {
-            delete(&engine, format!("k{n}").as_bytes(), None).await;
-        }
-        put_object(&engine, "z", Bytes::new(), None).await.unwrap();
-        tokio::time::sleep(SETTLING).await;
-        let listed = || -> u64 {
-            cluster.nodes.iter().map(|it| it.with_drive(it.drives()[0], |it| it.listed)).sum()
-        };
-        let before = listed();
-        assert_eq!(keys(&engine, 1).await, ["z"]);
-        assert_eq!(listed() - before <= 4, skips, "{} keys", listed() - before);
+async fn drives_send_no_delete_markers() {
+    let cluster = Cluster::new(4, 1);
+    let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
+    engine.store.buckets.create("b", "").await.unwrap();
+    set_versioning(&engine, "Enabled").await;
+    for n in 0..200 {
+        delete(&engine, format!("k{n}").as_bytes(), None).await;
     }
+    put_object(&engine, "z", Bytes::new(), None).await.unwrap();
+    tokio::time::sleep(SETTLING).await;
+    let listed = || -> u64 {
+        cluster.nodes.iter().map(|it| it.with_drive(it.drives()[0], |it| it.listed)).sum()
+    };
+    let before = listed();
+    assert_eq!(keys(&engine, 1).await, ["z"]);
+    assert!(listed() - before <= 4, "{} keys", listed() - before);
 }
 
 /// One drive misses a change of each kind, and is then asked with any other drive offline.

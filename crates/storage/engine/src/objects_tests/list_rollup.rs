@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     api::{ListObjects, ListUploads, ListVersions, UploadInfo},
 };
 use holdfast_types::{
-    ClusterLevel, NodeIndex,
+    NodeIndex,
     seam::{Random, SeededRandom},
 };
 use tokio::time::sleep;
@@ -223,26 +223,24 @@ async fn common_prefixes_are_listed_throughout_a_move() {
     assert!(listings > 10, "{listings} listings");
 }
 
-/// Completed uploads cost a listing nothing once all drives can skip them, and a sweep sends no
-/// request for a response that has not expired.
+/// Completed uploads cost a listing nothing, and a sweep sends no request for a response that has
+/// not expired.
 #[tokio::test(start_paused = true)]
 async fn completed_uploads_cost_neither_listings_nor_sweeps_a_request() {
     const COMPLETED: u64 = 60;
-    for (level, skips) in [(ClusterLevel::INTEGRITY, false), (ClusterLevel::SCALE, true)] {
-        let mut cluster = Cluster::new(4, 1);
-        cluster.level = level;
-        let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
-        engine.store.buckets.create("b", "").await.unwrap();
-        for n in 0..COMPLETED {
-            complete(&engine, &create(&engine, &n.to_string()).await).await;
-        }
-        create(&engine, "open").await;
-        sleep(Duration::from_secs(60)).await;
-        let listing = async { assert_eq!(list(&engine, Call::Uploads, "", 1_000).await, ["open"]) };
-        let (_, keys) = cost(&cluster, listing).await;
-        assert_eq!(keys, if skips { 2 } else { 2 * (COMPLETED + 1) });
-        let sweep = async { engine.store.uploads.clean_up().await.unwrap() };
-        let (requests, _) = cost(&cluster, sweep).await;
-        assert!(requests < COMPLETED / 2, "{requests} requests");
+
+    let cluster = Cluster::new(4, 1);
+    let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
+    engine.store.buckets.create("b", "").await.unwrap();
+    for n in 0..COMPLETED {
+        complete(&engine, &create(&engine, &n.to_string()).await).await;
     }
+    create(&engine, "open").await;
+    sleep(Duration::from_secs(60)).await;
+    let listing = async { assert_eq!(list(&engine, Call::Uploads, "", 1_000).await, ["open"]) };
+    let (_, keys) = cost(&cluster, listing).await;
+    assert_eq!(keys, 2);
+    let sweep = async { engine.store.uploads.clean_up().await.unwrap() };
+    let (requests, _) = cost(&cluster, sweep).await;
+    assert!(requests < COMPLETED / 2, "{requests} requests");
 }

@@ -3,7 +3,7 @@
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use holdfast_types::{ClusterLevel, NodeIndex};
+use holdfast_types::NodeIndex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -66,11 +66,10 @@ async fn bytes_moved(pools: &Pools) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn four_nodes_move_a_bucket_three_times_as_fast_once_the_level_allows_it() {
+async fn four_nodes_move_a_bucket_three_times_as_fast_as_one() {
     let mut times = Vec::new();
-    for level in [ClusterLevel::POOLS, ClusterLevel::RECOVERY] {
+    for nodes in [1, 4] {
         let mut pools = Pools::new(4).await;
-        pools.cluster.level = level;
         let objects: BTreeMap<_, _> =
             (0..48).map(|at| (format!("{at:02}"), pattern(at, 140_000))).collect();
         for (key, bytes) in &objects {
@@ -78,7 +77,7 @@ async fn four_nodes_move_a_bucket_three_times_as_fast_once_the_level_allows_it()
         }
         delay_reads(&pools.cluster.nodes, 200);
         pools.aim([0, 1]).await;
-        times.push(move_with(&pools, 4).await);
+        times.push(move_with(&pools, nodes).await);
         assert_eq!(bytes_moved(&pools).await, 48 * 140_000, "each object is copied once");
         assert_eq!(pools.shards_on(0..4).await, 0);
         check(&pools.gateway, &objects).await;
@@ -120,7 +119,7 @@ async fn nodes_share_the_parts_of_one_object() {
 #[tokio::test(start_paused = true)]
 async fn one_node_copies_the_versions_and_parts_of_a_key_concurrently() {
     let mut pools = Pools::new(4).await;
-    pools.cluster.level = ClusterLevel::POOLS;
+
     let engine = &pools.gateway;
     versions::set_versioning(engine, "Enabled").await.unwrap();
     for seed in 0..40 {
@@ -261,7 +260,7 @@ async fn the_first_write_to_an_empty_bucket_is_kept_at_any_step_of_its_move() {
 /// versions of one. Each message takes 1 ms, and each read of a shard `read_millis`.
 async fn time_to_move(is_one_key: bool, at_once: usize, read_millis: u64) -> Duration {
     let mut pools = Pools::new(4).await;
-    pools.cluster.level = ClusterLevel::POOLS;
+
     versions::set_versioning(&pools.gateway, "Enabled").await.unwrap();
     for seed in 0..96 {
         let key = format!("k{}", if is_one_key { 0 } else { seed });

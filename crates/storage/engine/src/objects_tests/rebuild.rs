@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration}
 
 use holdfast_register::Held;
 use holdfast_types::{
-    ClusterLevel, DriveId, NodeIndex, RegisterKey, SetIndex,
+    DriveId, NodeIndex, RegisterKey, SetIndex,
     view::{NodeWorkerView, RebuildView},
 };
 use tokio::time::sleep;
@@ -158,14 +158,11 @@ async fn a_bucket_is_rebuilt_although_its_deletion_had_begun() {
 
 /// At its own rate, the owner would need several minutes.
 #[tokio::test(start_paused = true)]
-async fn an_owner_that_has_not_read_the_level_yet_shares_its_rebuild() {
+async fn a_slow_owner_shares_its_rebuild() {
     let mut scene = Scene::filled().await;
-    scene.client.store_level(ClusterLevel::INTEGRITY).await.unwrap();
     scene.lose_node().await;
     let _others = futures::future::join_all((0..3).map(|node| scene.start(node, 10))).await;
-    scene.cluster.level = ClusterLevel::default();
     let owner = scene.start(3, 10).await;
-    assert!(owner.level() < ClusterLevel::INTEGRITY);
     owner.rebuilds.limit(10_000);
     let views = finished(&owner).await;
     assert!(views[0].seconds < 25, "{views:?}");
@@ -225,23 +222,15 @@ async fn a_rebuild_continues_after_its_owner_and_a_worker_were_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_works_alone_if_no_node_helps_or_the_level_is_too_low() {
-    for level in [ClusterLevel::RECOVERY, ClusterLevel::INTEGRITY] {
-        let mut cluster = Cluster::new(4, 2);
-        cluster.level = level;
-        let mut scene = Scene::new(cluster).await;
-        scene.fill().await;
-        scene.lose_node().await;
-        let before = scene.shard_reads();
-        let owner = scene.start(3, 10).await;
-        finished(&owner).await;
-        assert_eq!(scene.shard_reads() - before, OBJECTS * K);
-        let node = &scene.cluster.nodes[0];
-        let keys = node.with_drive(node.drives()[0], |drive| drive.keys_held());
-        let has_plan = keys.iter().any(|key| key.name.starts_with(b"set/rebuild/"));
-        assert!(level == ClusterLevel::INTEGRITY || !has_plan);
-        scene.check().await;
-    }
+async fn an_owner_works_alone_if_no_node_helps() {
+    let mut scene = Scene::new(Cluster::new(4, 2)).await;
+    scene.fill().await;
+    scene.lose_node().await;
+    let before = scene.shard_reads();
+    let owner = scene.start(3, 10).await;
+    finished(&owner).await;
+    assert_eq!(scene.shard_reads() - before, OBJECTS * K);
+    scene.check().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use holdfast_engine_api::{
     api::{DeleteKey, ListObjects, ListVersions, Revision},
     settings::OBJECT_LOCK,
 };
-use holdfast_types::{ClusterLevel, Entry, NodeIndex, ObjectLock, view::ReencodingView};
+use holdfast_types::{Entry, NodeIndex, ObjectLock, view::ReencodingView};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -148,24 +148,22 @@ async fn noncurrent_tagged_and_locked_versions_change_only_their_encoding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn parts_are_reencoded_in_batches_and_as_one_body_below_level_4() {
-    for (level, numbers) in [(ClusterLevel::RECOVERY, &[1, 4][..]), (ClusterLevel::POOLS, &[])] {
-        let knobs = Knobs { reencode_batch: Duration::ZERO, ..quiet() };
-        let outage = Outage::in_cluster(Cluster { level, ..Cluster::new(3, 1) }, knobs).await;
-        set_versioning(&outage.client, "Enabled").await.unwrap();
-        let bytes = outage.upload().await;
-        outage.end().await;
-        let before = outage.entry("k").await;
-        assert_eq!(outage.reencode().await, 1);
-        let after = outage.entry("k").await;
-        assert_eq!((&after.metadata, after.order), (&before.metadata, before.order));
-        assert!(after.parts.iter().map(|part| &part.number).eq(numbers));
-        assert_eq!(view(&outage.worker).pending_bytes, Some(0));
-        sleep(Duration::from_secs(1)).await;
-        assert!(outage.uploads_with_parts().await.is_empty());
-        down(&outage.cluster.nodes[0], true);
-        assert!(read_whole(&outage.client, "k").await == bytes);
-    }
+async fn parts_are_reencoded_in_batches() {
+    let knobs = Knobs { reencode_batch: Duration::ZERO, ..quiet() };
+    let outage = Outage::in_cluster(Cluster::new(3, 1), knobs).await;
+    set_versioning(&outage.client, "Enabled").await.unwrap();
+    let bytes = outage.upload().await;
+    outage.end().await;
+    let before = outage.entry("k").await;
+    assert_eq!(outage.reencode().await, 1);
+    let after = outage.entry("k").await;
+    assert_eq!((&after.metadata, after.order), (&before.metadata, before.order));
+    assert!(after.parts.iter().map(|part| part.number).eq([1, 4]));
+    assert_eq!(view(&outage.worker).pending_bytes, Some(0));
+    sleep(Duration::from_secs(1)).await;
+    assert!(outage.uploads_with_parts().await.is_empty());
+    down(&outage.cluster.nodes[0], true);
+    assert!(read_whole(&outage.client, "k").await == bytes);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,19 +12,15 @@ use holdfast_engine_api::{
     },
     settings::VERSIONING,
 };
-use holdfast_types::{ClusterLevel, NodeIndex, VersionId};
+use holdfast_types::VersionId;
 use tokio::time::sleep;
 
 use super::{
     body, down,
     multipart::{at, completion, create, part},
-    pattern, put_object, quiet, two_engines, with_bucket,
+    pattern, put_object, two_engines, with_bucket,
 };
-use crate::{
-    Engine,
-    multipart::assembly::request_digest,
-    testing::{Cluster, MemoryNode},
-};
+use crate::{Engine, multipart::assembly::request_digest, testing::MemoryNode};
 
 const NULL: VersionId = VersionId::NULL;
 pub(super) const KEY: Bytes = Bytes::from_static(b"k");
@@ -163,14 +159,7 @@ async fn a_suspended_bucket_replaces_null_and_keeps_other_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn versioning_needs_the_cluster_level_and_cannot_be_turned_off() {
-    let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };
-    let old = cluster.engine(Some(NodeIndex(0)), 1, quiet());
-    old.store.create_bucket("b", "").await.unwrap();
-    let refused = set_versioning(&old, "Enabled").await;
-    assert!(matches!(refused, Err(StoreError::LevelTooLow { .. })), "{refused:?}");
-    assert_eq!(put(&old, "unversioned").await, NULL);
-
+async fn versioning_cannot_be_turned_off() {
     let (engine, _nodes) = enabled().await;
     let clear = |texts: &mut BTreeMap<String, String>| {
         texts.clear();

@@ -14,8 +14,7 @@ use crate::set::{
     draft::{Draft, DraftDecision},
 };
 
-/// The name of the document. It needs no cluster level, because older releases also never move a
-/// document whose name starts with `set/` to another set.
+/// The name of the document. A name that starts with `set/` never moves to another set.
 const DOCUMENT: &str = "set/comparison";
 
 /// The most [`Shortfall`]s in a summary. Further ones are merged into the last one.

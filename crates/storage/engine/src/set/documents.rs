@@ -1,8 +1,7 @@
 //! Two documents of the registry: the layout, which decides the cluster's pools and maps, and the
 //! cluster level, which is stored as a single byte.
 //!
-//! A cluster that has never stored a level is at the first level. Because the level only rises, a
-//! cached value that is high enough does not have to be read again.
+//! Because the level only rises, a cached value that is high enough does not have to be read again.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -34,10 +33,10 @@ impl Sets {
         level: ClusterLevel,
         feature: &'static str,
     ) -> Result<(), StoreError> {
-        if self.level() >= level {
-            return Ok(());
+        if self.level() < level {
+            self.read_level().await?;
         }
-        match self.read_level().await? {
+        match self.level() {
             current if current >= level => Ok(()),
             current => Err(StoreError::LevelTooLow { feature, needed: level, current }),
         }
@@ -47,8 +46,9 @@ impl Sets {
     pub(crate) async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
         let key = RegisterKey::document(LEVEL_DOCUMENT);
         let found = self.read_registry(&key).await?;
-        self.seams.level.raise(level_of(found.as_ref()));
-        Ok(self.level())
+        let stored = level_of(found.as_ref());
+        self.seams.level.raise(stored);
+        Ok(stored)
     }
 
     /// Stores `level`, unless the stored one is at least as high.
@@ -113,7 +113,7 @@ impl Sets {
 
 fn level_of(register: Option<&Candidate>) -> ClusterLevel {
     let byte = register.and_then(|found| found.entry.metadata.first());
-    byte.map_or(ClusterLevel::FIRST, |byte| ClusterLevel(*byte))
+    byte.copied().map(ClusterLevel).unwrap_or_default()
 }
 
 fn layout_of(register: Option<&Candidate>) -> Result<Option<Layout>, StoreError> {

@@ -25,12 +25,7 @@ use super::{Set, actor::SetActor, owed::RecorderSlot};
 /// When an operator accepts a loss of data, the set's epoch rises to the next multiple of this. The
 /// jump is large, so that the new epoch exceeds any epoch that the drives may have forgotten. The
 /// epoch divided by this number also counts the set's losses, and every node knows the epoch from
-/// the layout.
-///
-/// A separate count of losses in the membership would not be safe below cluster level 5. The
-/// previous release rejects a membership with an unknown field, and a cluster that needs `adminctl
-/// drive accept` may be unable to raise its level. A drive also keeps its epoch when the membership
-/// itself is lost.
+/// the layout. A drive keeps its epoch even if the membership itself is lost.
 pub(crate) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
 /// How long an operator's query waits for a node. A healthy node replies in milliseconds.

@@ -5,17 +5,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_drive_api::{DriveError, DriveRequest, Settle, SettleBatch, SettleItem};
+use holdfast_drive_api::{DriveError, DriveRequest, SettleBatch, SettleItem};
 use holdfast_register::{HolderMask, Refusal};
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, ClusterLevel, OperationId, VersionId, limits,
-    quorum::DRIVES_MAX,
+    BucketId, BucketPhase, BucketStamp, OperationId, VersionId, limits, quorum::DRIVES_MAX,
 };
 
 use crate::drives::{SetDrives, messages::Calls, placement::Route};
 
-/// The most operations in one batch. Below cluster level 5, each operation needs its own request to
-/// every drive.
+/// The most operations in one batch. In the worst case, each needs its own request to every drive.
 pub(super) const BATCH_NOTES_MAX: usize = limits::BATCH_REQUESTS_MAX / DRIVES_MAX as usize;
 
 /// An operation that was chosen, and the drives that hold its shards.
@@ -48,13 +46,8 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
 
 /// Sends the Settles once. Returns the newer stamps of live buckets that drives put in refusals.
 async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, BucketStamp> {
-    // Older releases cannot decode a `SettleBatch`, and level 5 excludes them (INV-LEVEL-2).
-    let requests = match drives.level.get() >= ClusterLevel::INTEGRITY {
-        true => batched_requests(drives, notes),
-        false => single_requests(drives, notes),
-    };
     let mut calls = Calls::default();
-    drives.send_slots(requests, &mut calls);
+    drives.send_slots(batched_requests(drives, notes), &mut calls);
     let mut newer = BTreeMap::new();
     while let Some((_, results)) = calls.next().await {
         for (_, result) in results {
@@ -90,25 +83,6 @@ fn batched_requests(drives: &SetDrives, notes: &[Chosen]) -> Vec<(usize, DriveRe
         let batch = SettleBatch { scope, set_size: drives.n(), items: items.into() };
         let request = |slot| (usize::from(slot), DriveRequest::SettleBatch(batch.clone()));
         requests.extend(slots.iter().map(request));
-    }
-    requests
-}
-
-fn single_requests(drives: &SetDrives, notes: &[Chosen]) -> Vec<(usize, DriveRequest)> {
-    let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
-    for note in notes {
-        let scope = drives.scope(note.scope);
-        for shard in drives.seen(&note.route).up.iter() {
-            let settle = Settle {
-                scope,
-                key: note.route.key.clone(),
-                version: note.version,
-                operation: note.operation,
-                holders: note.holders,
-                set_size: drives.n(),
-            };
-            requests.push((note.route.slot_of(shard), DriveRequest::Settle(settle)));
-        }
     }
     requests
 }

@@ -17,8 +17,8 @@
 use std::{pin::pin, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_proto::v1;
-use holdfast_types::{DriveId, view::PeerLink};
+use holdfast_proto::{status::class_named, v1};
+use holdfast_types::{DriveId, ErrorClass, view::PeerLink};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use crate::{
@@ -48,6 +48,8 @@ pub(super) struct OpenFailure {
 enum FailureKind {
     ClockSkew,
     LargePacketsLost,
+    /// The two releases cannot run together.
+    Incompatible,
     Other,
 }
 
@@ -124,6 +126,11 @@ impl Link {
             LinkState::Down(why) if why.kind == FailureKind::ClockSkew => Some(why.to_string()),
             _ => None,
         }
+    }
+
+    /// Whether the link is down because the peer's release cannot run together with this one.
+    pub(super) fn is_incompatible(&self) -> bool {
+        self.state.borrow().0.condition() == Some(FailureKind::Incompatible)
     }
 
     /// The state of the link, for operators.
@@ -247,7 +254,11 @@ async fn opening_step<T>(
 ) -> Result<T, OpenFailure> {
     let outcome = timeout(settings::CONNECT_TIMEOUT, step).await;
     outcome.map_err(|_| OpenFailure::no_response())?.map_err(|status| {
-        let kind = if is_clock_skew(&status) { FailureKind::ClockSkew } else { FailureKind::Other };
+        let kind = match class_named(&status) {
+            _ if is_clock_skew(&status) => FailureKind::ClockSkew,
+            Some(ErrorClass::Unsupported) => FailureKind::Incompatible,
+            _ => FailureKind::Other,
+        };
         OpenFailure { message: why(&status), kind }
     })
 }
@@ -279,7 +290,7 @@ async fn check_large_packets(session: &ClientSession, url: &str) -> Result<(), O
     }
 }
 
-/// A call without requests. The peer sends its padding back, unless it runs release 0.4.
+/// A call without requests. The peer sends its padding back.
 fn probe(is_large: bool) -> v1::CallRequest {
     static PADDING: [u8; settings::PROBE_PADDING_BYTES] = [0; _];
     let shards = Vec::from_iter(is_large.then(|| Bytes::from_static(&PADDING)));

@@ -151,6 +151,12 @@ impl RemoteNode {
         self.link.clock_error()
     }
 
+    /// Whether the node is unreachable because its release cannot run together with this one.
+    #[must_use]
+    pub fn is_incompatible(&self) -> bool {
+        self.link.is_incompatible()
+    }
+
     /// The traffic with the node on the connections that this process made.
     #[must_use]
     pub const fn traffic(&self) -> &PeerActivity {

@@ -364,7 +364,7 @@ impl Host {
         // level was raised, and the node has restarted since (INV-LEVEL-1).
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
         if is_member {
-            let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);
+            let levels = (0..=ClusterLevel::NEWEST.0).map(ClusterLevel);
             let reached = levels.filter(|level| protocol_of_level(*level) <= asked.protocol_min);
             self.level.raise(reached.max().unwrap_or_default());
         }

@@ -161,7 +161,7 @@ async fn a_handshake_alone_makes_no_peer() {
     assert!(opened.extensions().get::<AuthenticatedPeer>().is_some());
 }
 
-const UPGRADE_FIX: &str = "upgrade the cluster through 0.4, or stop all nodes";
+const UPGRADE_FIX: &str = "upgrade the cluster through 0.5, or stop all nodes";
 
 #[tokio::test]
 async fn a_caller_from_before_the_previous_release_is_refused_with_the_fix() {
@@ -171,7 +171,7 @@ async fn a_caller_from_before_the_previous_release_is_refused_with_the_fix() {
         let server = Server::start().await;
         let refused = raw(&server, HANDSHAKE, stamp, &secret, &handshake(protocol)).await;
         let why = refused.message();
-        assert!(why.starts_with("old node runs a release before 0.4"), "{why}");
+        assert!(why.starts_with("old node runs a release before 0.5"), "{why}");
         assert!(why.contains(UPGRADE_FIX), "{why}");
     }
 }
@@ -221,10 +221,12 @@ async fn a_node_from_before_the_previous_release_is_not_called_and_the_error_has
             });
         }
     });
-    let error = client(address, 7, |_| {}).peer().await.expect_err("refused");
+    let old = client(address, 7, |_| {});
+    let error = old.peer().await.expect_err("refused");
     assert_eq!(error.class(), ErrorClass::Unavailable, "nothing was sent");
+    assert!(old.is_incompatible());
     let why = error.to_string();
-    assert!(why.contains(&format!("{address} runs a release before 0.4")), "{why}");
+    assert!(why.contains(&format!("{address} runs a release before 0.5")), "{why}");
     assert!(why.contains(UPGRADE_FIX), "{why}");
 }
 
@@ -233,7 +235,7 @@ async fn a_node_from_before_the_previous_release_is_not_called_and_the_error_has
 async fn the_previous_release_is_admitted_up_to_its_own_level() {
     let stamp = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
     let secret = CallKey::of_secret(SECRET);
-    for level in (1..=ClusterLevel::NEWEST.0).map(ClusterLevel) {
+    for level in [ClusterLevel::FLOOR, ClusterLevel(ClusterLevel::FLOOR.0 + 1)] {
         let server = Server::start().await;
         server.level.raise(level);
         let status = raw(&server, HANDSHAKE, stamp, &secret, &handshake(PROTOCOL_MIN)).await;
@@ -242,11 +244,11 @@ async fn the_previous_release_is_admitted_up_to_its_own_level() {
         } else {
             assert!(status.message().contains(&format!("is at level {level}")), "{status}");
         }
-        assert!(server.client().peer().await.is_ok());
+        assert_eq!(server.client().peer().await.is_ok(), level <= ClusterLevel::NEWEST);
     }
 }
 
-/// INV-LEVEL-1: release 0.3 reads the level from these numbers, and adopts it.
+/// INV-LEVEL-1: release 0.5 reads the level from these numbers, and adopts it.
 #[test]
 fn a_handshake_announces_each_level_with_its_released_number() {
     let numbers = [1, 2, 3, 4, 5, 6, 7].map(ClusterLevel).map(protocol_of_level);

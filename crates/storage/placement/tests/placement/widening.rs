@@ -54,7 +54,6 @@ fn the_new_pool_shares_the_volumes() {
     let layout = moving();
     assert_eq!(layout.pools[1].sets[0].drives[4].path, "/d5/pool@1");
     assert_eq!((layout.widening(), layout.disk_partner(1)), (Some((0, 1)), Some(0)));
-    assert!(layout.needs_growth_level());
     assert_eq!(Layout::from_bytes(&finished().to_bytes()), Ok(finished()));
     let parity = |from: &str, to: &str, parity| {
         widened(&formatted(from), to, parity).map(|it| it.pools[1].quorum().parity())

@@ -22,6 +22,6 @@ pub mod request;
 pub use change::{BucketChange, BucketCommand, BucketOutcome, BucketReply};
 pub use contents::{Presence, proves_not_empty};
 pub use follow::FollowedBucket;
-pub use ownership::{KeyRange, MoveWindow, Ownership, PLAIN_RANGES_MAX, WindowState};
+pub use ownership::{KeyRange, MoveWindow, Ownership, WindowState};
 pub use registration::{Registration, Replacement, ReplacementDecision};
 pub use request::{BucketRequest, is_deleted};

@@ -22,9 +22,8 @@ use holdfast_types::{
 };
 
 /// With more ranges than this, the first key of each range is stored without the prefix that it
-/// shares with the first key of the previous range. Builds below cluster level 4 cannot read that
-/// form.
-pub const PLAIN_RANGES_MAX: usize = 256;
+/// shares with the first key of the previous range.
+const PLAIN_RANGES_MAX: usize = 256;
 
 /// The object keys from `start` up to, not including, `end`. The default is all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -174,7 +173,7 @@ impl Ownership {
     }
 
     /// Opens a window for those keys of `range` that have the same map as its first key. Returns
-    /// `None` if a window is already open. A range with several maps needs cluster level 4.
+    /// `None` if a window is already open.
     #[must_use]
     pub fn opened(&self, range: KeyRange, to: u32, mover: OperationId) -> Option<Self> {
         if self.window.is_some() {

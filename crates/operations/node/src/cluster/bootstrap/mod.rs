@@ -133,7 +133,7 @@ pub(crate) fn merge_surveyed_layouts(
 ) -> LayoutDocument {
     drives(nodes).fold(document, |known, directory| match &directory.found {
         DirectoryContents::Formatted { document: Some(other), .. }
-            if other.layout.cluster == known.layout.cluster && other.layout.needs_pool_level() =>
+            if other.layout.cluster == known.layout.cluster && other.layout.has_pool_history() =>
         {
             known.merged(other)
         }

@@ -2,7 +2,7 @@
 //! measures how fast its drives write.
 //!
 //! The node keeps one record, with a copy on each of its drives, because a failing disk may be
-//! unable to store its own faults. Below [`ClusterLevel::SCALE`], the record is only in memory.
+//! unable to store its own faults.
 
 mod file;
 mod log_latency;
@@ -18,8 +18,8 @@ use holdfast_drive::{
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    ClusterId, ClusterLevel, DriveId, DriveState, NodeIndex, SharedLevel, drive_path::volume_of,
-    seam::Clock, view::HardwareView,
+    ClusterId, DriveId, DriveState, NodeIndex, drive_path::volume_of, seam::Clock,
+    view::HardwareView,
 };
 use parking_lot::Mutex;
 
@@ -40,7 +40,6 @@ pub struct FaultHistory {
     directories: Arc<DriveDirectories>,
     drives: NodeHandle,
     clock: Arc<dyn Clock>,
-    level: SharedLevel,
     record: Mutex<FaultRecord>,
     watched: Mutex<BTreeMap<DriveId, WatchedDrive>>,
 }
@@ -63,7 +62,6 @@ impl FaultHistory {
         drives: NodeHandle,
         me: NodeIndex,
         clock: Arc<dyn Clock>,
-        level: SharedLevel,
     ) -> Arc<Self> {
         let mut empty = FaultRecord::default();
         empty.cluster = directories.cluster().unwrap_or(ClusterId::NIL);
@@ -75,7 +73,7 @@ impl FaultHistory {
         record.start(clock.wall_micros() / 1_000_000);
         record.version += 1;
         let record = Mutex::new(record);
-        Arc::new(Self { directories, drives, clock, level, record, watched: Mutex::default() })
+        Arc::new(Self { directories, drives, clock, record, watched: Mutex::default() })
     }
 
     /// The report for operators.
@@ -142,9 +140,6 @@ impl FaultHistory {
     /// Writes the record to the serving drives that lack it. Each gets its own task, so that a hung
     /// drive delays no other.
     async fn save(self: &Arc<Self>) {
-        if self.level.get() < ClusterLevel::SCALE {
-            return;
-        }
         let version = self.record.lock().version;
         let mut tasks = Vec::new();
         for seat in self.drives.seats().into_iter().filter(|seat| seat.serves) {

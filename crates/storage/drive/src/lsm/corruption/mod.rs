@@ -12,8 +12,8 @@
 //! | State | Entered by | Behaviour of a range of registers |
 //! |---|---|---|
 //! | Hidden | A `Corruption` record | Serves nothing. |
-//! | Open | A `Fill` record | Accepts writes and serves reads, but does not count in quorums. |
-//! | Filled | A `Filled` record | Counts again, and still skips void items. |
+//! | Open | A `Filled` record | Accepts writes and serves reads, but does not count in quorums. |
+//! | Filled | Another `Filled` record | Counts again, and still skips void items. |
 //!
 //! Opening a range makes its items from earlier log positions *void*, because the corrupt block may
 //! have replaced them (INV-FILL-1). A `Healed` record removes the range once no void item is left.
@@ -24,11 +24,10 @@
 //! recount has visited every register. A range is *silent* while it serves nothing: when it is
 //! hidden, and during its recount.
 //!
-//! Normally a drive opens a range *with its intact keys*: items that are newer than the corrupt
-//! block stay valid, and only the others become void (INV-FILL-3). To keep the older items that are
-//! provably current, the drive copies them before it opens the range. Below cluster level 5, a
-//! drive that is not alone in its set voids the whole range with `Fill` or `Recount` instead, as
-//! the previous release does.
+//! A drive opens a range *with its intact keys*: items that are newer than the corrupt block stay
+//! valid, and only the others become void (INV-FILL-3). To keep the older items that are provably
+//! current, the drive copies them before it opens the range. The log of a release before 0.3 may
+//! void a whole range with `Fill` or `Recount` instead.
 
 mod contested;
 

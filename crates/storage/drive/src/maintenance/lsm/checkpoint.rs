@@ -18,7 +18,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_types::{Backoff, ClusterLevel, Lsn};
+use holdfast_types::{Backoff, Lsn};
 
 use crate::{
     lsm::{
@@ -106,10 +106,8 @@ impl Checkpoints {
                 runs: Vec::new(),
                 corruption: table.layers.corruption().clone(),
                 scrub: table.usage.scrub.at_restart(),
-                usage: table.bucket_usage.saved().filter(|_| core.level >= ClusterLevel::VERSIONS),
-                footprints: table.footprints.saved().filter(|_| {
-                    core.level >= ClusterLevel::RECOVERY && table.bucket_usage.is_complete()
-                }),
+                usage: table.bucket_usage.saved(),
+                footprints: table.footprints.saved().filter(|_| table.bucket_usage.is_complete()),
             },
             memtable: table.layers.switch_memtable(),
             run: None,

@@ -59,7 +59,7 @@ impl IntactKeys {
             core.saved.copied = std::mem::take(self).ranges;
         }
         let is_idle = matches!(self.stage, IntactStage::Idle);
-        if !core.keeps_intact_keys() || !is_idle || self.backoff.holds(core.micros()) {
+        if !is_idle || self.backoff.holds(core.micros()) {
             return None;
         }
         let corruption = core.table.layers.corruption();

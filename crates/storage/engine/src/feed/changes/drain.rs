@@ -22,7 +22,7 @@ use futures::TryFutureExt as _;
 use holdfast_engine_api::{StoreError, replication::ChangeQueue};
 use holdfast_jobs::WorkerTask;
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
+use holdfast_types::{NodeIndex, SetIndex};
 
 use crate::{
     background::{REPLICATION_DELIVERY, worker_error},
@@ -42,10 +42,8 @@ use super::{
     undated::undate_future,
 };
 
-/// How long a record has one owner. All nodes must use the same length, so below cluster level 5
-/// they all use `LONG_TURN_MICROS`, as older releases do.
+/// How long a record has one owner. All nodes must use the same length.
 const TURN_MICROS: u64 = 15_000_000;
-const LONG_TURN_MICROS: u64 = 60_000_000;
 
 /// A record younger than this may still be being written. A pass sends such records only after a
 /// *repair* (the job that compares a bucket with its destination) has announced that it queued
@@ -89,8 +87,7 @@ impl ChangeSweeper {
         has_new_repair: bool,
     ) -> Result<(), StoreError> {
         let set = &sets.every()[self.set.get()];
-        if sets.level() >= ClusterLevel::RECOVERY
-            && set.drives.is_active()
+        if set.drives.is_active()
             && set.drives.local.is_some_and(|node| live_nodes_of(set).contains(&node))
         {
             return self.start_passes(sets, set, has_new_repair).await;
@@ -246,8 +243,6 @@ impl BacklogPass {
         is_urgent.fetch_or(!cut_off.is_empty() && !records.is_empty(), Relaxed);
         let nodes = with_substitutes(&live_nodes_of(set), &cut_off);
         let claimed = sets.now_micros() + CLAIMED_MICROS;
-        let length =
-            if sets.level() >= ClusterLevel::INTEGRITY { TURN_MICROS } else { LONG_TURN_MICROS };
         let mut taken = Vec::new();
         for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
             let stored = record.stored.name.stored_micros;
@@ -256,7 +251,7 @@ impl BacklogPass {
             // time, the next owner may take it at once.
             let turn = [start.max(stored + CLAIMED_MICROS), claimed];
             if (record.is_repair() || stored + DUE_MICROS <= start)
-                && turn.iter().all(|at| owner(&nodes, record.id, *at, length) == set.drives.local)
+                && turn.iter().all(|at| owner(&nodes, record.id, *at) == set.drives.local)
                 && !busy.contains(&record.id)
                 && !lane.retries.lock().contains_key(&record.id)
             {
@@ -275,7 +270,7 @@ fn with_substitutes(nodes: &[NodeIndex], cut_off: &[NodeIndex]) -> Vec<NodeIndex
 
 /// The owner of a record at a time. The ID offsets the turns, so that records change owners at
 /// different times and a backlog never pauses as a whole.
-fn owner(nodes: &[NodeIndex], id: u64, micros: u64, turn_micros: u64) -> Option<NodeIndex> {
-    let turn = micros.wrapping_add(id) / turn_micros;
+fn owner(nodes: &[NodeIndex], id: u64, micros: u64) -> Option<NodeIndex> {
+    let turn = micros.wrapping_add(id) / TURN_MICROS;
     Some(nodes[turn.checked_rem(nodes.len() as u64)? as usize])
 }

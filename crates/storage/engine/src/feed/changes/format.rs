@@ -6,7 +6,7 @@ use holdfast_engine_api::{
     meta::ListedMeta,
     replication::{ChangeQueue, ReplicationNote, StoredChange, VersionChange, order_of},
 };
-use holdfast_types::{ClusterLevel, Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};
+use holdfast_types::{Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};
 use prost::Message;
 
 /// The queues of a destination, in the order in which a change can pass through them.
@@ -35,7 +35,6 @@ pub(in crate::feed) fn changes_of(
     (key, register): (&RegisterKey, VersionId),
     entry: &Entry,
     note: &[u8],
-    level: ClusterLevel,
 ) -> Result<Vec<(String, Vec<u8>)>, CodecError> {
     let note = ReplicationNote::decode(note).map_err(|_| CodecError::Unknown("event note"))?;
     let mut change =
@@ -47,7 +46,7 @@ pub(in crate::feed) fn changes_of(
         change.order = order_of(register, entry);
         change.is_delete_marker = entry.kind == EntryKind::DeleteMarker;
     }
-    let queue = change.queue(level);
+    let queue = change.queue();
     let encoded = encode_changes(&[change]);
     Ok(note.destinations.iter().map(|id| (queue.target(id), encoded.clone())).collect())
 }

@@ -41,7 +41,7 @@ use holdfast_engine_api::{
     },
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX, view::LossPage};
+use holdfast_types::{limits::PAGE_KEYS_MAX, view::LossPage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -80,8 +80,8 @@ pub struct ChangeFeed {
     pub(super) lanes: LanesSlot,
     pub(super) queued: Notify,
     pub(crate) expiry: Arc<ExpiryGuard>,
-    /// The destinations whose small queue is known to have no deletes. Below
-    /// `ClusterLevel::GROWTH`, deletes are stored in that queue too.
+    /// The destinations whose small queue is known to have no deletes. Releases before 0.4
+    /// stored deletes in that queue too.
     pub(super) with_separate_deletes: Mutex<BTreeSet<String>>,
 }
 
@@ -132,8 +132,7 @@ impl ChangeFeed {
     /// found.
     ///
     /// # Errors
-    /// When the cluster level is too low, or a record cannot be stored. In the second case, some of
-    /// the changes may have been stored.
+    /// When a record cannot be stored. Some of the changes may have been stored then.
     #[dyn_async]
     pub async fn enqueue(
         &self,
@@ -141,13 +140,11 @@ impl ChangeFeed {
         mut changes: Vec<VersionChange>,
     ) -> Result<(), StoreError> {
         let sets = &self.sets;
-        sets.require_level(ClusterLevel::RECOVERY, "replication").await?;
-        let level = sets.level();
         // Deletes are stored last, so that the delete barrier finds the writes that they must wait
         // for.
         for queue in QUEUES.into_iter().rev() {
             let own: Vec<VersionChange> =
-                changes.extract_if(.., |it| it.queue(level) == queue).collect();
+                changes.extract_if(.., |it| it.queue() == queue).collect();
             let storing = store_changes(sets, (queue, destination), sets.now_micros(), &own);
             Box::pin(storing).await?;
         }
@@ -314,7 +311,7 @@ impl ChangeFeed {
         destination: &str,
         visit: &mut (dyn FnMut(VersionChange) + Send),
     ) -> Result<(), StoreError> {
-        let mut are_separate = self.sets.level() >= ClusterLevel::GROWTH;
+        let mut are_separate = true;
         let skips_small = self.with_separate_deletes.lock().contains(destination);
         for queue in scan_order(&self.sets).await? {
             let is_small = queue == ChangeQueue::Small;

@@ -12,7 +12,7 @@ use holdfast_drive_api::{DriveRequest, Issued};
 use holdfast_engine_api::{StoreError, error::damaged, settings::VERSIONING};
 use holdfast_register::{Candidate, bucket::Ownership};
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, ClusterLevel, RegisterKey, VersionId,
+    BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId,
     view::{LossKind, LossView},
 };
 
@@ -125,11 +125,8 @@ async fn register(
     record.epoch = stamp.epoch.0 + 1;
     record.phase = BucketPhase::Live as u32;
     record.deadline_micros = 0;
-    if sets.level() >= ClusterLevel::VERSIONS {
-        // It is unknown whether the bucket has versions, and suspended versioning is right in both
-        // cases.
-        record.settings.insert(VERSIONING.to_owned(), "Suspended".to_owned());
-    }
+    // It is unknown whether the bucket has versions. Suspended versioning is right in both cases.
+    record.settings.insert(VERSIONING.to_owned(), "Suspended".to_owned());
     let key = RegisterKey::bucket(&name);
     let decide = |current: Option<&Candidate>| match BucketRecord::of(current) {
         Ok(None) => {

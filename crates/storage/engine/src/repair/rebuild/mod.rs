@@ -35,7 +35,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, MemberRequest, Standing};
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerError;
-use holdfast_types::{ClusterLevel, DriveId, NodeIndex, RegisterKey, SetEpoch, view::RebuildView};
+use holdfast_types::{DriveId, NodeIndex, RegisterKey, SetEpoch, view::RebuildView};
 use parking_lot::Mutex;
 
 use crate::{
@@ -266,13 +266,6 @@ impl Rebuild {
 
     /// Runs the passes before the proof, shared among all nodes if possible.
     async fn restore(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), StoreError> {
-        // Fetch the cluster level. A node that has just started may not know it yet, and would then
-        // work alone.
-        let sets = &self.all.membership.sets;
-        let has_level = Box::pin(sets.require_level(ClusterLevel::INTEGRITY, "sharing a rebuild"));
-        if let Err(error) = has_level.await {
-            tracing::debug!(%error, "rebuilding without the other nodes");
-        }
         let owner = PlanOwner(self);
         let plan = owner.find_plan().await?;
         state.plan = Some(plan.clone());
@@ -373,7 +366,6 @@ impl Rebuild {
             self.all.membership.note_rebuilt(&self.set, drive).await?;
         }
         if unproven.is_empty()
-            && self.all.membership.sets.level() >= ClusterLevel::INTEGRITY
             && let Err(error) = RebuildPlan::remove_finished(&self.set).await
         {
             tracing::debug!(%error, "the next rebuild replaces the documents of this one");

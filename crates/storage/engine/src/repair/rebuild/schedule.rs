@@ -156,7 +156,7 @@ impl RebuildCheck {
     fn assist(&mut self, rebuilds: &Arc<Rebuilds>, set: &Set) {
         if !self.assisting.is_empty()
             || set.drives.members.now().set.rebuilding().next().is_none()
-            || !sharing::can_share(rebuilds, set)
+            || !sharing::can_share(set)
         {
             return;
         }

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use holdfast_drive_api::{Gap, Standing};
 use holdfast_engine_api::StoreError;
-use holdfast_types::{ClusterLevel, DriveId, NodeIndex, error::limit_message};
+use holdfast_types::{DriveId, NodeIndex, error::limit_message};
 use tokio::time::Instant;
 
 use crate::{
@@ -51,12 +51,11 @@ const GIVE_UP_TIME: Duration = Duration::from_secs(45);
 const PLANS_MAX: u32 = 5;
 
 /// Whether the nodes of a set can share a rebuild now.
-pub(super) fn can_share(all: &Rebuilds, set: &Set) -> bool {
+pub(super) fn can_share(set: &Set) -> bool {
     let drives = &set.drives;
     let counts = |slot: &usize| !drives.health.is_down(*slot) && !drives.slot(*slot).rebuilding;
     let counting = (0..usize::from(drives.n())).filter(counts).count();
-    all.membership.sets.level() >= ClusterLevel::INTEGRITY
-        && counting >= usize::from(drives.quorum.write())
+    counting >= usize::from(drives.quorum.write())
 }
 
 /// One node's view of the ranges of a plan, and its work on them.
@@ -262,7 +261,7 @@ pub(super) struct PlanOwner<'a>(pub(super) &'a Rebuild);
 impl PlanOwner<'_> {
     /// The stored plan if it includes all drives of this rebuild, and otherwise a new one.
     pub(super) async fn find_plan(&self) -> Result<RebuildPlan, StoreError> {
-        if can_share(&self.0.all, &self.0.set)
+        if can_share(&self.0.set)
             && let Ok(Some(stored)) = RebuildPlan::read(&self.0.set).await
             && self.0.drives.iter().all(|drive| stored.includes(*drive))
         {
@@ -292,7 +291,7 @@ impl PlanOwner<'_> {
         }
         let mut failed_since = None;
         let mut plans = 0;
-        while plans < PLANS_MAX && can_share(&self.0.all, &self.0.set) {
+        while plans < PLANS_MAX && can_share(&self.0.set) {
             let followed = Box::pin(self.store_and_follow(&plan)).await;
             self.0.check_drives().await?;
             plans += u32::from(followed.is_ok());

@@ -6,7 +6,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_register::HolderMask;
-use holdfast_types::{BucketId, ClusterLevel, Entry, Footprint, Keyspace, RegisterKey, VersionId};
+use holdfast_types::{BucketId, Entry, Footprint, Keyspace, RegisterKey, VersionId};
 use tokio::sync::OnceCell;
 
 use crate::set::Set;
@@ -38,7 +38,6 @@ impl ReencodeShortcut {
             && Footprint::of_version(0, entry, self.set.quorum().stored_parity()).narrow_versions
                 > 0
             && holders.count() >= entry.body_shards() + self.set.quorum().parity()
-            && self.reencoder.uploads.sets.level() >= ClusterLevel::INTEGRITY
             && self.reencoder.obstacle(&self.set).is_none()
     }
 

@@ -9,8 +9,7 @@ use holdfast_drive_api::{DriveRequest, Pin};
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask, Judgement};
 use holdfast_types::{
-    BucketStamp, ClusterLevel, Entry, Footprint, PartRef, RegisterKey, VersionId, limits,
-    note::without_note,
+    BucketStamp, Entry, Footprint, PartRef, RegisterKey, VersionId, note::without_note,
 };
 
 use crate::{
@@ -137,16 +136,10 @@ impl NarrowVersion<'_> {
         for at in &earlier {
             uploads.settled(at).await?;
         }
-        let entry = &found.candidate.entry;
-        // `replace_batch` needs this cluster level, because older nodes would free its staged parts
-        // without first sealing the version (INV-ENCODE-2).
-        let is_replaced = if entry.parts.len() > 1 && uploads.sets.level() >= ClusterLevel::RECOVERY
-        {
+        let is_replaced = if found.candidate.entry.parts.len() > 1 {
             self.replace_batch(query, &found.candidate).await?
-        } else if entry.body_len() <= limits::STORED_BODY_BYTES_MAX {
-            self.replace_body(query, found).await?
         } else {
-            return Err(deferred("it is larger than 5 GiB; run `adminctl level raise`"));
+            self.replace_body(query, found).await?
         };
         // Clean up now, or the registers of the old parts would keep their bytes until the next
         // periodic sweep of uploads (`multipart::cleanup`).
