@@ -182,11 +182,7 @@ impl AcceptRun {
     /// Ends the backup during which the drives were copied, and separates the restored cluster from
     /// the original one.
     async fn note_restore(&self) -> Result<(), ClientError> {
-        match self.post(&[("step", "restored")]).await {
-            // An older release has no such step.
-            Err(ClientError::Refused { code, .. }) if code == "InvalidArgument" => Ok(()),
-            noted => noted.map(drop),
-        }
+        self.post(&[("step", "restored")]).await.map(drop)
     }
 
     async fn reconcile_all(

@@ -357,14 +357,11 @@ impl Client {
     ) -> Result<(StatusCode, Bytes), ClientError> {
         let asked = self.exchange(Method::GET, TICKET_PATH, &[], Bytes::new());
         let (status, answer) = asked.await?;
-        let ticket = match status {
-            StatusCode::OK => Some(ticket_in(&answer)?),
-            // The node runs an older release, which has no tickets.
-            StatusCode::NOT_IMPLEMENTED => None,
-            _ => return Ok((status, answer)),
-        };
-        let ticket = ticket.as_deref().map(|ticket| ("ticket", ticket));
-        let mut query: Vec<_> = query.iter().copied().chain(ticket).collect();
+        if status != StatusCode::OK {
+            return Ok((status, answer));
+        }
+        let ticket = ticket_in(&answer)?;
+        let mut query: Vec<_> = query.iter().copied().chain([("ticket", &*ticket)]).collect();
         query.sort_unstable();
         self.exchange(Method::POST, path, &query, body).await
     }

@@ -61,7 +61,7 @@ struct ShownJobs {
 struct ShownJob {
     #[serde(flatten)]
     job: JobView,
-    /// A summary of the job's result. Nodes of older releases send none.
+    /// A summary of the job's result.
     #[serde(default)]
     verdict: String,
 }

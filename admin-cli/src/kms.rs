@@ -120,12 +120,11 @@ async fn rewrap_bucket(client: &Client, bucket: &str) -> Result<RewrapView, Clie
         rewrapped: job.count("rewrapped"),
         failed: job.count("failed"),
         first_failure: job.progress.findings.into_iter().next().unwrap_or_default(),
-        ..RewrapView::default()
     })
 }
 
 fn rewrapped(total: &RewrapView) -> String {
-    let RewrapView { examined, rewrapped, failed, first_failure, .. } = total;
+    let RewrapView { examined, rewrapped, failed, first_failure } = total;
     let done = format!("rewrapped the keys of {rewrapped} of {examined} object versions");
     match failed {
         0 => done,

@@ -115,10 +115,6 @@ pub struct CallRequest {
     pub traceparent: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub tracestate: ::prost::alloc::string::String,
-    /// Always set on a call with requests, and ignored by the receiver. Release 0.3 needs it to reply
-    /// in parts: first the results that are ready, and later those of slow drives.
-    #[prost(bool, tag = "7")]
-    pub parts: bool,
     /// Replaces `requests` if every request has a packed form (fabric/src/wire/packed.rs). `shards`
     /// then has their inline shards.
     #[prost(bytes = "bytes", tag = "8")]

@@ -83,14 +83,8 @@ async fn read_rules(
     repository: &Repository,
     args: &HubPruneArgs,
 ) -> Result<PruneRules, CallError> {
-    let uses =
-        match client.get("/_admin/v1/hub/uses", &[("repository", &repository.url_path())]).await {
-            // A node of an earlier release does not record uses, so any commit may be in use now.
-            Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
-                Ok(CommitUses { known_since: now_seconds(), ..CommitUses::default() })
-            }
-            reply => reply.and_then(|json| Ok(serde_json::from_slice(&json)?)),
-        };
+    let reply = client.get("/_admin/v1/hub/uses", &[("repository", &repository.url_path())]).await;
+    let uses = reply.and_then(|json| Ok(serde_json::from_slice::<CommitUses>(&json)?));
     let unknown = |why| CallError::Invalid(format!("the use of its commits is unknown: {why}"));
     let uses = uses.map_err(unknown)?;
     let age_seconds = args.older_than.as_secs();

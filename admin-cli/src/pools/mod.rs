@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use holdfast_types::{
     amount::parse_bytes,
-    view::{ClusterView, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
+    view::{ClusterView, PoolPhase, PoolPlanView, PoolsView},
 };
 
 use crate::{
@@ -170,7 +170,7 @@ pub(crate) async fn run(
         }
         PoolSubcommand::Add { volumes, parity: Some(parity), options } => {
             let query = [("volumes", &*volumes.join("\n")), ("parity", &*parity.to_string())];
-            plan("add-with-parity", &query, options).await
+            plan("add", &query, options).await
         }
         PoolSubcommand::Widen { volumes, parity, options } => {
             let volumes = volumes.join("\n");
@@ -187,7 +187,7 @@ pub(crate) async fn run(
         }
         PoolSubcommand::Cancel { pool: None, options } => plan("cancel", &[], options).await,
         PoolSubcommand::Cancel { pool: Some(pool), options } => {
-            plan("cancel-pool", &[("pool", pool)], options).await
+            plan("cancel", &[("pool", pool)], options).await
         }
         PoolSubcommand::Abandon { pool, set, options } => {
             abandon(client, pool, *set, *options, json).await
@@ -291,18 +291,7 @@ async fn find_sets(client: &Client, pool: Option<&str>) -> Result<Vec<u32>, Clie
 }
 
 async fn list(client: &Client, json: bool) -> Result<String, ClientError> {
-    let pools = match client.view::<PoolsView>("/_admin/v1/pools").await {
-        Ok(view) => view.pools,
-        // A node of an older release lacks this route.
-        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
-            let view: ClusterView = client.view("/_admin/v1/cluster").await?;
-            view.pools
-                .into_iter()
-                .map(|pool| PoolStatus { pool, ..PoolStatus::default() })
-                .collect()
-        }
-        Err(error) => return Err(error),
-    };
+    let pools = client.view::<PoolsView>("/_admin/v1/pools").await?.pools;
     print(json, &pools, || tables::pools(&pools))
 }
 

@@ -80,10 +80,7 @@ pub(super) async fn mirror(
     let mut request = args.destination.request()?;
     request["mirror"] = json!(true);
     request["deletes"] = json!(args.delete);
-    // The previous release refuses this field.
-    if args.take_over {
-        request["take_over"] = json!(true);
-    }
+    request["take_over"] = json!(args.take_over);
     send(client, &request, json).await
 }
 
@@ -101,7 +98,7 @@ impl DestinationArgs {
         }
         let (access_key, secret_key) = destination_keys()?;
         let (remote_bucket, remote_prefix) = path.split_once('/').unwrap_or((path, ""));
-        let mut request = json!({
+        Ok(json!({
             "bucket": self.bucket,
             "endpoints": endpoints,
             "remote_bucket": remote_bucket,
@@ -113,12 +110,8 @@ impl DestinationArgs {
             "region": self.destination_region,
             "virtual_hosted": self.virtual_hosted,
             "id": self.id,
-        });
-        // The previous release refuses this field.
-        if !remote_prefix.is_empty() {
-            request["remote_prefix"] = json!(remote_prefix);
-        }
-        Ok(request)
+            "remote_prefix": remote_prefix,
+        }))
     }
 }
 

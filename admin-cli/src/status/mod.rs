@@ -7,10 +7,7 @@ mod versions;
 mod workers;
 
 use clap::Subcommand;
-use futures::TryFutureExt as _;
-use holdfast_diagnosis::{
-    self as problems, BackgroundReports, Diagnosis, Problem, ReportError, fullest,
-};
+use holdfast_diagnosis::{self as problems, Diagnosis, Problem, fullest};
 use holdfast_types::{
     ClusterLevel, ErrorCause,
     amount::show_bytes,
@@ -135,8 +132,7 @@ async fn summarize(client: &Client, json: bool) -> Result<String, ClientError> {
     print(json, &all, || text)
 }
 
-/// The line with a pool's parity; `None` if the node runs an older release, which does not report
-/// the parity.
+/// The line with a pool's parity, if that is known.
 fn describe_parity(pool: &view::PoolView) -> Option<String> {
     let tolerance = pool.tolerance?;
     let view::PoolTolerance { data_shards, parity, write_drives, write_nodes, .. } = tolerance;
@@ -220,26 +216,7 @@ async fn read_cluster(client: &Client) -> Result<ClusterView, ClientError> {
 }
 
 async fn diagnose(client: &Client) -> Result<Diagnosis, ClientError> {
-    match client.view("/_admin/v1/problems").await {
-        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
-            diagnose_older_node(client).await
-        }
-        diagnosis => diagnosis.map_err(explain),
-    }
-}
-
-/// Finds the problems here, because a node of release 0.4 serves only the reports.
-async fn diagnose_older_node(client: &Client) -> Result<Diagnosis, ClientError> {
-    let failed = |error: ClientError| {
-        let message = error.to_string();
-        let code = if let ClientError::Refused { code, .. } = error { code } else { String::new() };
-        ReportError { code, message }
-    };
-    let cluster = read_cluster(client).await?;
-    let background =
-        BackgroundReports::read(&cluster, |path| client.get(path, &[]).map_err(failed));
-    let (nodes, background) = tokio::join!(conditions(client), background);
-    Ok(Diagnosis::new(cluster, nodes?, background))
+    client.view("/_admin/v1/problems").await.map_err(explain)
 }
 
 fn capacity(cluster: &ClusterView) -> CapacityReport {

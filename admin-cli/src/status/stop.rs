@@ -20,8 +20,7 @@ pub(super) struct StopCheck {
     reduced_sets: Vec<u32>,
     /// The broken links between other nodes, whose ends may need this node for their quorum.
     broken_links: Vec<BrokenLink>,
-    /// The other running nodes whose links could not be checked. They do not prevent the stop,
-    /// because no upgrade from release 0.4 would be possible then.
+    /// The other running nodes whose links could not be checked. They do not prevent the stop.
     unknown_links: Vec<String>,
 }
 
@@ -44,11 +43,8 @@ pub(super) async fn check(
         None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
     };
     let stopped_sets = cluster.stopped_sets(false, Some(&node));
-    let pending_repairs = match client.get("/_admin/v1/repairs", &[("node", &node)]).await {
-        // A node of an older release lacks this route.
-        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
-        reply => serde_json::from_slice(&reply?)?,
-    };
+    let repairs = client.get("/_admin/v1/repairs", &[("node", &node)]).await?;
+    let pending_repairs = serde_json::from_slice(&repairs)?;
     let links = cluster.broken_links.iter().filter(|link| !link.touches(&node));
     let broken_links = links.cloned().collect();
     let unknown_links = nodes_with_unknown_links(cluster, &node);
@@ -111,8 +107,8 @@ impl StopCheck {
             _ => return self.verdict(),
         };
         format!(
-            "{}; the links of {unknown} are unknown (release 0.4 does not report them), so check \
-             that `adminctl status` there shows all nodes online",
+            "{}; the links of {unknown} are unknown, so check that `adminctl status` there shows \
+             all nodes online",
             self.verdict()
         )
     }

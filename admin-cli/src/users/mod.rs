@@ -272,7 +272,7 @@ async fn list<T: DeserializeOwned>(client: &Client, name: &str) -> Result<Vec<T>
     client.view(&call(name)).await
 }
 
-/// As [`list`], for the item with this name. Nodes of release 0.4 return all items.
+/// As [`list`], for the item with this name.
 async fn list_named<T: DeserializeOwned>(
     client: &Client,
     kind: &str,

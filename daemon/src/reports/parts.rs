@@ -87,7 +87,7 @@ impl NodeParts {
                 tokio::join!(abandoned, admin.quarantine(), ring, backup);
             let (backup, replication_pause) = backup.unwrap_or_default();
             warnings.extend(ring.iter().flat_map(keys::warnings));
-            let view = NodeConditionView {
+            Ok(NodeConditionView {
                 node,
                 release: RELEASE.to_owned(),
                 commit,
@@ -102,9 +102,9 @@ impl NodeParts {
                 destinations: sources.destinations.measured(),
                 backup,
                 replication_pause,
+                warnings,
                 ..NodeConditionView::default()
-            };
-            Ok(view.with_warnings(warnings))
+            })
         })
     }
 

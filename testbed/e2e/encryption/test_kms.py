@@ -295,7 +295,7 @@ def test_every_object_is_readable_after_kill_9_during_rotations(node):
         lambda: post("rewrap?"),
         lambda: post("rotate?name=main&"),
         put,
-        lambda: post("rewrap-objects?bucket=safe&"),
+        lambda: post("rewrap-bucket?bucket=safe&"),
     ]
 
     def rotate(begun):

@@ -237,7 +237,6 @@ class GrowingStore:
             "scrub/pause": {},
             "pool/rate": {"bytes": 0},
             "jobs/pace": {"kind": "heal", "percent": 100},
-            "kms/rewrap-objects": {"bucket": "data"},
         }
         for path, query in queries.items():
             yield Probe("Admin", f"POST {path}", partial(self.count_admin, "POST", f"/_admin/v1/{path}", None, **query))

@@ -16,9 +16,9 @@ pub struct MemoryDrive {
     drive: SimDrive,
     pub(super) path: String,
     pub(super) parity: Parity,
-    /// Whether it ignores the optional fields of requests, as an older release does.
-    pub is_old_release: bool,
-    /// Whether it ignores only the delimiter of scans, as release 0.4 does.
+    /// Whether it ignores the optional fields of requests, and has not counted its objects yet.
+    pub ignores_hints: bool,
+    /// Whether it ignores only the delimiter of scans.
     pub ignores_delimiter: bool,
     /// Whether it drops Settles, as if their senders had died.
     pub loses_settles: bool,
@@ -53,7 +53,7 @@ impl MemoryDrive {
             drive: SimDrive::new(&identity, standing, clock),
             path,
             parity,
-            is_old_release: false,
+            ignores_hints: false,
             ignores_delimiter: false,
             loses_settles: false,
             size_bytes: None,
@@ -67,11 +67,11 @@ impl MemoryDrive {
     }
 
     pub(super) fn handle(&mut self, mut request: DriveRequest) -> DriveResult {
-        if self.is_old_release {
+        if self.ignores_hints {
             drop_optional_fields(&mut request);
         }
         if let DriveRequest::Scan(scan) = &mut request {
-            scan.rollup.take_if(|_| self.ignores_delimiter || self.is_old_release);
+            scan.rollup.take_if(|_| self.ignores_delimiter || self.ignores_hints);
         }
         self.requests += 1;
         let is_settle = matches!(request, DriveRequest::Settle(_) | DriveRequest::SettleBatch(_));
@@ -113,9 +113,8 @@ impl MemoryDrive {
             facts.device.volume_free_bytes = None;
             facts.device.log_spare_bytes = None;
         }
-        if self.is_old_release {
+        if self.ignores_hints {
             facts.device.footprint = None;
-            facts.device.stalled_micros = None;
         }
     }
 }

@@ -104,7 +104,7 @@ pub struct ClusterView {
     pub drives: Vec<DriveView>,
     /// The links between nodes that do not work.
     pub broken_links: Vec<BrokenLink>,
-    /// The nodes that have reported their links. Those of release 0.4 never do.
+    /// The nodes that have reported their links.
     pub link_reporters: Vec<String>,
     /// Warnings about shared failure domains, such as drives on one disk or pools on one host, and
     /// about settings that differ between nodes.
@@ -139,15 +139,15 @@ pub struct PoolView {
     pub sets: u32,
     /// How many drives it has.
     pub drives: u32,
-    /// Its share of the keys, relative to the weights of the other pools; 0 from older releases.
+    /// Its share of the keys, relative to the weights of the other pools.
     pub weight: u64,
     /// [`Capacity::capacity_bytes`] of the pool.
     pub capacity_bytes: u64,
     /// [`Capacity::used_bytes`] of the pool.
     pub used_bytes: u64,
-    /// [`Capacity::usable_bytes`] of the pool; 0 from older releases.
+    /// [`Capacity::usable_bytes`] of the pool.
     pub usable_bytes: u64,
-    /// [`Capacity::usable_free_bytes`] of the pool; 0 from older releases.
+    /// [`Capacity::usable_free_bytes`] of the pool.
     pub usable_free_bytes: u64,
     /// Its parity, and the failures that it is designed to survive; `None` from older releases.
     pub tolerance: Option<PoolTolerance>,
@@ -189,7 +189,7 @@ pub struct SetView {
     pub cure: String,
     /// Whether that fix is `adminctl set recover`.
     pub can_recover: bool,
-    /// The IDs of the drives that this command would give up; empty from older releases.
+    /// The IDs of the drives that this command would give up.
     pub dead_drives: Vec<String>,
     /// The results of the comparison of its drives.
     pub redundancy: RedundancyView,

@@ -5,23 +5,20 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use holdfast_engine_api::{
     ObjectStore, StoreError,
-    api::{ListObjects, ListVersions, ListedVersion},
+    api::{ListObjects, ListedVersion},
     keys::KeyRing,
 };
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::error::AdminResult;
-use holdfast_types::{
-    VersionId,
-    view::{JobView, RewrapView},
-};
+use holdfast_types::view::JobView;
 
 use crate::operations::Admin;
 
 /// The name of this kind of job.
 pub(crate) const REWRAP: &str = "rewrap";
 
-/// Object versions in one page. A page must finish within a client's timeout.
+/// Object versions in one page.
 const PAGE_VERSIONS: usize = 200;
 
 /// Object versions that are rewrapped concurrently.
@@ -62,28 +59,6 @@ pub(crate) async fn start_rewrap(admin: &Admin, bucket: &str) -> AdminResult<Job
     admin.key_ring()?;
     admin.require_bucket(bucket).await?;
     Ok(admin.jobs.start(admin.jobs.draft(REWRAP, bucket, &[])).await?)
-}
-
-/// Rewraps one page, for older releases of adminctl, which keep the position themselves.
-pub(crate) async fn rewrap_page(
-    admin: &Admin,
-    bucket: &str,
-    after_key: &str,
-    after_version: Option<VersionId>,
-) -> AdminResult<RewrapView> {
-    admin.key_ring()?.status().await?;
-    let list = ListObjects { after: after_key.to_owned().into(), ..listing(bucket) };
-    let page = admin.store.list_versions(ListVersions { list, after_version }).await?;
-    let outcomes = rewrap_all(&*admin.store, bucket, page.versions).await;
-    let (next_key, next_version) = page.next.unzip();
-    Ok(RewrapView {
-        examined: outcomes.len() as u64,
-        rewrapped: outcomes.iter().filter(|outcome| **outcome == Ok(true)).count() as u64,
-        failed: outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64,
-        first_failure: outcomes.into_iter().find_map(Result::err).unwrap_or_default(),
-        next_key: next_key.map(|key| String::from_utf8_lossy(&key).into_owned()),
-        next_version: next_version.flatten().map(|version| version.to_string()),
-    })
 }
 
 fn listing(bucket: &str) -> ListObjects {

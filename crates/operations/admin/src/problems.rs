@@ -6,7 +6,7 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
-use holdfast_diagnosis::{BackgroundReports, Diagnosis, Problem, ReportError, is_space_low};
+use holdfast_diagnosis::{BackgroundReports, Diagnosis, Problem, is_space_low};
 use holdfast_engine_api::settings::BucketSettings;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
@@ -88,9 +88,10 @@ type ReportFuture<'a, T> = BoxFuture<'a, AdminResult<T>>;
 
 async fn read<T: Default>(report: ReportFuture<'_, T>) -> Result<T, String> {
     let report = tokio::time::timeout(REPORT_TIME, report).await.map_err(|_| too_late())?;
-    report.or_else(|error| {
-        ReportError { code: error.code().to_owned(), message: error.message().to_owned() }
-            .into_report()
+    // The status of the nodes' workers still shows blocked work if a report counts as empty.
+    report.or_else(|error| match error.code() {
+        "AccessDenied" | "NotImplemented" => Ok(T::default()),
+        _ => Err(error.message().to_owned()),
     })
 }
 

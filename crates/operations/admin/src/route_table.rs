@@ -180,9 +180,6 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "pool/lost-versions", Action("admin:Decommission"), Repeatable =>
         json(&admin.pools()?.lost_versions(request.value("marker")).await?);
     POST "pool/add", Action("admin:Decommission"), Checked => pools::add(admin, request).await?;
-    // An older node refuses this path. With `pool/add`, it would ignore the parameter `parity`.
-    POST "pool/add-with-parity", Action("admin:Decommission"), Checked =>
-        pools::add(admin, request).await?;
     POST "pool/widen", Action("admin:Decommission"), Checked => pools::widen(admin, request).await?;
     POST "pool/abandon", Action("admin:Decommission"), Checked =>
         pools::abandon(admin, request).await?;
@@ -190,9 +187,6 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         pools::command(admin, request, Decommission(request.required("pool")?.to_owned())).await?;
     POST "pool/cancel", Action("admin:Decommission"), Checked =>
         pools::command(admin, request, Cancel(request.parameter("pool").map(Into::into))).await?;
-    // An older node refuses this path. With `pool/cancel`, it would ignore the parameter `pool`.
-    POST "pool/cancel-pool", Action("admin:Decommission"), Checked =>
-        pools::command(admin, request, Cancel(Some(request.required("pool")?.to_owned()))).await?;
     POST "pool/accept-loss", Action("admin:Decommission"), Checked =>
         pools::control(admin, request, AcceptLoss).await?;
     POST "pool/discard", Action("admin:Decommission"), Checked =>
@@ -242,8 +236,6 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "kms/rotate", Action("admin:KMSKeyRotate"), Once =>
         admin.rotate_kms_key(request.required("name")?).await?;
     POST "kms/rewrap", Action("admin:KMSKeyRotate"), Once => admin.rewrap_key_ring().await?;
-    POST "kms/rewrap-objects", Action("admin:KMSKeyRotate"), Once =>
-        json(&kms::rewrap_objects(admin, request).await?);
     POST "kms/rewrap-bucket", Action("admin:KMSKeyRotate"), Once =>
         json(&start_rewrap(admin, request.required("bucket")?).await?);
     GET "kms/rewrap-bucket", Action("admin:KMSKeyRotate"), Repeatable =>

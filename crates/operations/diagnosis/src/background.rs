@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use futures::FutureExt as _;
 use holdfast_hub_format::HubStatus;
 use holdfast_types::view::{
     BucketUsageView, ClusterView, JobsView, PoolPhase, PoolsView, ScrubView,
 };
-use serde::de::DeserializeOwned;
 
 use crate::{
     CacheView, DestinationWaitView, SiteStatusView,
@@ -59,63 +57,11 @@ impl Default for BackgroundReports {
     }
 }
 
-/// A request for a report that did not succeed.
-pub struct ReportError {
-    /// The node's error code; empty without a response.
-    pub code: String,
-    /// The description.
-    pub message: String,
-}
-
 impl BackgroundReports {
     /// Whether the reports are worth reading. Without a quorum, background work is blocked anyway.
     #[must_use]
     pub fn are_readable(cluster: &ClusterView) -> bool {
         !lacks_quorum(cluster)
-    }
-
-    /// Gets each report from `get`, which takes a path of the admin API. This is for a node of an
-    /// older release, which does not serve the problems itself.
-    pub async fn read<B: AsRef<[u8]>, F: Future<Output = Result<B, ReportError>>>(
-        cluster: &ClusterView,
-        get: impl Fn(&'static str) -> F,
-    ) -> Self {
-        if !Self::are_readable(cluster) {
-            return Self::default();
-        }
-        let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub) = futures::join!(
-            get("/_admin/v1/pools").map(parse),
-            get("/_admin/v1/scrub").map(parse),
-            get("/_admin/v1/jobs").map(parse),
-            get("/_admin/v1/cache").map(parse),
-            get("/_admin/v1/omitted-grants").map(parse),
-            get("/_admin/v1/site").map(parse),
-            get("/_admin/v1/replication/waits").map(parse),
-            get("/_admin/v1/hub").map(parse),
-        );
-        let usage = Vec::new();
-        Self { pools, scrub, jobs, caches, omitted_grants, site, replication, hub, usage }
-    }
-}
-
-impl ReportError {
-    /// A report counts as empty if the caller may not read it, or the node does not implement it.
-    /// The status of the nodes' workers still shows blocked work in that case.
-    ///
-    /// # Errors
-    /// The message of any other error.
-    pub fn into_report<T: Default>(self) -> Result<T, String> {
-        let is_absent = matches!(&*self.code, "AccessDenied" | "NotImplemented");
-        is_absent.then(T::default).ok_or(self.message)
-    }
-}
-
-fn parse<T: DeserializeOwned + Default>(
-    response: Result<impl AsRef<[u8]>, ReportError>,
-) -> Result<T, String> {
-    match response {
-        Ok(body) => serde_json::from_slice(body.as_ref()).map_err(|error| error.to_string()),
-        Err(error) => error.into_report(),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The problems of a cluster, each with its code and its fix. A node serves them to `adminctl`, the
 //! web console and Prometheus.
 //!
-//! Works on the reports of the admin API, including those of older releases, and does no I/O. It
-//! decides by their typed fields, and only quotes their messages.
+//! Works on the reports of the admin API, and does no I/O. It decides by their typed fields, and
+//! only quotes their messages.
 //!
 //! | module | holds |
 //! |---|---|
@@ -36,7 +36,7 @@ use holdfast_types::view::{ClusterRole, ClusterView, NodeConditionView, SiteView
 use serde::{Deserialize, Serialize};
 
 pub use crate::{
-    background::{BackgroundReports, ReportError},
+    background::BackgroundReports,
     backup::find_backup,
     cache::{CacheView, GatewayCacheView, WarmProgress, WarmRequestView, WarmState},
     cluster::{fullest, has_outage},
@@ -131,7 +131,10 @@ mod tests {
 
     use holdfast_types::{
         DriveState,
-        view::{AbandonedUploads, DriveView, JobView, JobsView, NodeView, QuarantineRow, SetView},
+        view::{
+            AbandonedUploads, DriveView, JobView, JobsView, NodeView, NodeWarning, QuarantineRow,
+            SetView, WarningKind,
+        },
     };
 
     use super::*;
@@ -252,7 +255,7 @@ mod tests {
             AbandonedUploads { uploads: 2, bytes: 2048, largest_bucket: "logs".to_owned() };
         let node = NodeConditionView {
             node: "https://a".to_owned(),
-            certificate_warnings: vec!["the certificate expires".to_owned()],
+            warnings: vec![NodeWarning::new(WarningKind::Certificate, "the certificate expires")],
             abandoned_uploads: Some(uploads),
             ..NodeConditionView::default()
         };

@@ -33,13 +33,13 @@ pub(crate) fn find_warnings(
     nodes: &[NodeConditionView],
     site: Option<&SiteStatusView>,
 ) -> Vec<Problem> {
-    let mut urls: BTreeMap<NodeWarning, Vec<&str>> = BTreeMap::new();
+    let mut urls: BTreeMap<&NodeWarning, Vec<&str>> = BTreeMap::new();
     for node in nodes {
-        for warning in node.all_warnings() {
+        for warning in &node.warnings {
             urls.entry(warning).or_default().push(&node.node);
         }
     }
-    urls.into_iter().map(|(warning, urls)| describe_warning(&warning, urls, site)).collect()
+    urls.into_iter().map(|(warning, urls)| describe_warning(warning, urls, site)).collect()
 }
 
 /// The text of a warning includes its fix.
@@ -166,8 +166,8 @@ mod tests {
     use super::*;
 
     fn node(url: &str, kind: WarningKind, text: &str) -> NodeConditionView {
-        let node = NodeConditionView { node: url.to_owned(), ..NodeConditionView::default() };
-        node.with_warnings(vec![NodeWarning::new(kind, text)])
+        let warnings = vec![NodeWarning::new(kind, text)];
+        NodeConditionView { node: url.to_owned(), warnings, ..NodeConditionView::default() }
     }
 
     /// A warning may quote another server, so its text must not choose the command.
@@ -210,9 +210,9 @@ mod tests {
     }
 
     #[test]
-    fn the_warning_of_an_older_node_gets_a_general_code() {
-        let old = r#"{"node": "a", "key_warnings": ["set a key"]}"#;
-        let found = find_warnings(&[serde_json::from_str(old).unwrap()], None);
+    fn a_warning_of_an_unknown_kind_gets_a_general_code() {
+        let newer = r#"{"node": "a", "warnings": [{"kind": "new", "text": "set a key"}]}"#;
+        let found = find_warnings(&[serde_json::from_str(newer).unwrap()], None);
         assert_eq!(crate::text(&found), "warning [node-warning] a: set a key");
     }
 }

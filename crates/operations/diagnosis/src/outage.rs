@@ -212,7 +212,7 @@ mod tests {
         };
         let error = "set 0 lacks drives: need 2, have 1: transport error";
         let warnings = vec![NodeWarning::new(WarningKind::Site, error)];
-        let node = NodeConditionView::default().with_warnings(warnings);
+        let node = NodeConditionView { warnings, ..NodeConditionView::default() };
         let found = crate::tests::find(&cluster, &[node]);
         assert_eq!(
             found[0].what,

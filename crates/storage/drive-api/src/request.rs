@@ -99,7 +99,7 @@ pub struct Install {
     pub source: ShardSource,
     /// Holders known to the healer, this drive included.
     pub holders: HolderMask,
-    /// Lets an entry below the purge floor in (INV-PURGE-2). Older drives ignore it, and refuse.
+    /// Lets an entry below the purge floor in (INV-PURGE-2).
     pub recheck: Option<Recheck>,
 }
 
@@ -217,13 +217,12 @@ pub struct Scan {
     pub skip_markers: bool,
     /// Asks for all versions of each key instead of its front, and for those of the key `start`
     /// from this one on. `limit` then counts versions, and the page may end within a key; see
-    /// [`crate::ScanPage::next_version`]. Older drives have no versions, and ignore it.
+    /// [`crate::ScanPage::next_version`].
     pub versions_from: Option<VersionId>,
-    /// Allows the drive to send [`crate::ScanPage::digest`] instead of the keys. Older drives
-    /// ignore it.
+    /// Allows the drive to send [`crate::ScanPage::digest`] instead of the keys.
     pub digest: bool,
     /// With `skip_deleted`, allows the drive to leave out the rest of each common prefix after one
-    /// live key; see [`crate::rollup`]. Older drives ignore it.
+    /// live key; see [`crate::rollup`].
     pub rollup: Option<Box<Rollup>>,
 }
 
@@ -250,7 +249,7 @@ pub enum PendingKind {
     /// Registers whose settled entry is known not to be held by all drives.
     Repairs,
     /// The repairs that arose since they were last listed as new; listing them removes them from
-    /// this list. Best effort: a restart or an overflow loses some. An older drive returns all.
+    /// this list. Best effort: a restart or an overflow loses some.
     NewRepairs,
     /// Registers with an unsettled entry older than the age asked for.
     Unsettled,
@@ -261,7 +260,7 @@ pub enum PendingKind {
     Buckets,
     /// Object versions with fewer data shards than the set uses, whatever their age. Items have
     /// only a key and a version. A page may have none although more follow, so every page but the
-    /// last ends with an extra item that has only a cursor. Older drives reject this kind.
+    /// last ends with an extra item that has only a cursor.
     Narrow,
     /// Buckets that may have multipart uploads, as in [`Self::Buckets`]. Only an empty page is the
     /// last.
@@ -293,7 +292,7 @@ pub struct Pin {
     /// Also free the finished uploads of these operations that no entry names. Drives of older
     /// releases ignore this, and free them when they expire.
     pub discards_uploads: bool,
-    /// Free this upload of one of the operations, if no entry names it. Older releases ignore it.
+    /// Free this upload of one of the operations, if no entry names it.
     pub discarded_upload: Option<UploadHandle>,
 }
 
@@ -324,7 +323,7 @@ pub enum DriveRequest {
     Pin(Pin),
     /// -> [`crate::DriveReply::Facts`]
     Facts,
-    /// -> [`crate::DriveReply::Usage`] of these buckets. An older drive replies with its facts.
+    /// -> [`crate::DriveReply::Usage`] of these buckets.
     Usage(Vec<BucketId>),
     /// -> [`crate::DriveReply::Accepted`] with what is known of the shard now, durably; [`DriveReply::Done`]
     /// when nothing here names the operation any more.

@@ -111,7 +111,7 @@ pub struct RootKeyProbe {
     pub wrapped: Vec<u8>,
 }
 
-/// One page of the work of rewrapping a bucket's object keys.
+/// The result of rewrapping a bucket's object keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RewrapView {
@@ -123,8 +123,4 @@ pub struct RewrapView {
     pub failed: u64,
     /// The first version that could not be rewrapped, and the reason.
     pub first_failure: String,
-    /// The `key-marker` of the next page; `None` after the last page.
-    pub next_key: Option<String>,
-    /// The `version-marker` of the next page.
-    pub next_version: Option<String>,
 }

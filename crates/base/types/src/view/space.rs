@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SetSpaceView {
-    /// What clients may still write. `None` if only the drives limit them, and from older releases.
+    /// What clients may still write. `None` if only the drives limit them.
     pub writable_bytes: Option<u64>,
     /// The space that clients may not use, because re-encoding or a move needs it.
     pub reserved_bytes: u64,

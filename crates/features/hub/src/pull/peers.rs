@@ -42,7 +42,7 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 
 impl HubNode {
     /// Calls the first storage node that can do the work. A gateway does the work itself only if no
-    /// storage node can, for example while the nodes run an earlier release.
+    /// storage node can.
     pub(super) fn call(self: &Arc<Self>, call: OwnerCall) -> BoxFuture<'_, HubResult<HubChunks>> {
         Box::pin(async move {
             let subject = call.subject();
@@ -110,7 +110,7 @@ impl HubNode {
         *self.peer_client.lock() = response.is_ok().then_some(client);
         let response = response.map_err(|error| unreached(node, error))?;
         if !response.headers.contains_key(PEER_HEADER) {
-            // The node has an earlier release, is starting, or has no hub.
+            // The node is starting, or has no hub.
             let status = response.into_status().await;
             let mut error = unreached(node, status);
             if status.is_client_error() {

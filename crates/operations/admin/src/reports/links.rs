@@ -38,7 +38,7 @@ pub fn report(peers: &PeerList) -> ReportStream {
     one(std::future::ready(Ok(peers.link_states())))
 }
 
-/// `None` if the peer is starting, does not respond, or runs an older release.
+/// `None` if the peer is starting or does not respond.
 async fn links_of_peer(peer: Arc<RemoteNode>) -> Option<(String, Vec<PeerLink>)> {
     let parts = async {
         let report = peer.report(text_of(&NodeQuery::Links)).await.ok()?;

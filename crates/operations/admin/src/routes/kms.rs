@@ -4,25 +4,13 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
 };
-use holdfast_types::{
-    VersionId,
-    view::{KeyUsageView, RewrapView},
-};
+use holdfast_types::{VersionId, view::KeyUsageView};
 
 use crate::{
     kms_removal::remove_kms_key,
-    kms_rewrap::rewrap_page,
     kms_usage::{key_usage, key_usage_of_next_bucket},
     operations::Admin,
 };
-
-pub(crate) async fn rewrap_objects(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<RewrapView> {
-    let version = version_marker(request)?;
-    rewrap_page(admin, request.required("bucket")?, request.value("key-marker"), version).await
-}
 
 pub(crate) async fn usage(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<KeyUsageView> {
     let name = removable_key(request).await?;

@@ -231,8 +231,7 @@ function addPool() {
     force: "Accept a pool that survives fewer failures, or ends up over 90% full",
   };
   askForShape("New pool", input({ class: "mono", required: true }), texts, async (query) => {
-    const name = query.parity ? "add-with-parity" : "add";
-    confirmPlan("Add pool", name, query, await getPlan(name, query));
+    confirmPlan("Add pool", "add", query, await getPlan("add", query));
   });
 }
 

@@ -170,8 +170,8 @@ impl AbandonCommand<'_> {
     }
 }
 
-/// The drives that a peer reaches. If it cannot report them, because it is starting or runs an
-/// older release, all drives in its directories count, since they may be about to serve.
+/// The drives that a peer reaches. If it cannot report them, for example because it is starting,
+/// all drives in its directories count, since they may be about to serve.
 async fn drives_seen_by(peer: StartupNode) -> Vec<DriveId> {
     let (reached, survey) =
         tokio::join!(peer.report(&NodeQuery::ServingDrives, REPORT_TIMEOUT), peer.survey());

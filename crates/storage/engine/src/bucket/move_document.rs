@@ -126,8 +126,7 @@ pub(crate) struct Blocker {
     /// The bucket is not tried again before this time.
     #[prost(uint64, tag = "4")]
     pub(crate) retry_micros: u64,
-    /// Whether the cause is that the target set is full. An older release ignores this field, and
-    /// drops it.
+    /// Whether the cause is that the target set is full.
     #[prost(bool, optional, tag = "5")]
     pub(crate) is_about_space: Option<bool>,
 }

@@ -112,15 +112,15 @@ async fn deleted_objects_stay_out_of_lists_when_a_stale_drive_returns() {
         for _ in 0..12 {
             assert_eq!(world.names().await, live);
         }
-        node.with_drive(drive, |drive| drive.is_old_release = true);
+        node.with_drive(drive, |drive| drive.ignores_hints = true);
     }
 }
 
-/// After a purge, a rebuild writes nothing to the healthy drives. It used to rewrite every entry
-/// below the purge floor, and still does for a drive of an older release (INV-PURGE-2).
+/// After a purge, a rebuild writes nothing to the healthy drives. It rewrites the entries below the
+/// purge floor only if the new drive does not take a recheck (INV-PURGE-2).
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_after_a_purge_leaves_healthy_drives_alone() {
-    for is_old_release in [false, true] {
+    for ignores_hints in [false, true] {
         let world = World::new(4, 1);
         let sizes = [0, 10_240, 200_000];
         for size in sizes {
@@ -132,7 +132,7 @@ async fn a_rebuild_after_a_purge_leaves_healthy_drives_alone() {
         let (node, old) = world.drives()[1].clone();
         let fresh = DriveId(0xf5e5);
         node.wipe(old, fresh);
-        node.with_drive(fresh, |drive| drive.is_old_release = is_old_release);
+        node.with_drive(fresh, |drive| drive.ignores_hints = ignores_hints);
         world.engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
         world.engine.membership.admit_drive(SetIndex(0), fresh).await.unwrap();
         let (healthy, drive) = world.drives()[0].clone();
@@ -143,7 +143,7 @@ async fn a_rebuild_after_a_purge_leaves_healthy_drives_alone() {
         let before = sizes.map(held);
         world.engine.rebuilds.rebuild_drive(SetIndex(0), fresh).await.unwrap();
         world.settle().await;
-        assert_eq!(sizes.map(held) != before, is_old_release);
+        assert_eq!(sizes.map(held) != before, ignores_hints);
         world.engine.workers.work_off(NodeIndex(0)).await;
         for size in sizes {
             let key = format!("k/{size}");

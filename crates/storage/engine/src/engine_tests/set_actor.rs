@@ -85,16 +85,13 @@ async fn first_stuck(world: &World, work: impl Future) -> Option<Duration> {
 /// This node sees no reply at all for 7 s, because the drives are busy with the work of others.
 #[tokio::test(start_paused = true)]
 async fn a_drive_that_works_for_other_nodes_is_not_stuck_and_gets_no_retries() {
-    for is_old_release in [false, true] {
-        let world = World::new(4, 4);
-        for (node, drive) in world.drives() {
-            node.set_queue(drive, Duration::from_secs(7));
-            node.with_drive(drive, |drive| drive.is_old_release = is_old_release);
-        }
-        let delete = async { world.delete("key").await.unwrap() };
-        assert_eq!(first_stuck(&world, Box::pin(delete)).await, None);
-        assert_eq!(accepts(&world), 16);
+    let world = World::new(4, 4);
+    for (node, drive) in world.drives() {
+        node.set_queue(drive, Duration::from_secs(7));
     }
+    let delete = async { world.delete("key").await.unwrap() };
+    assert_eq!(first_stuck(&world, Box::pin(delete)).await, None);
+    assert_eq!(accepts(&world), 16);
 }
 
 /// A node that lacks CPU time is slow with its facts too, and sends nothing for seconds.
@@ -145,15 +142,12 @@ async fn a_drive_whose_lock_hangs_is_stuck_after_three_seconds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_drive_is_stuck_after_three_seconds() {
-    for is_old_release in [false, true] {
-        let world = World::new(4, 4);
-        let drive = world.nodes[1].drives()[0];
-        world.nodes[1].set_delay(drive, Duration::from_secs(3600));
-        world.nodes[1].with_drive(drive, |drive| drive.is_old_release = is_old_release);
-        let found = first_stuck(&world, Box::pin(put_keys(&world, 1))).await.expect("it hangs");
-        assert!((3_000..3_100).contains(&found.as_millis()), "{found:?}");
-        assert_eq!(world.engine.sets().first().drives.health.down_count(), 1);
-    }
+    let world = World::new(4, 4);
+    let drive = world.nodes[1].drives()[0];
+    world.nodes[1].set_delay(drive, Duration::from_secs(3600));
+    let found = first_stuck(&world, Box::pin(put_keys(&world, 1))).await.expect("it hangs");
+    assert!((3_000..3_100).contains(&found.as_millis()), "{found:?}");
+    assert_eq!(world.engine.sets().first().drives.health.down_count(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -48,7 +48,7 @@ async fn only_the_first_range_fetches_and_decodes_the_part_list() {
     assert_eq!(sent(), before);
 
     for node in &nodes[1..] {
-        node.with_drive(node.drives()[0], |drive| drive.is_old_release = true);
+        node.with_drive(node.drives()[0], |drive| drive.ignores_hints = true);
     }
     assert_eq!(read_range(&engine, &bytes).await, Ok(first));
     assert!(sent() > before);

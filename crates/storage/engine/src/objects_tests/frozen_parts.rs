@@ -239,13 +239,13 @@ async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
 /// because each purge raises the ballot below which a drive installs nothing.
 #[tokio::test(start_paused = true)]
 async fn that_a_part_is_gone_is_said_again() {
-    // A drive of an older release has no rechecks, so the tombstone is written again for it.
-    for is_old_release in [false, true] {
-        rebuild_below_purge_floor_after_parts_are_freed(is_old_release).await;
+    // If the drive does not take the recheck, the tombstone is written again for it.
+    for ignores_hints in [false, true] {
+        rebuild_below_purge_floor_after_parts_are_freed(ignores_hints).await;
     }
 }
 
-async fn rebuild_below_purge_floor_after_parts_are_freed(is_old_release: bool) {
+async fn rebuild_below_purge_floor_after_parts_are_freed(ignores_hints: bool) {
     let frozen = Frozen::new().await;
     let Frozen { engine, at, cluster, .. } = &frozen;
     let request = request_digest(&frozen.complete.parts);
@@ -265,7 +265,7 @@ async fn rebuild_below_purge_floor_after_parts_are_freed(is_old_release: bool) {
     (UploadParts { set, at }).free(vec![1]).await.unwrap();
     let (old, fresh) = (cluster.nodes[2].drives()[0], DriveId(0xf5e5));
     cluster.nodes[2].wipe(old, fresh);
-    cluster.nodes[2].with_drive(fresh, |drive| drive.is_old_release = is_old_release);
+    cluster.nodes[2].with_drive(fresh, |drive| drive.ignores_hints = ignores_hints);
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.expect("the others decide");
     engine.membership.admit_drive(SetIndex(0), fresh).await.expect("the others take it in");
 

@@ -52,10 +52,10 @@ async fn drives_that_agree_send_their_keys_once() {
     assert_eq!(list(&engine, &nodes).await, (unchanged(), KEYS));
     for node in &nodes[1..] {
         for drive in node.drives() {
-            node.with_drive(drive, |drive| drive.is_old_release = true);
+            node.with_drive(drive, |drive| drive.ignores_hints = true);
         }
     }
-    assert_eq!(list(&engine, &nodes).await, (unchanged(), 2 * KEYS), "one old drive is asked");
+    assert_eq!(list(&engine, &nodes).await, (unchanged(), 2 * KEYS), "one of them is asked");
 }
 
 /// The drive that sends the keys has missed a change, as have three that send digests.

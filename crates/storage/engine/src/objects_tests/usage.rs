@@ -88,14 +88,14 @@ async fn concurrent_writes_share_the_quota() {
     put(&two, "late", 1).await.unwrap();
 }
 
-/// The usage is known during an upgrade as long as one drive of the set counts it.
+/// The usage is known as long as one drive of the set has counted it.
 #[tokio::test(start_paused = true)]
-async fn usage_needs_one_drive_of_this_release() {
+async fn usage_needs_one_drive_that_has_counted() {
     let (engine, nodes) = with_bucket().await;
     put(&engine, "k", 5).await.unwrap();
     for node in &nodes {
         assert_eq!(engine.store.usage().await.unwrap()["b"].usage.bytes, 5);
-        node.with_drive(node.drives()[0], |drive| drive.is_old_release = true);
+        node.with_drive(node.drives()[0], |drive| drive.ignores_hints = true);
     }
     assert!(engine.store.usage().await.is_err());
 }
@@ -108,7 +108,7 @@ async fn writes_under_a_quota_are_refused_until_the_usage_is_known() {
     set_quota(&engine, 10).await;
     let set_unknown = |is_unknown| {
         for node in &nodes {
-            node.with_drive(node.drives()[0], |drive| drive.is_old_release = is_unknown);
+            node.with_drive(node.drives()[0], |drive| drive.ignores_hints = is_unknown);
         }
     };
     set_unknown(true);

@@ -33,8 +33,8 @@ async fn of_set(set: &Set) -> Footprint {
     each.max_by_key(|footprint| footprint.record_bytes).unwrap_or_default()
 }
 
-/// Estimates the footprint of a drive that is still counting or runs an older release. It assumes
-/// as many tiny objects as possible, which take the most space for their size.
+/// Estimates the footprint of a drive that is still counting. It assumes as many tiny objects as
+/// possible, which take the most space for their size.
 fn estimate(set: &Set, facts: &DriveFacts) -> Footprint {
     let all_tiny = facts.used_bytes.saturating_mul(set.quorum().data_shards_tiny(0).into());
     let record = Footprint::of_record(RECORD_BYTES);

@@ -177,7 +177,7 @@ impl EntryCopies {
     }
 }
 
-/// The purge floors by slot. Offline drives and those of older releases report none.
+/// The purge floors by slot. Offline drives report none.
 pub(super) async fn purge_floors(set: &Set) -> Vec<Option<Ballot>> {
     let drives = &set.drives;
     let scope = drives.scope(BucketStamp::UNFENCED);

@@ -319,7 +319,6 @@ impl RemoteNode {
         let call = |session: Arc<ClientSession>| async move {
             let packed = wire::packed::call(deadline, batch);
             let mut message = packed.unwrap_or_else(|| wire::call(deadline, batch));
-            message.parts = true;
             if let Some(context) = holdfast_trace::outgoing() {
                 (message.traceparent, message.tracestate) = (context.parent, context.state);
             }
