@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::{SinkExt, StreamExt, TryFutureExt as _, TryStreamExt, channel::mpsc, stream};
-use holdfast_remote::s3::CallError;
+use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_types::view::ImportedVersion;
 
 use super::{
@@ -267,8 +267,9 @@ impl<'a> KeysPass<'a> {
                 lookups.try_for_each_concurrent(self.options.workers, look_up).await?;
                 return Ok(listed);
             }
-            Err(error) if error.has_code("AccessDenied") => {
-                "the source's key lacks admin:InspectData".to_owned()
+            // MinIO's policies cannot name the action of this call.
+            Err(error) if error.status_from(ServerRole::Source) == Some(403) => {
+                "that needs MinIO's root user, or a key with admin:*".to_owned()
             }
             Err(error) => error.to_string(),
         };

@@ -85,7 +85,7 @@ class Migration:
         """The actions are denied only for keys that start with `secret`."""
         statements = [
             {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]},
-            {"Effect": "Allow", "Action": ["admin:GetBucketQuota", "admin:InspectData"]},
+            {"Effect": "Allow", "Action": ["admin:GetBucketQuota"]},
             {"Effect": "Deny", "Action": actions, "Resource": [f"arn:aws:s3:::{self.bucket}/secret*"]},
         ]
         policy = self.minio.dir / "policy.json"
@@ -240,7 +240,7 @@ def test_a_lock_that_cannot_be_read_is_neither_dropped_nor_removed(job, action, 
     job.env = reader
     assert action in job.refusal("finish")
     assert "legal holds" in warnings(job.step("run", "--last-pass", "--accept-unknown", "locks"))
-    job.step("finish", "--accept-unknown", "locks")
+    job.step("finish", "--accept-unknown", "locks,keys")
     assert job.is_equal()
 
 
@@ -250,7 +250,8 @@ def test_tags_that_minio_leaves_out_of_its_listing_are_unknown(job):
     job.step("run")
     job.old.put_object_tagging(Bucket=job.bucket, Key="secret", Tagging=tag_set(keep="yes"))
     assert "--accept-unknown tags" in job.refusal("finish")
-    job.step("finish", "--accept-unknown", "tags")
+    assert "admin:*" in job.refusal("finish", "--accept-unknown", "tags")
+    job.step("finish", "--accept-unknown", "tags,keys")
 
 
 @pytest.mark.parametrize(("status", "code"), [(404, ""), (404, "NoSuchBucket"), (200, ""), (405, "")])
