@@ -22,8 +22,8 @@ const REWRAP_RETRY: Duration = Duration::from_secs(2);
 /// The root keys that the settings name, the preferred one first.
 ///
 /// A generated cluster secret is stored beside the data and would protect nothing, so a node
-/// without a configured secret uses [`LocalRootKey::unprotected`]. Every node has the unprotected
-/// key, so the key ring can still be opened if a secret is set later. Old keys come after the
+/// without a configured secret prefers [`LocalRootKey::unprotected`], and so refuses to encrypt.
+/// Every node has the unprotected key, to open a ring that it wraps. Old keys come after the
 /// unprotected key, because they must never wrap a new ring.
 ///
 /// # Errors

@@ -158,6 +158,9 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
     let is_folder = |name: &str| Path::new(name).is_dir();
     let config = Config::read(cli, &settled.settings, &base.to_string_lossy(), &is_folder)?;
     bitnami::check(&config, |name| translated.get(name))?;
+    if !matches!(cli.command, Some(DaemonCommand::Salvage(_))) {
+        config.check_protection(&settled.settings)?;
+    }
     let provision = ProvisionSettings::load(&settled.settings);
     let commit = env!("BUILD_COMMIT");
     Ok((settled, Config { is_for_minio: translated.is_used(), provision, commit, ..config }))

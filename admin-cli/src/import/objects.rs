@@ -270,11 +270,16 @@ impl<'a> ObjectPass<'a> {
         Ok(())
     }
 
-    /// Whether a version needs a KMS key that the destination lacks. Each key is reported once.
+    /// Whether a version needs a key that the destination lacks. Each key is reported once.
     fn lacks_key(&self, subject: FindingSubject<'_>, found: &SourceDetails) -> bool {
-        let SourceEncryption::Kms(key) = &found.encryption else { return false };
-        let Some(need) = self.options.prerequisites.missing_key(key) else { return false };
-        if self.missing_keys.borrow_mut().insert(key.clone()) {
+        let prerequisites = &self.options.prerequisites;
+        let need = match &found.encryption {
+            SourceEncryption::None | SourceEncryption::Customer => None,
+            SourceEncryption::Kms(key) => prerequisites.missing_key(key),
+            SourceEncryption::S3 => prerequisites.missing_root_key(),
+        };
+        let Some(need) = need else { return false };
+        if self.missing_keys.borrow_mut().insert(need.clone()) {
             self.report.problem(subject, &need);
         }
         true
@@ -333,10 +338,6 @@ impl<'a> ObjectPass<'a> {
             warn(
                 "has a compliance retention, so even a trial copy cannot be deleted until it ends",
             );
-        }
-        let is_encrypted = found.encryption != SourceEncryption::None;
-        if is_encrypted && self.options.prerequisites.lacks_root_key() {
-            warn("is encrypted, but Holdfast has no root key to protect it; set HOLDFAST_KMS_KEY");
         }
     }
 }

@@ -37,6 +37,9 @@ impl ImportPrerequisites {
     /// If the destination lacks the KMS key for data that the source encrypts with `source_key`,
     /// returns a message with the fix.
     pub(super) fn missing_key(&self, source_key: &str) -> Option<String> {
+        if let Some(need) = self.missing_root_key() {
+            return Some(need);
+        }
         let kms = self.kms.as_ref()?;
         let name = self.kms_key.as_deref().unwrap_or(source_key);
         let name = name.strip_prefix("arn:aws:kms:").unwrap_or(name);
@@ -51,11 +54,11 @@ impl ImportPrerequisites {
         })
     }
 
-    /// Whether the destination has no root key, so that access to its drives is enough to decrypt
-    /// its objects.
-    pub(super) fn lacks_root_key(&self) -> bool {
-        let node = self.kms.as_ref().and_then(|kms| kms.nodes.first());
-        node.and_then(|node| node.root_keys.first()).is_some_and(|id| id == UNPROTECTED)
+    /// If the destination has no root key, and so cannot encrypt, returns a message with the fix.
+    pub(super) fn missing_root_key(&self) -> Option<String> {
+        let preferred = self.kms.as_ref()?.nodes.first()?.root_keys.first()?;
+        let need = "needs a root key; set HOLDFAST_KMS_KEY at the destination, and restart it";
+        (preferred == UNPROTECTED).then(|| need.to_owned())
     }
 
     pub(super) fn lacks_target(&self, target: &str) -> bool {

@@ -244,12 +244,13 @@ impl SettingsPass<'_> {
                 self.report.warn(self.subject(), message);
             }
             "encryption" => {
-                let Some(key) = kms_key_in(setting) else { return true };
-                if let Some(need) = self.prerequisites.missing_key(key) {
+                let key = kms_key_in(setting);
+                let of_key = key.as_deref().and_then(|key| self.prerequisites.missing_key(key));
+                if let Some(need) = of_key.or_else(|| self.prerequisites.missing_root_key()) {
                     self.report.problem(self.subject(), &format!("its default encryption {need}"));
                     return false;
                 }
-                if let Some(replacement) = &self.prerequisites.kms_key {
+                if let (Some(key), Some(replacement)) = (key, &self.prerequisites.kms_key) {
                     key.clone_from(replacement);
                 }
             }

@@ -23,6 +23,7 @@ pub(crate) mod numbers;
 pub mod openid;
 pub mod own_addresses;
 mod parity;
+mod protection;
 pub mod provision;
 mod proxies;
 mod public;
@@ -265,6 +266,15 @@ impl Config {
         };
         config.check_together()?;
         Ok(config)
+    }
+
+    /// Checks that a node or gateway gives every protection that the settings ask for.
+    ///
+    /// # Errors
+    /// [`FatalError`] that names the setting.
+    pub fn check_protection(&self, env: &HashMap<String, String>) -> Result<(), FatalError> {
+        protection::check_root_key(&self.kms, self.secret.is_some())?;
+        protection::check_minio(env, &self.audit)
     }
 
     /// The connector for servers outside the cluster. It may connect to any address, because the

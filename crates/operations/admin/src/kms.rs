@@ -197,8 +197,7 @@ fn key_view(key: KeyStatus) -> KmsKeyView {
 fn warn_of_missing_root_key(node: &mut NodeKmsView) {
     let is_unprotected = node.root_keys.first().is_some_and(|id| id == LocalRootKey::UNPROTECTED);
     if is_unprotected && node.warnings.is_empty() {
-        let warning =
-            "encryption would protect nothing, because no root key is set; set HOLDFAST_KMS_KEY";
+        let warning = "encryption is refused, because no root key is set; set HOLDFAST_KMS_KEY";
         node.warnings.push(warning.to_owned());
     }
 }
@@ -218,10 +217,12 @@ fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
 }
 
 /// Turns `AccessDenied` from the KMS into a conflict. Clients would otherwise tell the user to use
-/// other credentials, although the KMS rejected the node's credentials.
+/// other credentials, although the KMS rejected the node's credentials. They would likewise take
+/// `NotImplemented` for the response of an older release.
 pub(crate) fn ring_error(error: StoreError) -> AdminError {
     match error {
         StoreError::AccessDenied { message } => conflict(message),
+        StoreError::Unsupported { what } => conflict(format!("cannot use {what}")),
         error => error.into(),
     }
 }

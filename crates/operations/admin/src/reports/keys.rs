@@ -125,7 +125,8 @@ fn root_warning(status: &RingStatus) -> Option<NodeWarning> {
         }
         (true, None) => Some(NodeWarning::new(
             WarningKind::NoRootKey,
-            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY",
+            "encrypted writes are refused, and the drives alone reveal the encrypted objects, \
+             because no root key is set; set HOLDFAST_KMS_KEY",
         )),
         _ => None,
     }
@@ -155,7 +156,7 @@ mod tests {
         let text = |status| String::from_iter(warnings(&status).into_iter().map(|it| it.text));
         assert_eq!(text(ring(None, &["unprotected"])), "");
         assert_eq!(text(ring(Some("key:a"), &["key:a", "key:b"])), "");
-        assert!(text(ring(Some("unprotected"), &["unprotected"])).contains("protects nothing"));
+        assert!(text(ring(Some("unprotected"), &["unprotected"])).contains("are refused"));
         assert!(text(ring(Some("key:b"), &["key:a", "key:b"])).contains("old root key key:b"));
         let unfinished = Some("key:b".to_owned());
         let unfinished =

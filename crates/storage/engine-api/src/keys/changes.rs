@@ -26,6 +26,13 @@ use super::{
     root::{LocalRootKey, RootKey, RootKeyError},
 };
 
+/// The error for a key that only the publicly known root key could protect. MinIO without a KMS
+/// returns the same status.
+const NO_ROOT_KEY: StoreError = StoreError::Unsupported {
+    what: "encryption without a root key; set HOLDFAST_KMS_KEY to the output of `echo \
+           my-key:$(openssl rand -base64 32)`, back it up, and restart the node",
+};
+
 impl KeyRing {
     /// The name of the key for SSE-S3.
     #[must_use]
@@ -37,8 +44,8 @@ impl KeyRing {
     /// and does not exist yet, it is created.
     ///
     /// # Errors
-    /// [`StoreError::NoSuchKmsKey`] if the key does not exist. Other errors if the ring cannot be
-    /// read or updated, or the key cannot be unwrapped.
+    /// [`StoreError::NoSuchKmsKey`] if the key does not exist. Other errors if this node has no
+    /// secret root key, the ring cannot be read or updated, or the key cannot be unwrapped.
     #[dyn_async]
     pub async fn check(&self, name: &str) -> Result<(), StoreError> {
         self.for_writing(name).await.map(drop)
@@ -51,7 +58,8 @@ impl KeyRing {
             Box::pin(self.create_on_first_use(name)).await?;
             id = self.current(name).await?;
         }
-        if id.is_some_and(|id| self.must_replace(name, id)) {
+        if id.is_some_and(|id| self.is_exposed(name, id)) {
+            self.secret_root()?;
             Box::pin(self.protect_key(name)).await?;
             id = self.current(name).await?;
         }
@@ -216,25 +224,23 @@ impl KeyRing {
         Err(self.document.contended())
     }
 
-    /// Whether a version was ever stored unprotected, and this node has a secret root key with
-    /// which to create a replacement.
-    fn must_replace(&self, name: &str, id: KeyVersionId) -> bool {
+    /// Whether a version was ever stored unprotected.
+    fn is_exposed(&self, name: &str, id: KeyVersionId) -> bool {
         let Some(ring) = self.document.last_read().and_then(|known| known.content) else {
             return false;
         };
-        let is_exposed = ring.version(name, id).is_some_and(|version| {
+        ring.version(name, id).is_some_and(|version| {
             version.exposed || ring.root_of(version) == LocalRootKey::UNPROTECTED
-        });
-        is_exposed && self.first_root().is_ok_and(|root| root.id() != LocalRootKey::UNPROTECTED)
+        })
     }
 
-    /// Calls [`Self::protect_key`] for each key that needed it when the ring was last read.
+    /// Calls [`Self::protect_key`] for each key that needed it when the ring was last read, if
+    /// this node has a secret root key.
     pub(super) async fn protect(&self) -> Result<(), StoreError> {
-        let Some(ring) = self.document.last_read().and_then(|known| known.content) else {
-            return Ok(());
-        };
+        let ring = self.document.last_read().and_then(|known| known.content);
+        let Some(ring) = ring.filter(|_| self.secret_root().is_ok()) else { return Ok(()) };
         for (name, key) in &ring.keys {
-            if key.current.is_some_and(|id| self.must_replace(name, id)) {
+            if key.current.is_some_and(|id| self.is_exposed(name, id)) {
                 self.protect_key(name).await?;
             }
         }
@@ -257,7 +263,7 @@ impl KeyRing {
             })?;
             tracing::info!("the root key now wraps the key ring; back up that root key");
         }
-        if ring.current(name).is_some_and(|id| self.must_replace(name, id)) {
+        if ring.current(name).is_some_and(|id| self.is_exposed(name, id)) {
             self.add_current_version(name).await?;
             tracing::info!("rotated key {name}, because it was stored without a root key");
         }
@@ -291,9 +297,12 @@ impl KeyRing {
     ) -> Result<(KnownRing, RingDocument, Arc<dyn RootKey>), StoreError> {
         let known = self.read().await?;
         let Some(ring) = known.content.as_deref().cloned() else {
-            let root = self.first_root()?;
+            let root = self.secret_root()?;
             return Ok((known, RingDocument::new(root.id()), root));
         };
+        if ring.root == LocalRootKey::UNPROTECTED {
+            self.secret_root()?;
+        }
         let root = self.root(&ring.root).map_err(unavailable)?;
         // Two KMS servers can have the same ID. Unwrapping a version proves that this node uses the
         // server that wrapped the ring.
@@ -348,5 +357,11 @@ impl KeyRing {
     pub(super) fn first_root(&self) -> Result<Arc<dyn RootKey>, StoreError> {
         let first = self.settings().roots.first().cloned();
         first.ok_or_else(|| unavailable("this node has no root key"))
+    }
+
+    /// The first root key, unless it is the publicly known one (INV-CRYPT-6).
+    fn secret_root(&self) -> Result<Arc<dyn RootKey>, StoreError> {
+        let root = self.first_root()?;
+        if root.id() == LocalRootKey::UNPROTECTED { Err(NO_ROOT_KEY) } else { Ok(root) }
     }
 }

@@ -96,8 +96,9 @@ impl LocalRootKey {
         Self { id: format!("secret:{}", key.fingerprint()), key }
     }
 
-    /// A publicly known key, for a single node that has no secret stored outside its drives. The
-    /// ring moves to a real root key as soon as the node has one.
+    /// A publicly known key, with which releases up to 0.5 wrapped the ring of a node without a
+    /// secret. It keeps their objects readable, but no new object uses it. The ring moves to a real
+    /// root key as soon as the node has one.
     #[must_use]
     pub fn unprotected() -> Self {
         Self { id: Self::UNPROTECTED.to_owned(), ..Self::of_cluster_secret(b"") }

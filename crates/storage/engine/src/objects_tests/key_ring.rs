@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_crypt::key_ring::{RingDocument, WrappedVersion};
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal},
@@ -214,13 +215,41 @@ fn use_unprotected(engine: &Engine, preferred: Option<u8>) {
     engine.keys.configure(KeySettings { roots, ..KeySettings::default() });
 }
 
+/// Stores an unprotected ring with one key, as releases up to 0.5 did, and returns that key.
+async fn store_unprotected(engine: &Engine, name: &str) -> (KeyVersionId, String) {
+    use_unprotected(engine, None);
+    let id = KeyVersionId::generate();
+    let key = Key::generate();
+    let wrapped = LocalRootKey::unprotected().wrap(name, &key).await.unwrap();
+    let mut ring = RingDocument::new(LocalRootKey::UNPROTECTED);
+    ring.add(name, WrappedVersion::new(id, 1, wrapped));
+    ring.keys.get_mut(name).unwrap().current = Some(id);
+    let bytes = ring.to_bytes().unwrap().into();
+    assert!(engine.store.replace_document("key-ring", OperationId::NIL, bytes).await.unwrap());
+    (id, key.fingerprint())
+}
+
+/// INV-CRYPT-6.
+#[tokio::test(start_paused = true)]
+async fn without_a_secret_root_key_old_keys_only_decrypt_and_none_is_created() {
+    let (engine, _nodes) = with_bucket().await;
+    let is_refused = |error| matches!(error, StoreError::Unsupported { .. });
+    use_unprotected(&engine, None);
+    assert!(current(&engine, "default").await.is_err_and(is_refused));
+    assert_eq!(engine.keys.export().await, Ok(None));
+    let exposed = store_unprotected(&engine, "default").await;
+    assert!(current(&engine, "default").await.is_err_and(is_refused));
+    assert!(engine.keys.create("a").await.is_err_and(is_refused));
+    assert!(engine.keys.rotate("default").await.is_err_and(is_refused));
+    assert!(has(&engine, "default", &exposed).await);
+}
+
 /// INV-CRYPT-6: the node is cut off after each number of messages, and another one writes.
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_protection_never_leaves_an_exposed_key_in_use() {
     for answered in 0.. {
         let (one, two, cluster) = two_engines().await;
-        use_unprotected(&one, None);
-        let exposed = current(&one, "default").await.unwrap();
+        let exposed = store_unprotected(&one, "default").await;
         use_unprotected(&one, Some(1));
         let fuse = Fuse::new(answered * 3, 0, false);
         cluster.nodes.iter().for_each(|node| node.set_fuse(Some(fuse.clone())));
@@ -243,9 +272,7 @@ async fn an_interrupted_protection_never_leaves_an_exposed_key_in_use() {
 #[tokio::test(start_paused = true)]
 async fn an_exposed_key_is_replaced_after_an_import_or_a_restore() {
     let (source, _nodes) = with_bucket().await;
-    use_unprotected(&source, None);
-    source.keys.create("a").await.unwrap();
-    let exposed = current(&source, "a").await.unwrap();
+    let exposed = store_unprotected(&source, "a").await;
     let (target, _nodes) = with_bucket().await;
     use_unprotected(&target, Some(1));
     target.keys.import(&source.keys.export().await.unwrap().unwrap()).await.unwrap();
@@ -290,7 +317,7 @@ async fn an_import_replaces_a_version_that_no_longer_unwraps() {
     let Ok(holdfast_engine_api::api::Document::Changed(version, backup)) = stored else {
         panic!("no ring")
     };
-    let mut ring = holdfast_crypt::key_ring::RingDocument::from_bytes(&backup).unwrap();
+    let mut ring = RingDocument::from_bytes(&backup).unwrap();
     let foreign = root(2).generate("default").await.unwrap();
     ring.keys.get_mut("default").unwrap().versions[0].wrapped = foreign;
     let broken = ring.to_bytes().unwrap();
