@@ -91,6 +91,11 @@ pub(crate) struct SseHeaders<'a> {
 }
 
 impl SseHeaders<'_> {
+    /// Whether the request names a mode of encryption for its object.
+    pub(crate) fn names_mode(self) -> bool {
+        self.headers.contains_key(ALGORITHM) || self.headers.contains_key(OF_OBJECT.algorithm)
+    }
+
     /// Whether the request leaves the mode or the key of its object to the defaults.
     pub(crate) fn depends_on_default(self) -> bool {
         match self.headers.get(ALGORITHM) {

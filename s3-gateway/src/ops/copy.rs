@@ -44,9 +44,7 @@ pub(crate) async fn copy(
     let replace_metadata = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
         None | Some(MetadataDirective::COPY) => false,
         Some(MetadataDirective::REPLACE) => true,
-        Some(_) => {
-            return Err(invalid("InvalidArgument", "Unknown metadata directive."));
-        }
+        Some(_) => return Err(invalid("InvalidArgument", "Unknown metadata directive.")),
     };
     let attributes = if replace_metadata { attributes? } else { Default::default() };
     let mut attributes = api::ObjectAttributes { acl, owner, lock, ..attributes };
@@ -54,10 +52,10 @@ pub(crate) async fn copy(
     if tags == TagsOfCopy::Replaced {
         attributes.tags = tagging::of_header(&request.headers)?;
     }
-    let encryption = Encrypting(gateway).new_object(&input.bucket, None).await?;
+    let encryption = Encrypting(gateway).choose(&input.bucket, None).await?;
     let source_bucket = source.bucket.clone();
     let itself = source.bucket == input.bucket && source.key == input.key.as_bytes();
-    if itself && !replace_metadata && encryption.is_none() {
+    if itself && !replace_metadata && encryption.named.is_none() && encryption.default.is_none() {
         check_changes_object(gateway, &source, &request.headers).await?;
     }
     source.conditions = of_source;
@@ -71,7 +69,8 @@ pub(crate) async fn copy(
         replace_metadata,
         tags,
         conditions: of_target,
-        encryption,
+        encryption: encryption.named,
+        default_encryption: encryption.default,
         checksum_algorithm: checksum.map(|algorithm| algorithm.name().to_owned()),
     };
     let copied = gateway.store.copy_object(copy).await.map_err(source_error)?;

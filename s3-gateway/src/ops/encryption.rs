@@ -84,6 +84,14 @@ fn bucket_default(configuration: ServerSideEncryptionConfiguration) -> S3Result<
     Ok(BucketDefault { is_kms, key_id, bucket_key_enabled: rule.bucket_key_enabled })
 }
 
+/// The encryption of a new object, by its origin.
+pub(crate) struct NewEncryption {
+    /// The encryption that the request or the bucket names.
+    pub(crate) named: Option<Sse>,
+    /// The cluster's default, if neither of them names one.
+    pub(crate) default: Option<Sse>,
+}
+
 /// The encryption of the object that one request reads or writes.
 #[derive(Clone, Copy)]
 pub(crate) struct Encrypting<'a>(pub(crate) &'a Gateway);
@@ -97,6 +105,13 @@ impl<'a> Encrypting<'a> {
         bucket: &str,
         length: Option<u64>,
     ) -> S3Result<Option<Sse>> {
+        let NewEncryption { named, default } = self.choose(bucket, length).await?;
+        Ok(named.or(default))
+    }
+
+    /// As [`Self::new_object`], but returns the cluster's default separately, because a copy
+    /// prefers its source's encryption to that.
+    pub(crate) async fn choose(self, bucket: &str, length: Option<u64>) -> S3Result<NewEncryption> {
         let Gateway { store, authority, names, .. } = self.0;
         let headers = self.headers();
         // Cached settings are enough for a small body, because drives refuse it if its bucket stamp
@@ -115,7 +130,11 @@ impl<'a> Encrypting<'a> {
         if headers.depends_on_default() {
             *authority.default_encryption.lock() = Some(settings.get(SETTING).map(str::to_owned));
         }
-        self.after_policy(bucket, sse).await
+        let sse = self.after_policy(bucket, sse).await?;
+        Ok(match headers.names_mode() || settings.get(SETTING).is_some() {
+            true => NewEncryption { named: sse, default: None },
+            false => NewEncryption { named: None, default: sse },
+        })
     }
 
     /// What a GET or HEAD supplies for decrypting its object: the request's SSE-C key, if any, and

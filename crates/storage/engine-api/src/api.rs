@@ -153,6 +153,21 @@ pub enum Sse {
     Customer(Key),
 }
 
+impl Sse {
+    /// The encryption that a copy inherits from a source with this envelope. SSE-C becomes SSE-S3,
+    /// because a customer's key is used only where a request asks for it.
+    #[must_use]
+    pub fn inherited_from(envelope: &Envelope) -> Self {
+        match envelope.mode() {
+            Mode::Kms => Self::Kms {
+                key_id: Some(envelope.key_id.clone()),
+                context: envelope.context.clone(),
+            },
+            Mode::S3 | Mode::Customer => Self::S3,
+        }
+    }
+}
+
 /// What a client's read of an encrypted object brings and needs.
 #[derive(Debug, Clone, Default)]
 pub struct KeyAccess {
@@ -350,8 +365,10 @@ pub struct CopyObject {
     pub conditions: Conditions,
     /// The additional checksum algorithm to compute, when the client asked for one.
     pub checksum_algorithm: Option<String>,
-    /// How the target is encrypted.
+    /// How the target is encrypted; `None` to keep the source's encryption.
     pub encryption: Option<Sse>,
+    /// How the target is encrypted if `encryption` is `None` and the source is not encrypted.
+    pub default_encryption: Option<Sse>,
 }
 
 /// Which tags the target of a copy gets.

@@ -8,7 +8,6 @@ use holdfast_engine_api::{
         CompleteUpload, CompletedPart, Conditions, CopyObject, CreateUpload, EtagCondition,
         GetObject, ListedObject, ObjectAttributes, PutPart, Sse, Wanted,
     },
-    meta::Mode,
     shared_settings::{SITE_LOCAL, local_bucket_settings},
 };
 use holdfast_remote::s3::part_ranges;
@@ -64,13 +63,7 @@ impl<'a> RescueBucket<'a> {
             bucket: name.clone(),
             key: short.clone().map_or_else(whole, Bytes::from),
             attributes: ObjectAttributes { headers, user, tags, ..ObjectAttributes::default() },
-            encryption: object.envelope.as_ref().map(|envelope| match envelope.mode() {
-                Mode::Kms => Sse::Kms {
-                    key_id: Some(envelope.key_id.clone()),
-                    context: envelope.context.clone(),
-                },
-                Mode::S3 | Mode::Customer => Sse::S3,
-            }),
+            encryption: object.envelope.as_deref().map(Sse::inherited_from),
             ..CopyObject::default()
         };
         if object.meta.size > PART_BYTES {

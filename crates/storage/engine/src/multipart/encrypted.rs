@@ -45,6 +45,8 @@ pub(super) async fn assemble(
     mut parts: BTreeMap<u16, FrozenPart>,
     complete: &CompleteUpload,
 ) -> Result<Assembled, StoreError> {
+    // A part that was in flight when the upload got its key is not encrypted, so it is left out.
+    parts.retain(|_, part| part.record.encryption.is_some() == upload.envelope.is_some());
     if complete.customer_key.is_none()
         && let Some(envelope) = &upload.envelope
         && let Some(key) = Key::from_slice(&upload.completion_key)
@@ -135,9 +137,9 @@ pub(super) async fn listed(
     };
     let show = |FoundPart { mut record, .. }| {
         match &key {
+            _ if record.encryption.is_none() => {}
             Some(key) => reveal(key, &mut record)?,
-            None if upload.envelope.is_some() => record.part.checksum = None,
-            None => {}
+            None => record.part.checksum = None,
         }
         Ok(record.info())
     };

@@ -7,19 +7,27 @@ use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
-    api::{BodyDigest, BoxBody, ByteStream, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
+    api::{
+        BodyDigest, BoxBody, ByteStream, CreateUpload, PartInfo, PartPage, PutPart, Sse, UploadInfo,
+    },
     checksum::Algorithm,
     error::damaged,
     meta::PartMeta,
 };
-use holdfast_register::upload::{UploadChange, UploadOutcome};
+use holdfast_register::{
+    Candidate,
+    upload::{UploadChange, UploadOutcome},
+};
 use holdfast_types::{EntryKind, OperationId, VersionId, limits};
 
 use crate::{
     bucket::{LiveBucket, SpaceGrant, check_quota},
     drives::read_query::ReadQuery,
     encryption::{self, BodyTarget, ObjectKey},
-    set::{draft::Draft, scan::OpenEntryPolicy},
+    set::{
+        draft::{Draft, DraftDecision},
+        scan::OpenEntryPolicy,
+    },
 };
 
 use super::{
@@ -80,6 +88,42 @@ impl Uploads {
         };
         self.buckets.with_live(&create.bucket, work).await?;
         Ok(state.info(create.key, upload))
+    }
+
+    /// Gives an upload that was created without encryption a key, before `part` is copied into it
+    /// from an encrypted object (INV-CRYPT-9). If several copies do so at once, the first key wins.
+    pub(crate) async fn start_encrypting(
+        &self,
+        part: &PutPart,
+        sse: &Sse,
+    ) -> Result<(), StoreError> {
+        let work = |live: LiveBucket| async move {
+            let at = self.locate(&live, &part.key, part.upload).await?;
+            let set = self.sets.at(at.set)?;
+            let parts = UploadParts { set, at: &at };
+            let first = parts.found(0, 1, &OpenEntryPolicy::Resolve).await?;
+            if first.iter().any(|found| found.record.encryption.is_none()) {
+                let message = "the source is encrypted, but the upload has unencrypted parts; \
+                               create the upload with x-amz-server-side-encryption";
+                return Err(StoreError::InvalidRequest { message: message.to_owned() });
+            }
+            let key = ObjectKey::create(&self.keys, Some(sse), (at.stamp.id, &at.key)).await?;
+            let envelope = key.map(|key| key.envelope);
+            let register = at.register();
+            let decide = |current: Option<&Candidate>| {
+                let state = UploadState::of(current).map_err(|error| damaged(&register, &error))?;
+                let state = state.filter(|state| state.status.phase() == UploadPhase::Open);
+                let record = state.ok_or(StoreError::NoSuchUpload)?.record().clone();
+                if record.envelope.is_some() {
+                    return Ok(DraftDecision::Keep(()));
+                }
+                let next = UploadState::open(UploadRecord { envelope: envelope.clone(), ..record });
+                let draft = Draft::record(self.sets.draw_operation(), next.to_bytes());
+                Ok(DraftDecision::Write(draft.of_client(self.buckets.client_of(&part.bucket)), ()))
+            };
+            set.update(at.stamp, register.clone(), VersionId::NULL, decide).await
+        };
+        self.buckets.with_live(&part.bucket, work).await
     }
 
     /// Where an upload is under the bucket's stamp; see [`Buckets::set_of`].

@@ -3,7 +3,7 @@
 //! A copy reads and verifies the source, and stores its own bytes, so keys never share bytes. A
 //! copy of an object onto itself goes through [`super::rewrite`] instead, which keeps the stored
 //! bytes where possible. That requires a bucket without versions, and that neither the source nor
-//! the copy is encrypted.
+//! the copy is encrypted. A copy of an encrypted object is always encrypted (INV-CRYPT-9).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,7 +11,7 @@ use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::{
         Copied, CopyObject, EtagCondition, GetObject, ObjectAttributes, ObjectInfo, ObjectRead,
-        PartInfo, PutObject, PutPart, TagsOfCopy, Wanted,
+        PartInfo, PutObject, PutPart, Sse, TagsOfCopy, Wanted,
     },
     bucket_lock::lock_of_new_version,
     checksum::Algorithm,
@@ -50,6 +50,7 @@ impl Copies {
         if onto_itself
             && copy.source.version.is_none_or(VersionId::is_null)
             && copy.encryption.is_none()
+            && copy.default_encryption.is_none()
             && let Some(target) = self.rewrite(&copy).await?
         {
             return Ok(Copied { target, source_version: VersionId::NULL });
@@ -59,10 +60,11 @@ impl Copies {
         let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
         let attributes = target_attributes(&copy, &meta)?;
-        // If the source or the copy is encrypted, a copy onto the same key must not undo a write
-        // that came after the source was read.
-        let is_encrypted = meta.encryption.is_some() || copy.encryption.is_some();
-        let replaces_source = onto_itself && copy.source.version.is_none() && is_encrypted;
+        let inherited = meta.envelope().map(Sse::inherited_from);
+        let encryption = copy.encryption.or(inherited).or(copy.default_encryption);
+        // An encrypted copy onto the same key must not undo a write that came after the source was
+        // read.
+        let replaces_source = onto_itself && copy.source.version.is_none() && encryption.is_some();
         let mut conditions = copy.conditions;
         if replaces_source {
             check_write(&conditions, Some(&meta))?;
@@ -73,7 +75,7 @@ impl Copies {
             key: copy.key,
             attributes,
             conditions,
-            encryption: copy.encryption,
+            encryption,
             length: Some(read.range.end - read.range.start),
             replica: None,
         };
@@ -88,7 +90,7 @@ impl Copies {
 
     /// Copies an object onto itself by replacing its metadata. Returns `None` if the bucket has
     /// versions. Also returns `None` if the object is encrypted, because the copy must be encrypted
-    /// with a new key or stored as plaintext.
+    /// with a new key.
     async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let revise = |old: &ObjectMeta| {
@@ -143,6 +145,11 @@ impl Copies {
             && last >= size
         {
             return Err(StoreError::InvalidRange { size });
+        }
+        let is_plain = upload.envelope.is_none() && put.customer_key.is_none();
+        if let Some(envelope) = read.info.meta.envelope().filter(|_| is_plain) {
+            let sse = Sse::inherited_from(envelope);
+            Box::pin(self.uploads.start_encrypting(&put, &sse)).await?;
         }
         let length = Some(read.range.end - read.range.start);
         let put = PutPart { length, checksum: algorithm, ..put };

@@ -291,6 +291,7 @@ async fn truncated_swapped_and_moved_ciphertext_is_never_served() {
     }
 }
 
+/// INV-CRYPT-9.
 #[tokio::test(start_paused = true)]
 async fn copies_convert_between_all_modes_also_onto_themselves() {
     let (engine, _nodes) = with_keys().await;
@@ -307,9 +308,10 @@ async fn copies_convert_between_all_modes_also_onto_themselves() {
             };
             let meta = engine.store.copy_object(copy).await.unwrap().target.meta;
             assert_eq!(meta.checksum, source.checksum);
-            assert_eq!(meta.encryption.is_some(), to.is_some(), "{from:?} to {to:?}");
+            let is_plain = from.is_none() && to.is_none();
+            assert_eq!(meta.encryption.is_none(), is_plain, "{from:?} to {to:?}");
             assert!(read(&engine, asking(target, key_of(&to))).await.unwrap() == bytes);
-            assert_eq!(ciphertext(&engine, target).await == bytes, to.is_none());
+            assert_eq!(ciphertext(&engine, target).await == bytes, is_plain);
         }
     }
 }
