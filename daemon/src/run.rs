@@ -525,7 +525,7 @@ impl Process {
             tls::log_certificate_warnings(certs);
         }
         let name = format!("gateway at port {}", self.config.listen.port);
-        let here = watch::Sender::new(self.here(&name));
+        let here = watch::Sender::new(self.here(&self.name_for_nodes(&name)));
         let listener = self.platform.bind(self.config.listen).await?;
         let router = RequestRouter::new(None);
         let (listener, stop_listener) = self.listen(listener, &router);

@@ -89,6 +89,18 @@ impl KmsSettings {
         all
     }
 
+    /// The settings that choose the keys of new objects, which nodes compare. Only the use of Vault
+    /// counts, because nodes may reach it at different URLs.
+    pub(super) fn shared(&self) -> [(&'static str, String); 3] {
+        let key = self.key.as_ref().map(|key| key.key().fingerprint());
+        let uses_vault = self.vault.as_ref().is_some_and(|vault| !vault.is_old);
+        [
+            ("HOLDFAST_KMS_KEY", key.unwrap_or_default()),
+            ("HOLDFAST_KMS_DEFAULT_KEY", self.default_key.as_deref().unwrap_or("default").into()),
+            ("HOLDFAST_KMS_VAULT_URL", uses_vault.to_string()),
+        ]
+    }
+
     /// The values that must never be shown.
     pub(super) fn secrets(&self) -> impl Iterator<Item = String> {
         let keys = self.key.iter().chain(&self.old_key).map(|key| &key.secret);

@@ -16,12 +16,15 @@ impl Config {
         let targets = self.event_targets.targets.iter().map(|(name, it)| (name.to_string(), &it.0));
         let targets: Vec<_> = targets.collect();
         let website_domain = self.website_domain.as_ref().map_or("", WebsiteDomain::as_str);
+        let mut origins = self.cors_origins.clone().unwrap_or_default();
+        origins.sort_unstable();
         let mut settings = BTreeMap::from([
             ("HOLDFAST_ROOT_USER", root.user.clone()),
             ("HOLDFAST_ROOT_PASSWORD", root.password.clone()),
             ("HOLDFAST_DOMAIN", domains.join(",")),
             ("HOLDFAST_WEBSITE_DOMAIN", website_domain.to_owned()),
             ("HOLDFAST_ENCRYPTION", format!("{:?}", self.kms.mode)),
+            ("HOLDFAST_CORS_ALLOW_ORIGIN", origins.join(",")),
             ("HOLDFAST_LDAP_*", self.ldap.as_ref().map(super::ldap::shared).unwrap_or_default()),
             ("HOLDFAST_PUBLIC_ACCESS", self.allows_public.to_string()),
             ("HOLDFAST_STS_MAX_DURATION", format!("{:?}", self.sts_duration_max)),
@@ -31,6 +34,7 @@ impl Config {
         if let Some(value) = super::public::acls_value(self.ignored_acls) {
             settings.insert("HOLDFAST_PUBLIC_ACCESS", value.to_owned());
         }
+        settings.extend(self.kms.shared());
         settings.extend(openid::shared(&self.openid));
         SharedSettings(settings)
     }

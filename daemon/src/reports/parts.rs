@@ -114,10 +114,12 @@ impl NodeParts {
         let layout = self.sources.engine.membership.current_layout();
         let certificates = self.sources.certs.iter().flat_map(|certs| certs.warnings());
         let volumes = volume_warnings(&self.pools, &layout).into_iter();
+        let settings = self.sources.peers.settings_warnings().into_iter();
         let accept = self.admin.unfinished_acceptance();
         let mut warnings = self.sources.events.warnings();
         warnings.extend(certificates.map(of_kind(WarningKind::Certificate)));
         warnings.extend(volumes.map(of_kind(WarningKind::Volumes)));
+        warnings.extend(settings.map(of_kind(WarningKind::Settings)));
         warnings.extend(accept.map(of_kind(WarningKind::UnfinishedAccept)));
         warnings
     }
@@ -215,8 +217,7 @@ impl NodeParts {
     pub(super) fn machine(&self, node: &str) -> ReportStream {
         let (node, volumes, settings) =
             (node.to_owned(), self.volumes.clone(), self.settings.clone());
-        let unlike =
-            self.sources.peers.now().iter().filter_map(|peer| peer.settings_warning()).collect();
+        let unlike = self.sources.peers.settings_warnings();
         let gather = move || {
             let machine = Computer::here();
             let owner = SystemUsers::gather(&machine).name_of(rustix::process::getuid().as_raw());

@@ -141,6 +141,15 @@ impl Process {
         services
     }
 
+    /// Adds the host to a gateway's name, so that the nodes' messages show which gateway is meant.
+    pub(super) fn name_for_nodes(&self, name: &str) -> String {
+        if !self.platform.owns_process() {
+            return name.to_owned();
+        }
+        let configured = self.config.cache_name.clone();
+        format!("gateway {}", disk_cache::machine_name(configured, self.config.listen.port))
+    }
+
     pub(super) fn ldap_client(&self) -> Option<LdapClient> {
         Some(LdapClient::new(
             self.config.ldap.clone()?,

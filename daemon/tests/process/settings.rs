@@ -10,7 +10,7 @@ use crate::{
 
 const OTHER_PASSWORD: &str = "another good password";
 
-/// If a node has a different password or domain, the logs and `adminctl cluster info` name the node
+/// If a node has a different password or domain, the logs and `adminctl status` name the node
 /// and the settings. The password itself is not logged.
 #[test]
 fn a_node_with_other_settings_is_named() {
@@ -33,7 +33,7 @@ fn a_node_with_other_settings_is_named() {
         ports[1]
     );
     wait_for_log(dir.path(), ports[0], &reported);
-    let (status, view) = Client::new(nodes[0].address).request("GET", "/_admin/v1/cluster", b"");
+    let (status, view) = Client::new(nodes[0].address).request("GET", "/_admin/v1/problems", b"");
     let view = String::from_utf8_lossy(&view).into_owned();
     assert!(status == 200 && view.contains(&reported), "{status} {view}");
     for port in ports {

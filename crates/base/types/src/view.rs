@@ -106,8 +106,7 @@ pub struct ClusterView {
     pub broken_links: Vec<BrokenLink>,
     /// The nodes that have reported their links.
     pub link_reporters: Vec<String>,
-    /// Warnings about shared failure domains, such as drives on one disk or pools on one host, and
-    /// about settings that differ between nodes.
+    /// Warnings about shared failure domains, such as drives on one disk or pools on one host.
     pub warnings: Vec<String>,
     /// The result of [`Self::capacity`], for readers of the JSON such as the console.
     pub total: Capacity,

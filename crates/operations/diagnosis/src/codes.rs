@@ -41,6 +41,7 @@ codes! {
     KEY_UNPROTECTED = "key-unprotected" in Kms;
     EVENTS_UNDELIVERED = "events-undelivered" in Events;
     VOLUMES_DIFFER = "volumes-differ" in Other;
+    SETTINGS_DIFFER = "settings-differ" in Other;
     SETUP_RISK = "setup-risk" in Other;
     GRANTS_REMAIN = "grants-remain" in Other;
     NODE_WARNING = "node-warning" in Other;

@@ -1,6 +1,6 @@
 //! Reports what each node says about itself: its warnings, quarantine, healing and requests.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use holdfast_types::{
     amount::show_bytes,
@@ -13,8 +13,8 @@ use crate::{
     codes::{
         ACCEPT_UNFINISHED, CERTIFICATE, EVENTS_UNDELIVERED, HEAL_FAILING, KEY_NEEDS_REWRAP,
         KEY_UNAVAILABLE, KEY_UNPROTECTED, NODE_SILENT, NODE_WARNING, OBJECTS_UNREADABLE,
-        REBUILDS_PAUSED, REQUESTS_FAILED, SHARDS_MISSING, STANDBY_BEHIND, TWO_PRIMARIES,
-        UPLOADS_ABANDONED, VOLUMES_DIFFER,
+        REBUILDS_PAUSED, REQUESTS_FAILED, SETTINGS_DIFFER, SHARDS_MISSING, STANDBY_BEHIND,
+        TWO_PRIMARIES, UPLOADS_ABANDONED, VOLUMES_DIFFER,
     },
     fix::Fix,
     problem::{Problem, critical, join, problem},
@@ -39,6 +39,9 @@ pub(crate) fn find_warnings(
             urls.entry(warning).or_default().push(&node.node);
         }
     }
+    // Differing settings become one problem, which begins with the node that most others name.
+    let mut urls = Vec::from_iter(urls);
+    urls.sort_by_key(|(it, urls)| (it.kind, Reverse(urls.len())));
     urls.into_iter().map(|(warning, urls)| describe_warning(warning, urls, site)).collect()
 }
 
@@ -55,6 +58,7 @@ fn describe_warning(
         WarningKind::KeyUnavailable => (KEY_UNAVAILABLE, in_text),
         WarningKind::OldRootKey => (KEY_NEEDS_REWRAP, Fix::command("kms rewrap")),
         WarningKind::NoRootKey => (KEY_UNPROTECTED, in_text),
+        WarningKind::Settings => (SETTINGS_DIFFER, in_text),
         WarningKind::Certificate => (CERTIFICATE, in_text),
         WarningKind::Events => (EVENTS_UNDELIVERED, in_text),
         WarningKind::Site => advise(site),
@@ -72,9 +76,10 @@ fn describe_warning(
     urls.sort_unstable();
     let stops_standby =
         site.is_some() && matches!(warning.kind, WarningKind::Site | WarningKind::TwoPrimaries);
-    problem(code, format!("{}: {}", join(&urls), warning.text), fix)
+    let found = problem(code, format!("{}: {}", join(&urls), warning.text), fix)
         .on_nodes(urls)
-        .explaining(if stops_standby { &[STANDBY_BEHIND] } else { &[] })
+        .explaining(if stops_standby { &[STANDBY_BEHIND] } else { &[] });
+    if warning.kind == WarningKind::Settings { found.grouped() } else { found }
 }
 
 pub(crate) fn find_quarantined(cluster: &ClusterView, node: &NodeConditionView) -> Option<Problem> {

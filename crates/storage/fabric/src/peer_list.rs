@@ -36,6 +36,15 @@ impl PeerList {
         self.now().iter().map(state).collect()
     }
 
+    /// A warning for each connected node or gateway whose shared settings differ from this one's.
+    #[must_use]
+    pub fn settings_warnings(&self) -> Vec<String> {
+        let of_gateways = self.host.upgrade().map(|host| host.gateway_warnings());
+        let nodes = self.now();
+        let of_nodes = nodes.iter().filter_map(|peer| peer.settings_warning());
+        of_nodes.chain(of_gateways.into_iter().flatten()).collect()
+    }
+
     /// The nodes at this moment.
     #[must_use]
     pub fn now(&self) -> Vec<Arc<RemoteNode>> {

@@ -1,5 +1,5 @@
-//! Settings that must be the same on all nodes. In a handshake, the connecting node compares
-//! fingerprints of their values, and reports the settings that differ.
+//! Settings that must be the same on all nodes. In a handshake, both sides compare
+//! fingerprints of their values, and report the settings that differ.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -63,6 +63,17 @@ impl SharedSettings {
         };
         self.0.iter().filter(differs).map(|(name, _)| *name).collect()
     }
+}
+
+/// A sentence for an operator about the settings that differ at `peer`; `None` if there are none.
+pub(crate) fn describe_difference(peer: &str, names: &[&str]) -> Option<String> {
+    (!names.is_empty()).then(|| {
+        format!(
+            "{peer} was started with a different {} than this node; use the same value on all \
+             nodes and gateways, then restart those that you changed",
+            names.join(" and ")
+        )
+    })
 }
 
 #[cfg(test)]

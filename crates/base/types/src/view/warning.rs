@@ -29,6 +29,8 @@ pub enum WarningKind {
     OldRootKey,
     /// No root key protects the key ring.
     NoRootKey,
+    /// Another node or a gateway differs in a setting that must be the same everywhere.
+    Settings,
     /// A certificate is invalid, or expires soon.
     Certificate,
     /// Events do not reach their target.

@@ -128,7 +128,6 @@ impl DriveControl for NodeAdmin {
         }
         let layout = self.engine.membership.current_layout();
         view.warnings = failure_domains::of_cluster(&layout, &self.incarnations);
-        view.warnings.extend(peers.iter().filter_map(|peer| peer.settings_warning()));
     }
 
     fn hardware(&self) -> HardwareView {

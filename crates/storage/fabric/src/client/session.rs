@@ -24,7 +24,7 @@ use tonic::{
 
 use crate::{
     RemoteConfig, settings,
-    shared_settings::SEPARATIONS,
+    shared_settings::{SEPARATIONS, describe_difference},
     wire::{
         auth::check_clock,
         fault::{CallFault, refusal, too_old},
@@ -75,13 +75,7 @@ impl PeerInfo {
     /// A sentence about the settings that differ, for an operator.
     #[must_use]
     pub fn settings_warning(&self, url: &str) -> Option<String> {
-        let names = self.differing_settings.join(" and ");
-        (!names.is_empty()).then(|| {
-            format!(
-                "{url} was started with a different {names} than this node; use the same value \
-                 on all nodes, then restart the nodes that you changed"
-            )
-        })
+        describe_difference(url, &self.differing_settings)
     }
 }
 
@@ -243,6 +237,7 @@ async fn shake_hands(
         wall_micros: config.clock.wall_micros(),
         nonce: Bytes::copy_from_slice(&nonce),
         name: here.name.clone(),
+        settings: here.settings.fingerprints(&config.key),
     };
     let opener = CallSigner::new(config.key.clone(), 0, 0, config.clone());
     let channel = SignedChannel::new(channel, opener);

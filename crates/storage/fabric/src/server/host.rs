@@ -190,6 +190,11 @@ impl Host {
         self.sessions.lock().connected()
     }
 
+    /// A warning for each connected gateway whose shared settings differ from this node's.
+    pub(crate) fn gateway_warnings(&self) -> BTreeSet<String> {
+        self.sessions.lock().gateway_warnings()
+    }
+
     /// The names of the processes of other clusters that were refused since the last call.
     #[must_use]
     pub fn take_foreign_callers(&self) -> BTreeSet<String> {
@@ -357,7 +362,9 @@ impl Host {
                 callers.insert(asked.name.clone());
             }
         })?;
-        let peer = SessionPeer { name: asked.name.clone(), protocol };
+        let differing_settings =
+            here.settings.differing_settings(&self.config.key, &asked.settings);
+        let peer = SessionPeer { name: asked.name.clone(), protocol, differing_settings };
         self.check_level(&peer)?;
         // Raise this node's level to the peer's, because the peer may send messages that need the
         // higher level. This node's level can be too low if all its drives were offline when the
@@ -495,7 +502,7 @@ mod tests {
         let older = async || host.level(v1::LevelRequest::default()).await.unwrap().older_peers;
         let level = ClusterLevel::NEWEST;
         let protocol = protocol_of_level(level) - 1;
-        let peer = SessionPeer { name: "old node".to_owned(), protocol };
+        let peer = SessionPeer { name: "old node".to_owned(), protocol, ..Default::default() };
         host.sessions.lock().open(7, key.clone(), peer);
         assert!(older().await.is_empty(), "a session without an exchange is not connected");
         let (exchange, more) = open_exchange(1).await;

@@ -9,7 +9,10 @@ use std::{
 
 use holdfast_types::limits;
 
-use crate::wire::auth::{AuthError, CallKey, check_clock};
+use crate::{
+    shared_settings::describe_difference,
+    wire::auth::{AuthError, CallKey, check_clock},
+};
 
 /// The most sessions, enough for hundreds of nodes with several sessions each. Beyond this limit,
 /// the least recently used session is evicted.
@@ -33,6 +36,8 @@ pub struct SessionPeer {
     pub name: String,
     /// The protocol version that was agreed.
     pub protocol: u32,
+    /// The shared settings whose values differ from this node's.
+    pub differing_settings: Vec<&'static str>,
 }
 
 /// One session, and the request numbers that it has used.
@@ -108,6 +113,14 @@ impl Sessions {
     pub(crate) fn connected(&self) -> BTreeSet<String> {
         let peers = self.open.values().map(|state| &state.peer);
         peers.filter(|peer| Arc::strong_count(peer) > 1).map(|peer| peer.name.clone()).collect()
+    }
+
+    /// A warning for each connected gateway whose shared settings differ. Only nodes have URLs as
+    /// their names.
+    pub(crate) fn gateway_warnings(&self) -> BTreeSet<String> {
+        let peers = self.open.values().map(|state| &state.peer);
+        let gateways = peers.filter(|it| Arc::strong_count(it) > 1 && !it.name.contains("://"));
+        gateways.filter_map(|it| describe_difference(&it.name, &it.differing_settings)).collect()
     }
 
     /// The names of the peers below version `protocol` that have an exchange or a read stream open.
