@@ -147,7 +147,8 @@ impl NodeSettings {
         let from_file = |name: &&str| {
             let path = layer.get(&format!("{name}_FILE"))?;
             let path = if name.starts_with("MINIO_") { secret_path(path) } else { path.clone() };
-            Some((self.read)(&path).ok()?.trim_end_matches(['\r', '\n']).to_owned())
+            let text = (self.read)(&path).ok()?;
+            Some(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
         };
         names.iter().find_map(from_file).or_else(|| first(layer, names).map(str::to_owned))
     }

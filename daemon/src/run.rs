@@ -252,6 +252,9 @@ impl Process {
         }
         let defaults = matches!(config.role, Role::Server { defaults: true, .. });
         let data = Path::new(DEFAULT_DATA);
+        if defaults {
+            generated_secrets::hide_from_git(data);
+        }
         let (root, are_new) = match &config.root {
             Some(root) => (root.clone(), false),
             None => generated_secrets::root_keys(data)?,

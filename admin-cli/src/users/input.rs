@@ -25,7 +25,13 @@ pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, Cl
         // Without a terminal, do not wait for input that a script may never send.
         None => String::new(),
     };
-    let line = text.lines().next().unwrap_or_default();
+    let line = text.lines().next().unwrap_or_default().trim_end_matches('\r');
+    // Some clients would trim the spaces, and others would not.
+    if line.trim() != line {
+        return Err(ClientError::InvalidArguments(
+            "the secret key begins or ends with a space; remove that space".to_owned(),
+        ));
+    }
     if line.is_empty() && source.password_file.is_some() {
         return Err(ClientError::InvalidArguments(
             "the first line of the --password-file is empty".to_owned(),

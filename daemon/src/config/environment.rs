@@ -262,6 +262,17 @@ impl Environment {
                 "put only the secret in the file, on one line",
             ));
         }
+        // Trimming would silently change a secret that is in use. An old secret has to be given as
+        // it was, and spaces around a KMS key or a Vault secret ID mean nothing.
+        if text.trim() != text && !name.ends_with("_OLD") && !name.starts_with("HOLDFAST_KMS_") {
+            return Err(FatalError::new(
+                format!("invalid {in_file}: the secret in {path} begins or ends with a space"),
+                format!(
+                    "remove the space; if the secret is in use with it, set {name} to the quoted \
+                     value instead"
+                ),
+            ));
+        }
         self.settings.insert(name.to_owned(), text);
         Ok(())
     }

@@ -37,14 +37,14 @@ pub(crate) fn root_keys(directory: &Path) -> Result<(RootKeys, bool), FatalError
         Ok(format!("{}\n{}\n", draw_user()?, draw_secret(PASSWORD_CHARS)?))
     };
     let text = kept(directory, "credentials", draw)?;
-    let mut lines = text.lines();
-    match (lines.next(), lines.next()) {
+    let mut lines = text.lines().map(|line| Some(line).filter(|line| line.trim() == *line));
+    match (lines.next().flatten(), lines.next().flatten()) {
         (Some(user), Some(password)) if !user.is_empty() && password.len() >= 8 => {
             Ok((RootKeys { user: user.to_owned(), password: password.to_owned() }, are_new))
         }
         _ => Err(FatalError::new(
             format!(
-                "invalid credentials file {}: expected two lines",
+                "invalid credentials file {}: expected two lines without spaces around them",
                 directory.join("credentials").display()
             ),
             "write the access key and the secret key into it, or remove it to generate new ones",
@@ -59,6 +59,14 @@ pub(crate) fn root_keys(directory: &Path) -> Result<(RootKeys, bool), FatalError
 pub fn cluster_secret(directory: &Path) -> Result<NodeSecret, FatalError> {
     let text = kept(directory, "cluster-secret", || draw_secret(SECRET_CHARS))?;
     Ok(NodeSecret(text.trim().to_owned()))
+}
+
+/// Keeps `git add` from taking the secrets and the drives in `directory`. A failure does not stop
+/// the node, because only the drives below that directory have to be writable.
+pub(crate) fn hide_from_git(directory: &Path) {
+    if let Err(error) = kept(directory, ".gitignore", || Ok("*\n".to_owned())) {
+        tracing::debug!("{}", error.cause);
+    }
 }
 
 /// Generates a cluster secret that lasts only as long as this process.

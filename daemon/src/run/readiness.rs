@@ -73,7 +73,8 @@ impl Process {
             std::net::IpAddr::V6(v6) => format!("[{v6}]"),
         });
         let endpoint = format!("{}://{ip}:{port}", self.client_scheme().name());
-        tracing::info!(endpoint, "ready");
+        let listen = self.config.listen;
+        tracing::info!(endpoint, %listen, "ready");
         generated_secrets::warn_of_readable_secrets(
             self.config.certs_dir.as_deref(),
             Path::new(DEFAULT_DATA),
@@ -84,6 +85,12 @@ impl Process {
             OutputStream::Stdout.print(&greeting);
             if let Some(url) = self.console.url() {
                 OutputStream::Stdout.print(&format!("The web console is at {url}\n"));
+            }
+            if listen.ip.is_none_or(|ip| ip.is_unspecified()) {
+                OutputStream::Stdout.print(&format!(
+                    "The node listens on all network interfaces, so other machines can connect. \
+                     To prevent that, pass --address 127.0.0.1:{port}\n"
+                ));
             }
         }
         Ok(())
