@@ -26,6 +26,10 @@ pub(crate) struct MirrorArgs {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     delete: Option<bool>,
+    /// Let the destination store encrypted objects unencrypted, if it cannot encrypt them.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    allow_unencrypted: Option<bool>,
     /// Treat the objects that another bucket or cluster has mirrored there so far as this one's.
     #[arg(long)]
     take_over: bool,
@@ -81,6 +85,10 @@ pub(super) async fn mirror(
     request["mirror"] = json!(true);
     request["deletes"] = json!(args.delete);
     request["take_over"] = json!(args.take_over);
+    // The previous release refuses this field.
+    if let Some(is_allowed) = args.allow_unencrypted {
+        request["allow_unencrypted"] = json!(is_allowed);
+    }
     send(client, &request, json).await
 }
 

@@ -30,7 +30,7 @@ def check_mirror_to(source, bucket, url, keys, folds_spaces=False, without_metad
     s3.create_bucket(Bucket=bucket)
     for key in ("existing", "medium", "deleted"):
         s3.put_object(Bucket=bucket, Key=key, Body=b"old", ContentType="text/plain")
-    mirror(source, bucket, url, keys, "--delete")
+    mirror(source, bucket, url, keys, "--delete", "--allow-unencrypted")
     names = ["existing", *put_all_shapes(s3, bucket, ServerSideEncryption="aws:kms")]
     s3.delete_object(Bucket=bucket, Key="deleted")
     wait_replicated(source, bucket)
@@ -48,6 +48,37 @@ def check_mirror_to(source, bucket, url, keys, folds_spaces=False, without_metad
 def test_a_mirror_to_garage_verifies(pair, folder):
     with running_garage(folder, "garage") as url:
         check_mirror_to(pair.source, "garage", url, GARAGE_KEYS, folds_spaces=True)
+
+
+def test_an_encrypted_object_stays_encrypted_at_a_mirror(pair):
+    source, destination = (cluster.s3() for cluster in pair)
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]}
+    for mode in ("AES256", "aws:kms"):
+        bucket = pair.new_bucket()
+        if mode == "aws:kms":
+            destination.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
+        source.put_object(Bucket=bucket, Key="k", Body=b"secret", ServerSideEncryption="aws:kms")
+        mirror(pair.source, bucket, pair.destination.endpoints[0], root_keys(pair.destination))
+        assert destination.head_object(Bucket=bucket, Key="k").get("ServerSideEncryption") == mode
+
+
+@pytest.mark.parametrize("refused", ["GET", "PUT"], ids=["like Garage", "like MinIO without a KMS"])
+def test_a_mirror_that_cannot_encrypt_gets_encrypted_objects_only_on_request(pair, proxy, refused):
+    def refuse(request):
+        is_about_encryption = "encryption" in request.query or "x-amz-server-side-encryption" in request.headers
+        if request.method == refused and is_about_encryption:
+            request.refusal = (501, "NotImplemented")
+
+    bucket = pair.new_bucket()
+    source, destination = (cluster.s3() for cluster in pair)
+    keys = root_keys(pair.destination)
+    proxy.intercept = refuse
+    mirror(pair.source, bucket, proxy.url, keys)
+    source.put_object(Bucket=bucket, Key="k", Body=b"secret", ServerSideEncryption="AES256")
+    [failing] = until("the key should fail", lambda: status(pair.source, bucket)["failing_keys"])
+    assert "--allow-unencrypted" in failing["error"] and listed(destination, bucket) == []
+    mirror(pair.source, bucket, proxy.url, keys, "--allow-unencrypted")
+    assert listed(destination, bucket) == ["k"]
 
 
 @pytest.mark.long("CI mirrors to Garage")

@@ -189,7 +189,7 @@ impl Writer<'_> {
             vec![("content-type", format!("test/{size}")), ("x-amz-meta-size", size.to_string())];
         for (field, is_possible) in [
             (Field::Tag, true),
-            // A mirror does not keep the encryption mode.
+            // A mirror chooses its own encryption mode.
             (Field::Encryption, self.pair.plan.mode != Replication::Mirror),
             (Field::Hold, self.uses_locks(name)),
             (Field::Retention, self.uses_locks(name)),

@@ -68,12 +68,25 @@ impl ServerBudget {
     }
 }
 
+/// When a mirror encrypts a new object.
+#[derive(Clone, Copy, Default)]
+pub(super) enum MirrorEncryption {
+    /// Always, because its bucket has a default encryption.
+    ByDefault,
+    /// If the request asks for it. The mirror may also refuse that request.
+    OnRequest,
+    #[default]
+    Unsupported,
+}
+
 pub(super) struct DestinationLink {
     pub(super) reused_keys: Arc<ReusedKeys>,
     pub(super) kept_deletes: KeptDeletes,
     pub(super) source_failures: SourceFailures,
     /// The destination's object lock configuration, and the monotonic time at which it expires.
     pub(super) remote_lock: tokio::sync::Mutex<(BucketLock, u64)>,
+    /// When a mirror encrypts, and the monotonic time at which that knowledge expires.
+    pub(super) mirror_encryption: tokio::sync::Mutex<(MirrorEncryption, u64)>,
     pub(super) server: Arc<ServerBudget>,
     pub(super) bandwidth: BandwidthLimit,
     pub(super) counters: Mutex<SendCounters>,
@@ -96,6 +109,7 @@ impl DestinationLink {
             kept_deletes: KeptDeletes::default(),
             source_failures: SourceFailures::default(),
             remote_lock: tokio::sync::Mutex::default(),
+            mirror_encryption: tokio::sync::Mutex::default(),
             client: Mutex::default(),
             clock,
             key_locks: Mutex::default(),

@@ -23,7 +23,7 @@ use http::{HeaderMap, Method};
 use super::{
     body,
     error::{SendError, SendResult},
-    headers, reused_keys,
+    headers, mirror_encryption, reused_keys,
     transfer::{Arrival, ChangeTransfer, SourceState},
     upload,
 };
@@ -214,7 +214,13 @@ async fn copy(
     if needs_body {
         let suffix = source.suffix(transfer.key, state, body::stored_md5(meta).map(hex::encode));
         let value = source_value(state, &attributes) + &suffix;
-        Box::pin(put(transfer, state, value)).await?;
+        let encryption = Box::pin(mirror_encryption::headers(transfer, meta)).await?;
+        match Box::pin(put(transfer, state, value, &encryption)).await {
+            Err(error) if !encryption.is_empty() && error.status() == Some(501) => {
+                return Err(mirror_encryption::cannot_encrypt());
+            }
+            outcome => outcome?,
+        }
     }
     // Tags have a request of their own, because some servers refuse a PUT that has any.
     let call = |method| transfer.key_call(method).query("tagging", "");
@@ -243,8 +249,10 @@ async fn put(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
     source: String,
+    encryption: &[(String, String)],
 ) -> SendResult<()> {
     let mut described = headers::content(&state.meta);
+    described.extend_from_slice(encryption);
     // The source may be a mirror itself.
     described.retain(|(name, _)| name != SOURCE_HEADER);
     let folded = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");

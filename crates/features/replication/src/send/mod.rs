@@ -8,6 +8,7 @@
 //! | `attempts` | one delivery: locks, limits, retries and the version's status |
 //! | `holdfast`, `minio`, `minio_attributes`, `mirror` | the requests for each kind of server |
 //! | `minio_default` | the default retention of a bucket at MinIO |
+//! | `mirror_encryption` | the encryption of a mirror's copies |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
 //! | `reused_keys`, `reuse_scan` | delaying a write to a key that has an unsent delete |
 //! | `early_delete`, `kept_deletes` | which deletes may be sent ahead of stuck writes |
@@ -36,6 +37,7 @@ mod minio;
 mod minio_attributes;
 mod minio_default;
 mod mirror;
+mod mirror_encryption;
 mod own_null;
 mod parts;
 mod recent_writes;

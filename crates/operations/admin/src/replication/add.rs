@@ -44,6 +44,8 @@ pub(crate) struct DestinationRequest {
     pub(crate) prefix: Option<String>,
     /// For a mirror, whether it deletes objects.
     pub(crate) deletes: Option<bool>,
+    /// For a mirror, whether it may store the copies of encrypted objects unencrypted.
+    pub(crate) allow_unencrypted: Option<bool>,
     /// Whether a mirror adopts the copies that another source wrote to the remote bucket.
     pub(crate) take_over: bool,
     /// For a rule, whether the deletion of versions is left out of replication.
@@ -228,6 +230,7 @@ impl DestinationRequest {
             bandwidth: self.bandwidth.unwrap_or(old.bandwidth),
             deletes: self.deletes.unwrap_or(old.deletes),
             excludes_sse_c: self.exclude_sse_c.unwrap_or(old.excludes_sse_c),
+            allows_unencrypted: self.allow_unencrypted.unwrap_or(old.allows_unencrypted),
             ..old.clone()
         }
     }

@@ -41,6 +41,7 @@ impl DestinationKind {
 /// A bucket or cluster that changes are sent to.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent of each other")]
 pub struct RemoteDestination {
     /// Identifies the destination, and is never reused.
     pub id: String,
@@ -70,6 +71,9 @@ pub struct RemoteDestination {
     pub deletes: bool,
     /// Whether the source accepts SSE-C writes without replicating them, instead of refusing them.
     pub excludes_sse_c: bool,
+    /// Whether a mirror may store the copies of encrypted objects unencrypted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allows_unencrypted: bool,
     /// The ID of the remote cluster, if the destination is a Holdfast cluster.
     pub remote_cluster: String,
     /// The ID of the remote bucket, if the destination is a Holdfast cluster.
