@@ -9,6 +9,7 @@ import pytest
 import urllib3
 from harness import BIN, ROOT, client, shared, until
 from support.single_node import SingleNode
+from support.sse import SETTINGS
 
 EVERYTHING = (ROOT / "crates/operations/provision/tests/provision/everything.yaml").read_text()
 MANUAL = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/provisioning.md").read_text(), re.DOTALL)[1]
@@ -20,7 +21,7 @@ def node(start, folder):
 
 
 def test_every_field_takes_effect_and_a_second_apply_changes_nothing(node):
-    node.restart()
+    node.restart(**SETTINGS)
     node.adminctl("events", "set", "hook:webhook", f"endpoint={node.url}/_health/live")
     planned = node.apply(EVERYTHING, "--dry-run")
     assert "00123456" not in node.adminctl("apply", node.file, "--dry-run").stdout

@@ -45,6 +45,35 @@ def test_first_start_serves_and_keeps_what_it_took(start):
     assert daemon.output().count("creating a new, empty store in") == 1
 
 
+def test_git_ignores_the_default_directory_and_the_banner_says_where_the_node_listens(start, folder):
+    run("git", "init", "-q", folder)
+    port = free_port()
+    daemon = start("--address", f":{port}", "--console-address", "off")
+    wait_ready(daemon, port)
+    assert "holdfast-data" not in run("git", "-C", folder, "add", "--dry-run", ".").stdout
+    until("the banner should say it", lambda: "listens on all network" in daemon.output(), details=daemon.output)
+
+
+def test_a_secret_in_a_file_loses_its_line_ending_and_may_not_end_with_a_space(start, folder):
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    file = folder / "password"
+    flags = ("--address", f"127.0.0.1:{port}", "--allow-root-disk", folder / "drive")
+    wait_ready(start(*flags, env=ENV), port)
+
+    def add_user(text):
+        file.write_bytes(text)
+        command = ("user", "add", "ann", "--policy", "readwrite", "--password-file", file)
+        return run(BIN / "adminctl", "--endpoint", url, *command, env=ENV, check=False)
+
+    assert "ends with a space" in add_user(b"password-of-ann \n").stderr
+    assert add_user(b"password-of-ann\r").returncode == 0
+    assert client(url, "ann", "password-of-ann").list_buckets()["Buckets"] == []
+    file.write_text("a cluster secret with a space after it \n")
+    refused = start(*flags, env=ENV | {"HOLDFAST_CLUSTER_SECRET_FILE": str(file)})
+    assert refused.ended() != 0 and "ends with a space" in refused.output()
+
+
 def test_health_needs_no_credentials_and_everything_else_does(start, folder):
     port = free_port()
     daemon = start("server", "--address", f"127.0.0.1:{port}", "--allow-root-disk", f"{folder}/d{{1...4}}", env=ENV)

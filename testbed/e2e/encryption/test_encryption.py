@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 import tink
+from boto3.s3.transfer import TransferConfig
 from botocore.exceptions import ClientError
 from harness import BIN, Cluster, client, run, shared, until
 from rotting import written
@@ -51,6 +52,10 @@ def reading(mode):
 
 def copying(mode):
     return {f"CopySource{name}": value for name, value in reading(mode).items()}
+
+
+def inherited(mode):
+    return "s3" if mode == "customer" else mode
 
 
 def mode_of(response):
@@ -120,7 +125,47 @@ def test_each_version_keeps_its_own_mode_and_can_be_copied(s3, bucket):
         for target, headers in MODES.items():
             copied = s3.copy_object(**at, CopySource=at | {"VersionId": version}, **copying(source), **headers)
             got = s3.get_object(**at, **reading(target))
-            assert (mode_of(copied), mode_of(got), got["Body"].read()) == (target, target, source.encode())
+            mode = inherited(source) if target == "plain" else target
+            assert (mode_of(copied), mode_of(got), got["Body"].read()) == (mode, mode, source.encode())
+
+
+@pytest.mark.parametrize("source", ["s3", "kms", "customer"])
+def test_a_copy_without_encryption_headers_keeps_the_encryption_of_its_source(cluster, s3, bucket, source):
+    """INV-CRYPT-9. boto3 copies a large object in several parts at once, as `aws s3 mv` does."""
+    marker = random.randbytes(16).hex().encode()
+    body = marker * (3 * PART // len(marker))
+    at = {"Bucket": bucket, "Key": "k"}
+    s3.put_object(**at, Body=body, **MODES[source])
+    in_parts = TransferConfig(multipart_threshold=PART, multipart_chunksize=PART)
+    s3.copy(at, bucket, "parts", ExtraArgs=copying(source), Config=in_parts)
+    s3.copy_object(**at, CopySource=at, MetadataDirective="REPLACE", ContentType="a/b", **copying(source))
+    for key in ("k", "parts"):
+        got = s3.get_object(Bucket=bucket, Key=key)
+        assert (mode_of(got), got["Body"].read() == body) == (inherited(source), True), key
+    assert got["ETag"].endswith('-3"')
+    files = [path for path in Path(cluster.facts["nodes"][0]["drives"][0]).glob("volumes/*") if path.is_file()]
+    assert files and not any(marker in piece for path in files for _, piece in written(path))
+
+
+def test_an_encrypted_part_is_not_copied_into_an_upload_with_unencrypted_parts(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="source", Body=b"secret", **MODES["s3"])
+    at = {"Bucket": bucket, "Key": "k"}
+    at["UploadId"] = s3.create_multipart_upload(**at)["UploadId"]
+    s3.upload_part(**at, PartNumber=1, Body=b"plain")
+    with pytest.raises(ClientError, match="create the upload with x-amz-server-side-encryption"):
+        s3.upload_part_copy(**at, PartNumber=2, CopySource=f"{bucket}/source")
+    assert len(s3.list_parts(**at)["Parts"]) == 1
+
+
+def test_a_copy_prefers_its_bucket_to_its_source_and_its_source_to_the_default_of_the_cluster():
+    with shared(1, 1, env=SETTINGS | {"HOLDFAST_ENCRYPTION": "s3"}) as cluster:
+        s3 = cluster.s3()
+        s3.create_bucket(Bucket="docs")
+        s3.put_object(Bucket="docs", Key="k", Body=b"secret", **MODES["kms"])
+        assert mode_of(s3.copy_object(Bucket="docs", Key="copy", CopySource="docs/k")) == "kms"
+        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+        s3.put_bucket_encryption(Bucket="docs", ServerSideEncryptionConfiguration=rules)
+        assert mode_of(s3.copy_object(Bucket="docs", Key="copy", CopySource="docs/k")) == "s3"
 
 
 def test_bad_headers_are_refused_and_store_nothing(s3, bucket):
@@ -213,6 +258,9 @@ def test_mc_sets_a_default_that_forms_and_archives_follow(cluster, s3, bucket, t
     mc("admin", "cluster", "bucket", "export", f"store/{bucket}")
     mc("encrypt", "clear", f"store/{bucket}")
     assert mode_of(s3.put_object(Bucket=bucket, Key="plain")) == "plain"
+    s3.put_object(Bucket=bucket, Key="before", Body=b"secret", **MODES["kms"])
+    mc("mv", f"store/{bucket}/before", f"store/{bucket}/after")
+    assert mode_of(s3.head_object(Bucket=bucket, Key="after")) == "kms"
     mc("admin", "cluster", "bucket", "import", f"store/{bucket}", *tmp_path.rglob("*.zip"))
     assert "main" in mc("encrypt", "info", f"store/{bucket}")
     form = s3.generate_presigned_post(bucket, "posted")

@@ -21,6 +21,7 @@ from support.kms_nodes import BODY, FIRST, SECOND, SECRET, start_all
 from support.kms_nodes import node as node
 from support.kms_nodes import nodes as nodes
 from support.kms_nodes import vault as vault
+from support.releases import old as old
 from support.s3_calls import status_of
 
 
@@ -106,13 +107,56 @@ def test_a_new_cluster_secret_takes_over_the_ring_by_itself(node):
     assert node.get("old") == 200
 
 
-def test_a_node_without_a_secret_warns_until_it_has_minios_key(node):
-    node.start_with_object()
-    assert "encryption protects nothing" in node.problems()
+def test_a_node_without_a_secret_refuses_to_encrypt(node):
+    """INV-CRYPT-6."""
+    node.start()
+    node.s3.create_bucket(Bucket="safe")
+    at = {"Bucket": "safe", "Key": "k"}
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    for call, arguments in [
+        (node.s3.put_object, at | {"ServerSideEncryption": "AES256"}),
+        (node.s3.create_multipart_upload, at | {"ServerSideEncryption": "aws:kms"}),
+        (node.s3.put_bucket_encryption, {"Bucket": "safe", "ServerSideEncryptionConfiguration": rules}),
+    ]:
+        with pytest.raises(ClientError, match=r"NotImplemented.*set HOLDFAST_KMS_KEY"):
+            call(**arguments)
+    assert "set HOLDFAST_KMS_KEY" in node.refused("kms", "create", "payroll")
+    assert node.listed() == [] and "key-unprotected" not in node.problems()
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "fix"),
+    [
+        ("HOLDFAST_ENCRYPTION", "s3", "set HOLDFAST_KMS_KEY"),
+        ("MINIO_KMS_AUTO_ENCRYPTION", "on", "set HOLDFAST_KMS_KEY"),
+        ("MINIO_API_ROOT_ACCESS", "off", "random password"),
+        ("MINIO_POLICY_PLUGIN_URL", "http://127.0.0.1:1/", "as policies"),
+        ("MINIO_IDENTITY_OPENID_CLAIM_PREFIX", "app/", "claim's name"),
+        ("MINIO_AUDIT_WEBHOOK_ENABLE_PRIMARY", "on", "set HOLDFAST_AUDIT_WEBHOOK"),
+    ],
+)
+def test_a_node_does_not_start_without_a_protection_that_its_settings_ask_for(node, name, value, fix):
+    node.launch(**{name: value})
+    until("the node should stop", lambda: node.daemon.process.poll() or is_ready(node.port))
+    assert node.daemon.process.poll() and name in node.daemon.output() and fix in node.daemon.output()
+
+
+def test_minio_settings_whose_protection_is_given_or_off_are_accepted(node):
+    audit = {"MINIO_AUDIT_WEBHOOK_ENABLE": "on", "HOLDFAST_AUDIT_FILE": "audit.jsonl"}
+    node.start(**audit, MINIO_API_ROOT_ACCESS="on", MINIO_KMS_AUTO_ENCRYPTION="off")
+    assert "MINIO_AUDIT_WEBHOOK_ENABLE: no effect" in node.daemon.output()
+
+
+def test_an_unprotected_ring_only_decrypts_until_the_node_has_minios_key(node, old):
+    node.store_unprotected_object(old)
+    node.start()
+    assert [node.get("old"), status_of(lambda: node.put("new"))] == [200, 501]
+    assert status_of(lambda: node.s3.copy_object(Bucket="safe", Key="new", CopySource="safe/old")) == 501
+    assert "encrypted writes are refused" in node.problems()
     assert "has no root key" in node.refused("kms", "rewrap")
     node.start(MINIO_KMS_SECRET_KEY=FIRST, MINIO_KMS_AUTO_ENCRYPTION="on")
     node.adminctl("kms", "rewrap")
-    assert "encryption" not in node.problems() and "no effect" not in node.daemon.output()
+    assert "encrypt" not in node.problems() and "no effect" not in node.daemon.output()
     stored = node.s3.put_object(Bucket="safe", Key="new", Body=BODY)
     assert (stored["ServerSideEncryption"], stored["SSEKMSKeyId"].split(":")[-1]) == ("aws:kms", "main")
     assert [node.get("old"), node.get("new")] == [200, 200]

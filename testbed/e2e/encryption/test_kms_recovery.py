@@ -9,6 +9,7 @@ from support.kms_nodes import BODY, FIRST, SECOND, SECRET, raise_level, start_al
 from support.kms_nodes import node as node
 from support.kms_nodes import nodes as nodes
 from support.kms_nodes import vault as vault
+from support.releases import old as old
 from support.s3_calls import status_of
 
 SECRET_ID = "HOLDFAST_KMS_VAULT_SECRET_ID"
@@ -283,13 +284,14 @@ def test_reset_is_refused_while_another_node_may_have_the_root_key(nodes):
     assert one.status(exit_code=1)["keys"][0]["error"] == ""
 
 
-def test_a_root_key_over_an_unprotected_ring_protects_new_objects_at_once(node):
+def test_a_root_key_over_an_unprotected_ring_protects_new_objects_at_once(node, old):
     """INV-CRYPT-6."""
 
     def ring():
         return json.loads(node.send("GET", "/_admin/v1/kms/export"))
 
-    node.start_with_object()
+    node.store_unprotected_object(old)
+    node.start()
     exposed = ring()["keys"]["default"]["current"]
     node.start(**SECRET)
     node.put("new")
@@ -301,8 +303,8 @@ def test_a_root_key_over_an_unprotected_ring_protects_new_objects_at_once(node):
     assert node.get("new") == 503
 
 
-def test_an_unprotected_ring_encrypts_nothing_while_its_new_root_key_fails(node, vault):
-    node.start_with_object()
+def test_an_unprotected_ring_encrypts_nothing_while_its_new_root_key_fails(node, vault, old):
+    node.store_unprotected_object(old)
     delete_transit_key(vault, "default")
     node.start(**vault.approle_settings())
     assert [status_of(lambda: node.put("new")), node.get("old")] == [503, 200]

@@ -4,7 +4,9 @@ import json
 import os
 
 import pytest
-from harness import BIN, run, shared, until
+from harness import BIN, free_port, run, shared, until, wait_ready
+from support.kms_nodes import ENV, FIRST, SECRET, start_all
+from support.kms_nodes import nodes as nodes
 from support.metrics import samples, scrape
 from support.pools import fill, operator, stored
 from support.releases import make as make
@@ -127,3 +129,40 @@ def test_a_user_sees_only_the_problems_of_reports_that_they_may_read(folder):
         seen = ask_as("viewer")
         assert seen.returncode == 0 and "scrub" not in seen.stdout, seen
         assert "AccessDenied" in ask_as("writer").stderr
+
+
+def check_differing_settings(node, *words):
+    """The problem needs a person, so the rule of the alert HoldfastProblem matches its metric."""
+
+    def found():
+        problems = json.loads(node.adminctl("--json", "status", "problems", check=False).stdout)
+        return [it for it in problems if it["code"] == "settings-differ" and "part_of" not in it]
+
+    [problem] = until("the settings should be a problem", found, details=node.problems)
+    assert all(word in problem["what"] for word in words), problem
+    assert (problem["severity"], problem["remedy"]["kind"]) == ("warning", "external")
+
+
+def test_a_node_with_an_old_settings_file_is_a_problem_with_a_metric(nodes):
+    cluster = nodes(3)
+    strict = {"HOLDFAST_ENCRYPTION": "s3", "HOLDFAST_PUBLIC_ACCESS": "off", "HOLDFAST_KMS_KEY": FIRST}
+    start_all(cluster, strict, strict, {})
+    until("all nodes should report", lambda: cluster[0].problems().count("was started with") == 3)
+    check_differing_settings(cluster[0], f": {cluster[2].url} was started", *strict)
+    sample = 'holdfast_problems{code="settings-differ",severity="warning",remedy="external"} 1'
+    until("a node should count it", lambda: any(sample in it.send("GET", "/_metrics").decode() for it in cluster))
+    cluster[2].start(**SECRET | strict)
+    until("the problem should end", lambda: "settings-differ" not in cluster[0].problems())
+
+
+def test_a_gateway_with_other_settings_is_a_problem_at_the_nodes(nodes, start):
+    cluster = nodes(2)
+    strict = {"HOLDFAST_PUBLIC_ACCESS": "off"}
+    start_all(cluster, strict, strict)
+    port = free_port()
+    flags = ("--address", f"127.0.0.1:{port}", "--console-address", "off", "--nodes", cluster[0].url)
+    gateway = start("gateway", *flags, env=ENV | SECRET | {"HOLDFAST_CACHE_NAME": "gpu1"})
+    wait_ready(gateway, port)
+    check_differing_settings(cluster[0], f"gateway gpu1:{port} was started", *strict)
+    gateway.stop()
+    until("the problem should end", lambda: "settings-differ" not in cluster[0].problems())

@@ -25,6 +25,7 @@ from support.pools import (
     stored,
     write_history,
 )
+from support.sse import SETTINGS
 
 
 @pytest.fixture
@@ -306,7 +307,7 @@ def test_a_single_drive_grows_into_a_cluster(start, folder):
     urls = [f"http://127.0.0.1:{port}" for port in ports]
 
     def serve(node, *volumes, env):
-        return start("--address", f"127.0.0.1:{ports[node]}", "--allow-root-disk", *volumes, env=env)
+        return start("--address", f"127.0.0.1:{ports[node]}", "--allow-root-disk", *volumes, env=env | SETTINGS)
 
     first = serve(0, folder / "only", env=ROOT)
     wait_ready(first, ports[0])

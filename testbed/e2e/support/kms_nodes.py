@@ -35,12 +35,13 @@ class Node:
         self.url = f"http://127.0.0.1:{port}"
         self.s3 = client(self.url, *KEYS)
         self.daemon: Daemon | None = None
+        self.binary = BIN / "holdfastd"
 
     def launch(self, **settings: str) -> None:
         self.stop()
         flags = ["--address", f"127.0.0.1:{self.port}", "--console-address", "off", "--allow-root-disk"]
         env = ENV | {"HOLDFAST_SCALE": "1/64"} | settings
-        self.daemon = Daemon(self.folder, "server", *flags, *self.volumes, env=env)
+        self.daemon = Daemon(self.folder, "server", *flags, *self.volumes, env=env, binary=self.binary)
 
     def start(self, **settings: str) -> None:
         self.launch(**settings)
@@ -114,6 +115,13 @@ class Node:
         self.start(**settings)
         self.s3.create_bucket(Bucket="safe")
         self.put("old")
+
+    def store_unprotected_object(self, release: Path) -> None:
+        """Releases up to 0.5 encrypt without a root key. The node is stopped afterwards."""
+        current, self.binary = self.binary, release
+        self.start_with_object()
+        self.stop()
+        self.binary = current
 
 
 @pytest.fixture
