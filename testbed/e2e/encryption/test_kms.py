@@ -191,6 +191,16 @@ def test_each_command_needs_its_permission(node, folder):
         node.send("POST", "/minio/kms/v1/key/create?key-id=other", ann)
 
 
+def test_a_policy_that_denies_decryption_is_refused_because_it_would_protect_nothing(node, folder):
+    node.start()
+    policy = folder / "policy.json"
+    statement = {"Effect": "Deny", "Action": "kms:Decrypt", "Resource": "arn:minio:kms:::payroll"}
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    assert "deny s3:GetObject" in node.refused("policy", "set", "payroll", policy)
+    policy.write_text(policy.read_text().replace("Deny", "Allow"))
+    node.adminctl("policy", "set", "payroll", policy)
+
+
 def test_policies_can_allow_and_deny_single_keys(node, folder):
     node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
     node.adminctl("kms", "create", "team-payroll")

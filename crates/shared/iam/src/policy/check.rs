@@ -74,6 +74,22 @@ pub(super) fn check(
     }
 }
 
+/// Rejects a Deny of the KMS actions with which AWS guards encrypted objects. No request needs them
+/// here, so the statement would protect nothing.
+pub(super) fn check_denied_actions(action: &Element) -> Result<(), PolicyError> {
+    let is_unchecked = |text: &&String| {
+        !action.is_negated
+            && (has_prefix(text, "kms:decrypt") || has_prefix(text, "kms:generatedatakey"))
+    };
+    action.texts.iter().find(is_unchecked).map_or(Ok(()), |text| {
+        let detail = format!(
+            "denying {text} would protect nothing, because objects need no KMS permission; deny \
+             s3:GetObject or s3:PutObject instead"
+        );
+        Err(PolicyError::new(PolicyFlaw::Action, detail))
+    })
+}
+
 /// Rejects conditions on keys that Holdfast never sets, and on AWS account numbers.
 pub(super) fn check_conditions(
     conditions: &[Condition],

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     PolicyKind,
-    check::{check, check_conditions},
+    check::{check, check_conditions, check_denied_actions},
     principals::Principals,
     reading::{Element, UnsupportedParts, take_text, wrong},
     stored::PolicyRevision,
@@ -88,6 +88,9 @@ impl Statement {
         };
         if let (Some(kind), Some(action)) = (kind, &action) {
             check(kind, action, resource.as_ref(), variables, dialect)?;
+            if denies {
+                check_denied_actions(action)?;
+            }
         }
         // A statement may use condition keys that Holdfast does not know if all its principals are
         // AWS services, or if all its actions belong to KMS or other services.
