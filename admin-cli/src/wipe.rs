@@ -107,17 +107,7 @@ fn confirm_and_wipe(
         ));
     }
     let unknown = peers::check_stopped(nodes)?;
-    eprintln!("{}", shown(&drives));
-    eprintln!(
-        "The keys are not listed, because the cluster is stopped; `holdfastd salvage` lists and \
-         copies them."
-    );
-    if !unknown.is_empty() {
-        eprintln!(
-            "warning: cannot reach {}, so the cluster may still be running and need these drives",
-            printable(&unknown.join(", "))
-        );
-    }
+    announce(&drives, &unknown);
     agree(&cluster, named)?;
     forget(&cluster, &directories)?;
     for drive in &drives {
@@ -137,6 +127,21 @@ fn confirm_and_wipe(
         format!("cluster {cluster} was removed from {} directories on this machine", drives.len())
     };
     Ok(if json { as_json(&drives) } else { text() })
+}
+
+/// Prints what will be removed, and warns of the nodes whose state is `unknown`.
+fn announce(drives: &[WipedDirectory], unknown: &[String]) {
+    eprintln!("{}", shown(drives));
+    eprintln!(
+        "The keys are not listed, because the cluster is stopped; `holdfastd salvage` lists and \
+         copies them."
+    );
+    if !unknown.is_empty() {
+        eprintln!(
+            "warning: cannot reach {}, so the cluster may still be running and need these drives",
+            printable(&unknown.join(", "))
+        );
+    }
 }
 
 /// Removes this machine's records that it belongs to `cluster`.
