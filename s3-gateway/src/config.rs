@@ -6,7 +6,11 @@ use holdfast_engine_api::keys::KeyRing;
 use holdfast_services::openid::WebIdentity;
 use holdfast_types::seam::{Clock, Random};
 
-use crate::{activity::Activity, identity::LdapDirectory, proxies::TrustedProxies};
+use crate::{
+    activity::Activity,
+    identity::{LdapDirectory, rules::IgnoredAcls},
+    proxies::TrustedProxies,
+};
 
 /// The default region, which is also the one that clients assume unless they are configured.
 pub(crate) const REGION_DEFAULT: &str = "us-east-1";
@@ -27,19 +31,6 @@ const SESSION_SECONDS_MAX_DEFAULT: u64 = 12 * 60 * 60;
 
 /// The default length of a day in lifecycle rules.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The buckets in which public ACLs have no effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum IgnoredAcls {
-    /// All buckets, whatever their own settings say.
-    Everywhere,
-    /// New buckets, until their owners turn `IgnorePublicAcls` off. Applications that were written
-    /// for MinIO send `public-read` for objects that must stay private.
-    #[default]
-    InNewBuckets,
-    /// Only the buckets whose owners turn `IgnorePublicAcls` on.
-    OnRequest,
-}
 
 /// How listings name the owner of buckets and objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +80,7 @@ pub struct GatewayConfig {
     pub allows_public: bool,
     /// The buckets in which public ACLs have no effect.
     pub ignored_acls: IgnoredAcls,
-    /// The bucket of the model hub. Root owns it, whoever has created it.
+    /// The bucket of the model hub. Root owns it, even if a user has created it.
     pub hub_bucket: Option<String>,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
     pub cors_origins: Vec<String>,

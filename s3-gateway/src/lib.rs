@@ -71,11 +71,11 @@ pub mod website;
 mod xml;
 
 pub use body::lingering_close::BodyInProgress;
-pub use config::{GatewayConfig, IgnoredAcls, OwnerName};
+pub use config::{GatewayConfig, OwnerName};
 pub use context::{InternalCaller, is_bucket_name};
 pub use holdfast_jobs::bucket_names;
 pub use holdfast_services::{ClusterSecrets, CredentialSource, RootCredentials};
-pub use identity::rules::bucket_grantees;
+pub use identity::rules::{IgnoredAcls, bucket_grantees};
 pub use ops::{
     bucket::is_new_bucket_name, content_id::EqualObjects, public_access::new_bucket_settings,
     replica_headers, replica_record,

@@ -33,12 +33,11 @@ pub(crate) use self::authorizer::Authorizer;
 use self::{found::FoundObject, last_allowed::LastAllowed};
 use crate::{
     activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
-    config::IgnoredAcls,
     identity::{
         Caller,
         asks::RequiredAction,
         facts::{DecisionFacts, RequestFacts, Sender},
-        rules::{Acl, BucketRules, PublicAccessBlock},
+        rules::{Acl, BucketRules, IgnoredAcls, PublicAccessBlock},
         site::access,
         verdict::{AccessVerdict, DecisionReason},
     },

@@ -55,6 +55,19 @@ impl PublicAccessBlock {
         Self { block_acls: true, ignore_acls: true, block_policy: true, restrict_buckets: true };
 }
 
+/// The buckets in which public ACLs have no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum IgnoredAcls {
+    /// All buckets, whatever their own settings say.
+    Everywhere,
+    /// New buckets, until their owners turn `IgnorePublicAcls` off. Applications that were written
+    /// for MinIO send `public-read` for objects that must stay private.
+    #[default]
+    InNewBuckets,
+    /// Only the buckets whose owners turn `IgnorePublicAcls` on.
+    OnRequest,
+}
+
 /// A bucket's access settings, parsed once and shared by all requests.
 #[derive(Debug, Default)]
 pub(crate) struct BucketRules {

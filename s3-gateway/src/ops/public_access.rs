@@ -7,9 +7,8 @@ use holdfast_engine_api::StoreError;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    config::IgnoredAcls,
     error::{invalid, rejected, s3_error},
-    identity::rules::{Acl, BucketRules, PublicAccessBlock, names},
+    identity::rules::{Acl, BucketRules, IgnoredAcls, PublicAccessBlock, names},
     ops::{Gateway, setting_version},
 };
 

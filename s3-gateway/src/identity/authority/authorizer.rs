@@ -4,12 +4,9 @@ use std::{borrow::Cow, sync::Arc};
 
 use holdfast_engine_api::ObjectStore;
 
-use crate::{
-    config::IgnoredAcls,
-    identity::{
-        Users,
-        rules::{BucketRules, RuleCache},
-    },
+use crate::identity::{
+    Users,
+    rules::{BucketRules, IgnoredAcls, RuleCache},
 };
 
 /// The users, store and configuration on which authorization decisions are based.
@@ -31,8 +28,8 @@ pub(crate) struct Authorizer {
 }
 
 impl Authorizer {
-    /// Whether root owns the bucket, whoever has created it. The hub's bucket holds the models of
-    /// all users, so its creator must not get an owner's permissions.
+    /// Whether root owns the bucket even if a user has created it. The hub's bucket holds the
+    /// models of all users, so its creator must not get an owner's permissions.
     pub(crate) fn is_kept_for_root(&self, bucket: &str) -> bool {
         self.hub_bucket.as_deref() == Some(bucket)
     }

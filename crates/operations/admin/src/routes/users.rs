@@ -174,18 +174,7 @@ async fn order_of(
 ) -> AdminResult<WithSecret> {
     let change = match asked {
         UserAdminCommand::AddUser { user, secret_key, policies, groups } => {
-            check_new_user_size(&user, &groups)?;
-            let (secret, made) = secret_of(users, &user, secret_key);
-            let mut changes = vec![put_user(&user, secret)];
-            if !policies.is_empty() {
-                changes.push(Change::Attach { holder: UserOrGroup::User(user.clone()), policies });
-            }
-            let join = |group| Change::AddMembers { group, users: vec![user.clone()] };
-            changes.extend(groups.into_iter().map(join));
-            return Ok((
-                DirectoryTransaction::new(changes, vec![TransactionPrecondition::NoAccount(user)]),
-                made,
-            ));
+            return new_user(users, user, secret_key, policies, groups);
         }
         UserAdminCommand::SetSecretKey { user, secret_key } => {
             let (secret, made) = secret_of(users, &user, secret_key);
@@ -239,6 +228,24 @@ async fn order_of(
         UserAdminCommand::RemoveAccessKey { access_key } => Change::RemoveKey { access_key },
     };
     Ok((change.into(), None))
+}
+
+fn new_user(
+    users: &UserAdmin,
+    user: String,
+    secret_key: SecretText,
+    policies: Vec<String>,
+    groups: Vec<String>,
+) -> AdminResult<WithSecret> {
+    check_new_user_size(&user, &groups)?;
+    let (secret, made) = secret_of(users, &user, secret_key);
+    let mut changes = vec![put_user(&user, secret)];
+    if !policies.is_empty() {
+        changes.push(Change::Attach { holder: UserOrGroup::User(user.clone()), policies });
+    }
+    let join = |group| Change::AddMembers { group, users: vec![user.clone()] };
+    changes.extend(groups.into_iter().map(join));
+    Ok((DirectoryTransaction::new(changes, vec![TransactionPrecondition::NoAccount(user)]), made))
 }
 
 /// A new user's name is copied for each of their groups before the request is authorized and the

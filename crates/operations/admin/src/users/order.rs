@@ -6,7 +6,10 @@ use std::fmt;
 
 use holdfast_iam::{
     Dialect,
-    directory::{Change, ChangeError, Changed, Directory, ExternalUser, Parent, UserOrGroup},
+    directory::{
+        Change, ChangeError, Changed, Directory, ExternalUser, Parent, UserOrGroup,
+        check_denials_stay,
+    },
 };
 
 /// Changes, and the preconditions that must be true when they are applied.
@@ -79,7 +82,7 @@ impl DirectoryTransaction {
         }
         let mut all = Changed::default();
         for change in &self.changes {
-            directory.check_denials_stay(change, now)?;
+            check_denials_stay(directory, change, now)?;
             let kept = directory.replaced_dialect(change).filter(|_| !self.switches_dialect);
             let changed = directory.change_as(kept.unwrap_or(self.dialect), change.clone(), now)?;
             all.removes_permissions |= changed.removes_permissions;

@@ -76,6 +76,7 @@ pub use configured::{ConfiguredProviders, SubjectPolicies, policies_of_subject};
 pub use dn::DistinguishedName;
 pub use export_import::{Import, ImportedEntry};
 pub use external::{ExternalUser, ExternalUsers, LdapPolicies, LdapUser};
+pub use lifted_denials::check_denials_stay;
 pub use read_error::DirectoryError;
 pub use record_map::RecordMap;
 pub use records::{AccessKey, Group, NamedPolicy, Parent, SortedNames, User, UserOrGroup};

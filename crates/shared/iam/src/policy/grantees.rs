@@ -1,9 +1,8 @@
 //! The users and groups that gain from a bucket policy by their names. A new user or group with
 //! such a name would inherit that access.
 
-use super::{Policy, Statement};
+use super::Statement;
 use crate::{
-    Dialect,
     condition::{Condition, ConditionValues},
     pattern::Pattern,
 };
@@ -17,20 +16,8 @@ pub enum Grantee<'a> {
     Group(&'a str),
 }
 
-impl Policy {
-    /// The users and groups that this bucket policy names in an Allow, or exempts from a Deny. The
-    /// result can contain duplicates, and lacks the names that only a wildcard matches.
-    #[must_use]
-    pub fn grantees(&self) -> Vec<Grantee<'_>> {
-        // MinIO consults a bucket's policy for anonymous requests only.
-        if self.dialect() == Dialect::Minio {
-            return Vec::new();
-        }
-        self.statements.iter().flat_map(of_statement).collect()
-    }
-}
-
-fn of_statement(statement: &Statement) -> Vec<Grantee<'_>> {
+/// The names that a statement allows something, or exempts from its Deny.
+pub(super) fn of_statement(statement: &Statement) -> Vec<Grantee<'_>> {
     let principals = statement.principals.iter().filter(|it| it.is_negated() == statement.denies);
     let users = principals.flat_map(|it| it.users().map(Grantee::User));
     let conditions = statement.conditions.iter();

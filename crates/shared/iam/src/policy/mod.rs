@@ -194,6 +194,17 @@ impl Policy {
             || self.named_users().any(|user| !known.contains(user))
     }
 
+    /// The users and groups that this bucket policy names in an Allow, or exempts from a Deny. The
+    /// result can contain duplicates, and lacks the names that only a wildcard matches.
+    #[must_use]
+    pub fn grantees(&self) -> Vec<Grantee<'_>> {
+        // MinIO consults a bucket's policy for anonymous requests only.
+        if self.dialect() == Dialect::Minio {
+            return Vec::new();
+        }
+        self.statements.iter().flat_map(grantees::of_statement).collect()
+    }
+
     fn named_users(&self) -> impl Iterator<Item = &str> {
         let principals = self.statements.iter().filter_map(|one| one.principals.as_ref());
         principals.flat_map(principals::Principals::users)
