@@ -166,7 +166,7 @@ impl RemoteNode {
     /// A warning that names the shared settings that differ between the two nodes; `None` if none
     /// differs, or the node is unreachable.
     #[must_use]
-    pub fn settings_warning(&self) -> Option<String> {
+    pub(crate) fn settings_warning(&self) -> Option<String> {
         self.link.current().and_then(|session| session.peer.settings_warning(&self.config.url))
     }
 

@@ -74,7 +74,7 @@ pub struct PeerInfo {
 impl PeerInfo {
     /// A sentence about the settings that differ, for an operator.
     #[must_use]
-    pub fn settings_warning(&self, url: &str) -> Option<String> {
+    pub(crate) fn settings_warning(&self, url: &str) -> Option<String> {
         describe_difference(url, &self.differing_settings)
     }
 }
