@@ -202,7 +202,8 @@ fn is_https(scheme: &str) -> bool {
 /// Parses an address, with or without the brackets and the port that some proxies add.
 fn address_of(text: &str) -> Option<IpAddr> {
     let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
-    let address = text.trim_matches(['[', ']']).parse::<IpAddr>().ok().or_else(with_port)?;
+    let bare = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
+    let address = bare.parse::<IpAddr>().ok().or_else(with_port)?;
     Some(address.to_canonical())
 }
 

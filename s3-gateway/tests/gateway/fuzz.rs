@@ -220,9 +220,10 @@ async fn proxies_name_clients_that_are_there() {
         ask(&harness, request.body(s3s::Body::empty()).expect("valid")).await;
         let client = reported.recv().await.expect("it has ended").client.clone();
         let line = String::from_utf8_lossy(value.as_bytes());
-        let named = line.split(',').map(str::trim).filter_map(|text| {
+        let named = line.split([',', ';']).map(str::trim).filter_map(|text| {
             let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
-            text.parse::<IpAddr>().ok().or_else(with_port)
+            let bare = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
+            bare.parse::<IpAddr>().ok().or_else(with_port)
         });
         let mut named = named.map(|address| address.to_canonical().to_string());
         assert!(client == PROXY || named.any(|named| named == client), "{value:?}: {client}");
