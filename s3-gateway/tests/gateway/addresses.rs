@@ -26,8 +26,10 @@ async fn buckets_in_the_host() {
         ("data.localhost:9000", false),
     ] {
         let send = async |method, path: &str, body: &'static [u8]| -> Answer {
-            let call = Call::new(method, path).host(host).body(body);
+            let mut call = Call::new(method, path).host(host).body(body);
             if presigned {
+                let hash = holdfast_sigv4::sign::sha256_hex(body);
+                call.query.push(("X-Amz-Content-Sha256".to_owned(), hash));
                 call.send_presigned(&harness, 60).await
             } else {
                 call.send(&harness).await
