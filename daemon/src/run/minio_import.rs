@@ -176,7 +176,7 @@ async fn check_ldap_users(process: &Process, running: &Running) {
     {
         tracing::warn!(
             "MinIO had LDAP users, but HOLDFAST_LDAP_SERVER_ADDR is not set; they cannot sign in, \
-             and the access keys of those who leave keep working"
+             and their access keys are disabled"
         );
     }
 }

@@ -284,3 +284,18 @@ def test_the_import_at_startup_suspends_users_who_have_left(slapd, folder):
         assert [node.put(key) for key in keys] == ["ok", "InvalidAccessKeyId"]
     with Node(folder, source) as node:
         node.logs("MinIO had LDAP users")
+        assert [node.put(key) for key in keys] == ["InvalidAccessKeyId"] * 2
+
+
+def test_an_import_without_ldap_settings_disables_the_keys_of_ldap_users(slapd, folder):
+    user = slapd.add_user("early")
+    login = {"SOURCE_ACCESS_KEY": ACCESS_KEY, "SOURCE_SECRET_KEY": SECRET_KEY}
+    with running_minio(folder / "minio", MINIO_KMS_SECRET_KEY="", **slapd.settings()) as old, Node(folder, {}) as node:
+        old.mc("idp", "ldap", "policy", "attach", "old", "readwrite", "--user", user)
+        key = keys_in(old.mc("--json", "idp", "ldap", "accesskey", "create", "old", "early"))
+        report = node.adminctl("import", "run", old.url, **login)
+        assert node.put(key) == "InvalidAccessKeyId"
+        assert "HOLDFAST_LDAP_SERVER_ADDR" in report
+        node.restart(slapd.settings())
+        node.adminctl("import", "run", old.url, **login)
+        assert node.put(key) == "ok"

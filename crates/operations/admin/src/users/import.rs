@@ -75,6 +75,8 @@ impl UserAdmin {
             let server = self.ldap.as_deref();
             import.files.ldap =
                 source_ldap::detect_source_ldap(&import.files, source, server).await?;
+        } else {
+            import.files.ldap.lacks_server = self.ldap.is_none();
         }
         let left_out = if is_root { Vec::new() } else { remove_root_keys(&mut import, &directory) };
         let change = |directory: &mut Directory, now: u64| -> Result<_, ChangeError> {

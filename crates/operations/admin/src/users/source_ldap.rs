@@ -53,6 +53,7 @@ pub(super) async fn detect_source_ldap(
     Ok(SourceLdap {
         doubts_local_users: report.uses_ldap.unwrap_or(has_signs),
         doubts_ldap_keys: !report.uses_ldap.unwrap_or(server.is_some() || files.users.is_empty()),
+        lacks_server: server.is_none(),
         normalises: report.normalises_dns,
         spellings,
     })

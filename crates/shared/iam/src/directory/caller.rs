@@ -320,8 +320,8 @@ impl Directory {
                     IdentityPolicies { external: Some((name, user)), ..self.no_rights() };
                 match parent.is_ldap() {
                     // Keys that were imported from MinIO have no ID of their owner's LDAP entry
-                    // until an LDAP server confirms that owner. Until then, they work even if the
-                    // node has no LDAP settings.
+                    // until an LDAP server confirms that owner. An import without LDAP settings
+                    // disables them, and they work once an administrator enables them.
                     true => (self.has_ldap() || user.id.is_empty()).then_some(policies),
                     false => policies.under_settings(&user.claims),
                 }

@@ -48,6 +48,8 @@ pub struct SourceLdap {
     pub doubts_local_users: bool,
     /// Whether LDAP may have been off, in which case the keys of LDAP users are imported disabled.
     pub doubts_ldap_keys: bool,
+    /// Whether the importing cluster has no LDAP server. This counts for Holdfast's archives too.
+    pub lacks_server: bool,
     /// Whether that MinIO release normalises a DN before it looks up policies; `None` if unknown.
     pub normalises: Option<bool>,
     /// DNs as the LDAP server capitalises them, indexed by `DistinguishedName::key`.

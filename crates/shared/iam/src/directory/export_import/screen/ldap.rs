@@ -6,13 +6,27 @@
 use std::{collections::BTreeMap, fmt::Write as _, mem};
 
 use super::{ImportedKind, ScreenedFiles, denials::BLOCKING_POLICY, has_effect, withheld};
-use crate::directory::{DistinguishedName, export_import::files::Mapping};
+use crate::directory::{
+    DistinguishedName,
+    export_import::files::{ExportFiles, Mapping},
+};
 
 /// For each DN with policies, the spelling under which MinIO looks them up; `None` if that spelling
 /// is not certain. The map's keys are the case-folded DNs.
 type UsedSpellings = BTreeMap<String, Option<String>>;
 
 impl ScreenedFiles {
+    /// Disables the keys of LDAP users, because nothing would end them when their owners leave.
+    pub(super) fn disable_ldap_keys(&mut self, original: &ExportFiles) {
+        let why = "its owner is an LDAP user, and without HOLDFAST_LDAP_SERVER_ADDR it would keep \
+                   working after they leave";
+        for (name, key) in &original.keys {
+            if DistinguishedName::parse(&key.parent).is_some() {
+                self.disable_key(name, why);
+            }
+        }
+    }
+
     pub(super) fn screen_ldap(&mut self) {
         if self.files.ldap.doubts_local_users {
             let names: Vec<String> = self.files.users.keys().cloned().collect();

@@ -35,6 +35,9 @@ pub(super) struct ScreenedFiles {
 impl ScreenedFiles {
     pub(super) fn new(files: &ExportFiles, directory: &Directory, now: u64) -> Self {
         let mut screened = Self { files: files.clone(), withheld: Vec::new() };
+        if files.ldap.lacks_server {
+            screened.disable_ldap_keys(files);
+        }
         if files.is_of_minio() {
             screened.drop_deleted_policies();
             screened.disable_unverified_keys(files);
