@@ -62,6 +62,11 @@ fn missing_protection(
             "policies would be read from the claim without that prefix",
             "add the prefix to the claim's name",
         )),
+        _ if name.starts_with("IDENTITY_OPENID_KEYCLOAK_ADMIN_URL") => Some((
+            "access keys would keep working after Keycloak removes their owner",
+            "run `adminctl user remove` whenever someone leaves, or deny \
+             admin:CreateServiceAccount to SSO users",
+        )),
         _ if enables_audit && !is_audited => Some((
             "no audit log would be written",
             "set HOLDFAST_AUDIT_WEBHOOK or HOLDFAST_AUDIT_FILE, whose format differs from MinIO's",

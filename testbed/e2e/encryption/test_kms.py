@@ -132,6 +132,7 @@ def test_a_node_without_a_secret_refuses_to_encrypt(node):
         ("MINIO_API_ROOT_ACCESS", "off", "random password"),
         ("MINIO_POLICY_PLUGIN_URL", "http://127.0.0.1:1/", "as policies"),
         ("MINIO_IDENTITY_OPENID_CLAIM_PREFIX", "app/", "claim's name"),
+        ("MINIO_IDENTITY_OPENID_KEYCLOAK_ADMIN_URL", "http://127.0.0.1:1/admin", "adminctl user remove"),
         ("MINIO_AUDIT_WEBHOOK_ENABLE_PRIMARY", "on", "set HOLDFAST_AUDIT_WEBHOOK"),
     ],
 )
