@@ -25,7 +25,7 @@
 //! | [`observe`] | log, traces, systemd |
 //! | [`system`] | the allocator, the runtimes, the real clock |
 //! | `faults` | drives that hang and links that are cut, for tests |
-//! | [`no_faults`] | the replacement of `faults` in release builds |
+//! | `no_faults` | the replacement of `faults` in release builds |
 
 pub mod audit;
 mod cluster;
@@ -37,7 +37,7 @@ pub mod faults;
 mod kms;
 pub mod linux;
 pub mod metrics;
-pub mod no_faults;
+mod no_faults;
 pub mod observe;
 pub mod platform;
 pub mod reports;

@@ -18,7 +18,7 @@ use holdfast_types::seam::{Clock, Random};
 #[cfg(any(debug_assertions, feature = "testing"))]
 use crate::faults::Faults;
 #[cfg(not(any(debug_assertions, feature = "testing")))]
-use crate::no_faults::Faults;
+use crate::no_faults::NoFaults as Faults;
 use crate::{
     config::{Listen, own_addresses::is_own},
     platform::{Listener, Platform},

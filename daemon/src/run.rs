@@ -352,9 +352,8 @@ impl Process {
         let level = self.level_keeper(&engine, levels);
         let manager = self.pool_manager(&engine, &members, pools, Some(startup.clone()));
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
-        let control = Arc::new(NodeAdmin::new(&reconciler));
         let links = LinkSurvey { node: url, peers: members.others.clone() };
-        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control), links });
+        let admin = engine_admin(&engine, &reconciler, links);
         let seats = Some(drives.clone());
         let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
         startup.report_by(Box::new(move |query| reports.answer(query)));
@@ -776,4 +775,14 @@ fn startup_nodes(
         false => StartupNode::Peer(peers.reach(url)),
     };
     urls.iter().enumerate().map(node).collect()
+}
+
+/// The admin API's view of the engine, on a node that has drives.
+fn engine_admin(
+    engine: &Arc<Engine>,
+    reconciler: &Reconciler,
+    links: LinkSurvey,
+) -> Arc<EngineAdmin> {
+    let control = Arc::new(NodeAdmin::new(reconciler));
+    Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control), links })
 }

@@ -18,8 +18,8 @@ const GATEWAY_LAYERS: &str = "service admin request ops response admission lifec
 const NODE_LAYERS: &str = "node_admin pools reconciler cluster node_sizes drives system failure";
 
 /// The daemon's top-level modules. Only `main` can name the real machine, `linux`.
-const DAEMON_LAYERS: &str = "main linux faults run server reports metrics cluster salvage \
-    destinations events kms audit observe platform config system";
+const DAEMON_LAYERS: &str = "main linux faults no_faults run server reports metrics cluster \
+    salvage destinations events kms audit observe platform config system";
 
 /// The imports that go upward, and the modules that have no place in `layers`.
 fn upward_imports(layers: &str, files: &BTreeMap<String, String>) -> Vec<String> {
