@@ -293,6 +293,7 @@ def test_an_import_without_ldap_settings_disables_the_keys_of_ldap_users(slapd, 
     with running_minio(folder / "minio", MINIO_KMS_SECRET_KEY="", **slapd.settings()) as old, Node(folder, {}) as node:
         old.mc("idp", "ldap", "policy", "attach", "old", "readwrite", "--user", user)
         key = keys_in(old.mc("--json", "idp", "ldap", "accesskey", "create", "old", "early"))
+        old.s3.create_bucket(Bucket="moved")
         report = node.adminctl("import", "run", old.url, **login)
         assert node.put(key) == "InvalidAccessKeyId"
         assert "HOLDFAST_LDAP_SERVER_ADDR" in report
