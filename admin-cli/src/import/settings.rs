@@ -243,7 +243,8 @@ impl SettingsPass<'_> {
                                Holdfast has no tiers";
                 self.report.warn(self.subject(), message);
             }
-            "encryption" => {
+            // A bucket without default encryption has an empty setting.
+            "encryption" if !setting.children.is_empty() => {
                 let key = kms_key_in(setting);
                 let of_key = key.as_deref().and_then(|key| self.prerequisites.missing_key(key));
                 if let Some(need) = of_key.or_else(|| self.prerequisites.missing_root_key()) {

@@ -213,6 +213,21 @@ def test_an_import_allows_nothing_that_minio_refuses(folder, seed, kind):
             assert not problems
 
 
+@pytest.mark.skipif(not MINIO, reason="needs MinIO")
+def test_only_a_bucket_with_default_encryption_needs_a_root_key(folder):
+    login = {"SOURCE_ACCESS_KEY": ACCESS_KEY, "SOURCE_SECRET_KEY": SECRET_KEY}
+    with running_minio(folder / "minio") as minio, Node(folder, {}) as node:
+        minio.s3.create_bucket(Bucket="plain")
+        minio.s3.put_object(Bucket="plain", Key="k", Body=b"x")
+        node.adminctl("import", "run", minio.url, **login)
+        default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+        minio.s3.put_bucket_encryption(Bucket="plain", ServerSideEncryptionConfiguration=default)
+        assert "needs a root key" in node.adminctl("import", "run", minio.url, check=False, **login)
+        minio.s3.delete_bucket_encryption(Bucket="plain")
+        node.adminctl("import", "finish", minio.url, **login)
+        assert client(node.url, *ROOT_KEYS).get_object(Bucket="plain", Key="k")["Body"].read() == b"x"
+
+
 def test_ignore_acls_accepts_public_uploads_and_keeps_them_private(folder):
     with Node(folder, {"HOLDFAST_PUBLIC_ACCESS": "ignore-acls"}) as node:
         s3 = client(node.url, *ROOT_KEYS)
