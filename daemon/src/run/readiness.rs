@@ -5,7 +5,7 @@ use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Durati
 
 use holdfast_engine::Knobs;
 use holdfast_node::{
-    cluster::layout_discovery::{WaitLogger, check_clocks},
+    cluster::{layout_discovery::check_clocks, wait_logger::WaitLogger},
     failure::FatalError,
 };
 

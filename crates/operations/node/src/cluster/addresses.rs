@@ -24,8 +24,9 @@ use holdfast_types::{DriveId, NodeIndex, drive_path::volume_of, seam::Clock};
 use crate::{
     cluster::{
         bootstrap::{NodeSurvey, current_layout_on_drives, drives},
-        layout_discovery::{StartupNode, WaitLogger},
+        layout_discovery::StartupNode,
         peers::Peers,
+        wait_logger::WaitLogger,
     },
     drives::{
         directory_contents::{DirectoryContents, SurveyedDirectory},

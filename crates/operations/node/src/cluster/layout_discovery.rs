@@ -35,6 +35,7 @@ use crate::{
         level::LevelNodes,
         node_level::NodeLevel,
         unlisted_nodes::{UnlistedNodes, check_not_member},
+        wait_logger::WaitLogger,
         widening_check::WideningQuery,
     },
     drives::{
@@ -58,9 +59,6 @@ const CALL_AGAIN: Duration = Duration::from_millis(700);
 /// A node that refuses to form a cluster keeps responding to surveys for this long before it exits,
 /// so that the other nodes find the cause too.
 const REFUSAL_LINGER: Duration = Duration::from_secs(2);
-
-/// How often the node logs what it is waiting for.
-pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 
 /// The time limit for the survey of one node.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -661,44 +659,6 @@ pub async fn fetch_layout(
         let what = if answers { "no node has a layout yet" } else { "no node responds" };
         reports.waiting(&format!("{what}; unreachable: {}", away.join(", ")));
         tokio::time::sleep(LOOK_AGAIN).await;
-    }
-}
-
-/// Logs what a starting node is waiting for, every 10 s. A new problem that needs an operator is
-/// logged at once.
-pub struct WaitLogger<'a> {
-    clock: &'a dyn Clock,
-    next_micros: u64,
-    /// The last message of [`Self::calling`].
-    called: String,
-}
-
-impl<'a> WaitLogger<'a> {
-    /// Delays the first message by a second, because a short wait for peers that start at the same
-    /// time is not worth a log line.
-    #[must_use]
-    pub fn new(clock: &'a dyn Clock) -> Self {
-        let next_micros = clock.monotonic_micros() + 1_000_000;
-        Self { clock, next_micros, called: String::new() }
-    }
-
-    /// Warns of a problem that needs an operator, at once if the message is new.
-    pub fn calling(&mut self, why: &str) {
-        let now = self.clock.monotonic_micros();
-        if self.called != why || now >= self.next_micros {
-            tracing::warn!("waiting: {why}");
-            why.clone_into(&mut self.called);
-            self.next_micros = now + REPORT_MICROS;
-        }
-    }
-
-    /// Logs what the node is waiting for, if the next message is due.
-    pub fn waiting(&mut self, why: &str) {
-        let now = self.clock.monotonic_micros();
-        if now >= self.next_micros {
-            tracing::info!("waiting: {why}");
-            self.next_micros = now + REPORT_MICROS;
-        }
     }
 }
 

@@ -26,7 +26,7 @@ use holdfast_proto::{RELEASE_MIN, v1, value};
 use holdfast_services::control::LevelControl;
 use holdfast_types::{ClusterId, ClusterLevel, SharedLevel, seam::Clock, view::LevelView};
 
-use super::layout_discovery::WaitLogger;
+use super::wait_logger::WaitLogger;
 
 /// The stored level is read this often while it is below the newest.
 const READ_EVERY: Duration = Duration::from_secs(2);

@@ -10,6 +10,7 @@
 //! | [`unlisted_nodes`] | a node without drives whose volumes leave out the rest of its cluster |
 //! | [`foreign_callers`] | a running node that another cluster has as a member |
 //! | `widening_check` | a node's check of its volumes before a pool is widened onto them |
+//! | [`wait_logger`] | the log lines of a node that cannot start yet |
 //! | [`peers`] | the links to other nodes, by URL |
 //! | [`worker_peers`] | the queries with which nodes choose the one that runs a worker |
 //! | [`nodes`] | the layout's nodes, and whether enough of them are online |
@@ -24,5 +25,6 @@ pub mod node_level;
 pub mod nodes;
 pub mod peers;
 pub mod unlisted_nodes;
+pub mod wait_logger;
 pub(crate) mod widening_check;
 pub mod worker_peers;

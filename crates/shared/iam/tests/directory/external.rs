@@ -113,8 +113,8 @@ fn the_external_users_of_version_2_are_read() {
     bytes.extend(xxh3_128(&bytes).to_be_bytes());
     let read = Directory::read(&bytes, &keys(), &[ROOT]).expect("read");
     let eve = read.external().user("idp/eve").expect("recorded");
-    assert!(eve.is_active && eve.policies.iter().eq(["readonly"]));
-    assert_eq!(eve.claim("sub"), Some("eve"));
+    let claims = [("sub".to_owned(), "eve".to_owned())].into();
+    assert!(eve.grants_same(&ExternalUser::of_openid(&strings(&["readonly"]), &claims)));
     assert_eq!(read.external().sessions_end_micros("idp/eve"), NOW);
 }
 

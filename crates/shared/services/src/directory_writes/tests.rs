@@ -9,7 +9,10 @@ use holdfast_iam::directory::{
     UserOrGroup,
 };
 use holdfast_memory_cluster::{Cluster, Fuse, TokioClock, memory_store};
-use holdfast_types::seam::{Clock, Random, SeededRandom};
+use holdfast_types::{
+    ClusterLevel,
+    seam::{Clock, Random, SeededRandom},
+};
 use parking_lot::Mutex;
 
 use super::*;

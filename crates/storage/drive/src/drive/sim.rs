@@ -279,23 +279,21 @@ impl SimDrive {
 /// What a lost shard is overwritten with.
 const ERASED: u8 = 0xe5;
 
-/// The records with which releases before 0.3 gave up whole corrupt ranges. A log may still have
-/// them.
-impl Drive {
-    /// Opens the ranges of registers that were hidden before `epoch`, without their intact keys.
-    pub fn void_registers(&mut self, epoch: SetEpoch) {
-        let core = &mut self.parts.core;
-        let floor = core.promises.highest().max(core.table.highest).max(core.table.facts.floor);
-        assert!(core.record(&Record::Fill { epoch, floor }, true).is_ok(), "the log has space");
-        self.flush();
-    }
+/// Opens the ranges of registers that were hidden before `epoch` without their intact keys, as
+/// releases before 0.3 did.
+pub fn void_registers(drive: &mut Drive, epoch: SetEpoch) {
+    let core = &mut drive.parts.core;
+    let floor = core.promises.highest().max(core.table.highest).max(core.table.facts.floor);
+    assert!(core.record(&Record::Fill { epoch, floor }, true).is_ok(), "the log has space");
+    drive.flush();
+}
 
-    /// Begins a recount of the hidden ranges of shard locations, without their intact keys.
-    pub fn void_locations(&mut self) {
-        let recount = Record::Recount { pending: false };
-        assert!(self.parts.core.record(&recount, true).is_ok(), "the log has space");
-        self.flush();
-    }
+/// Begins a recount of the hidden ranges of shard locations without their intact keys, as releases
+/// before 0.3 did.
+pub fn void_locations(drive: &mut Drive) {
+    let recount = Record::Recount { pending: false };
+    assert!(drive.parts.core.record(&recount, true).is_ok(), "the log has space");
+    drive.flush();
 }
 
 /// Faults.
@@ -333,7 +331,8 @@ impl SimDrive {
     /// As [`Self::hide`], but no key of the range is intact, and the drive is ready to be filled.
     pub fn lose(&mut self, first: RegisterKey, end: RegisterKey) {
         self.hide(first.clone(), end.clone());
-        self.drive.void_registers(SetEpoch(self.set_epoch().0 + 1));
+        let next = SetEpoch(self.set_epoch().0 + 1);
+        void_registers(&mut self.drive, next);
         self.hide(first, end);
         for _ in 0..MISSED_TICKS_MAX {
             self.checkpoint();

@@ -1,6 +1,6 @@
 //! Tests of how soon a drive recounts what corruption has hidden.
 
-use holdfast_drive::value::LOCATION_SPACE;
+use holdfast_drive::{drive::sim::void_locations, value::LOCATION_SPACE};
 use holdfast_drive_api::{CorruptRange, MemberReply};
 use holdfast_register::KeyExtent;
 
@@ -36,7 +36,7 @@ fn a_count_does_not_wait_for_ticks() {
     drop(rig.drive.tick());
     rig.drive.flush();
     rig.reopen();
-    rig.drive.void_locations();
+    void_locations(&mut rig.drive);
     for ticks in 1.. {
         rig.clock.advance_micros(200_000);
         let jobs = rig.drive.tick();

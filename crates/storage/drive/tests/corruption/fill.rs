@@ -170,7 +170,7 @@ fn a_range_is_opened_filled_and_leaves_the_record() {
         assert_eq!(rig.fill(1), Ok(DriveReply::Done));
         assert_eq!(rig.ranges()[0].standing, RepairStage::Hidden, "of the same epoch");
         if !keeps {
-            rig.drive.void_registers(SetEpoch(2));
+            holdfast_drive::drive::sim::void_registers(&mut rig.drive, SetEpoch(2));
             rig.reopen();
         }
         assert_eq!(rig.fill(2), Ok(DriveReply::Done));
@@ -393,7 +393,7 @@ fn the_memtable_forgets_what_is_void() {
     );
     EPOCH.set(2);
     rig.reopen();
-    rig.drive.void_registers(SetEpoch(2));
+    holdfast_drive::drive::sim::void_registers(&mut rig.drive, SetEpoch(2));
     let ranges = rig.ranges();
     let opened = |n: &u64| {
         let register = object(*n, 100).key.encode_register(VersionId::NULL);

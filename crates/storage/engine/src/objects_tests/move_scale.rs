@@ -69,7 +69,7 @@ async fn bytes_moved(pools: &Pools) -> usize {
 async fn four_nodes_move_a_bucket_three_times_as_fast_as_one() {
     let mut times = Vec::new();
     for nodes in [1, 4] {
-        let mut pools = Pools::new(4).await;
+        let pools = Pools::new(4).await;
         let objects: BTreeMap<_, _> =
             (0..48).map(|at| (format!("{at:02}"), pattern(at, 140_000))).collect();
         for (key, bytes) in &objects {
@@ -118,7 +118,7 @@ async fn nodes_share_the_parts_of_one_object() {
 
 #[tokio::test(start_paused = true)]
 async fn one_node_copies_the_versions_and_parts_of_a_key_concurrently() {
-    let mut pools = Pools::new(4).await;
+    let pools = Pools::new(4).await;
 
     let engine = &pools.gateway;
     versions::set_versioning(engine, "Enabled").await.unwrap();
@@ -259,7 +259,7 @@ async fn the_first_write_to_an_empty_bucket_is_kept_at_any_step_of_its_move() {
 /// The time in which a node that copies `at_once` registers moves 96 objects, as 96 keys or as the
 /// versions of one. Each message takes 1 ms, and each read of a shard `read_millis`.
 async fn time_to_move(is_one_key: bool, at_once: usize, read_millis: u64) -> Duration {
-    let mut pools = Pools::new(4).await;
+    let pools = Pools::new(4).await;
 
     versions::set_versioning(&pools.gateway, "Enabled").await.unwrap();
     for seed in 0..96 {

@@ -159,7 +159,7 @@ async fn a_bucket_is_rebuilt_although_its_deletion_had_begun() {
 /// At its own rate, the owner would need several minutes.
 #[tokio::test(start_paused = true)]
 async fn a_slow_owner_shares_its_rebuild() {
-    let mut scene = Scene::filled().await;
+    let scene = Scene::filled().await;
     scene.lose_node().await;
     let _others = futures::future::join_all((0..3).map(|node| scene.start(node, 10))).await;
     let owner = scene.start(3, 10).await;
