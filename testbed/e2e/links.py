@@ -2,6 +2,7 @@
 
 `narrow` needs root. It puts 4 nodes with 4 drives into network namespaces, limits what each node sends, and reports the
 share of that bandwidth that reaches clients. `delayed` reads one object at a time while links or drives add 5 ms.
+`delayed` needs a `holdfastd` with fault injection: a development build, or one with `--features testing`.
 """
 
 import argparse
