@@ -15,7 +15,7 @@ use std::{
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
-use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};
+use holdfast_types::{DriveState, ErrorClass, quorum::DRIVES_MAX};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -94,15 +94,18 @@ async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     }
 }
 
-/// For how long the device has completed no I/O. Returns `None` if the request for the facts timed
-/// out although the drive is not busy ([`is_busy`]). The caller then uses the time that requests
-/// have waited.
+/// For how long the device has completed no I/O. Returns `None` if the device seems to hang but no
+/// duration is reported, and the caller then uses the time that requests have waited. The device
+/// seems to hang if the request for the facts timed out, or if its node reports an unhealthy drive
+/// that it cannot reach. The exception is a drive that [`is_busy`].
 fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<Duration> {
-    match reply {
-        Ok(DriveReply::Facts(facts)) => {
-            Some(Duration::from_micros(facts.device.stalled_micros.unwrap_or_default()))
-        }
-        Err(error) if error.class() == ErrorClass::TimedOut && !is_busy(drives, slot) => None,
-        _ => Some(Duration::ZERO),
-    }
+    let seems_hung = match reply {
+        Ok(DriveReply::Facts(facts)) => match facts.device.stalled_micros {
+            Some(micros) => return Some(Duration::from_micros(micros)),
+            None => facts.state != DriveState::Healthy,
+        },
+        Ok(_) => false,
+        Err(error) => error.class() == ErrorClass::TimedOut,
+    };
+    (!seems_hung || is_busy(drives, slot)).then_some(Duration::ZERO)
 }
