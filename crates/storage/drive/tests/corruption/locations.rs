@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_drive::{
     BackgroundJob, Drive, DriveFault, DriveOptions,
     device::{Access, BLOCK, Disk, sim::SimDisk},
-    drive::{LoadJob, LoadOutcome, run_jobs},
+    drive::{LoadJob, LoadOutcome, run_jobs, sim::void_locations},
     index::{MemoryMedium, keeper::IndexBackend},
     value::{LOCATION_SPACE, LocationRecord, REPAIR_SPACE},
 };
@@ -228,16 +228,23 @@ fn check_whole(rig: &mut Rig) {
 /// restored, all counters, references, pending items and blocks are correct, so nothing leaks.
 ///
 /// The corrupt block is in the newer or the older run. The test includes restarts, and runs with
-/// and without an index.
+/// and without an index, and on the log of a release that voided the locations before its recount.
 #[test]
 fn a_range_of_locations_is_known_again() {
-    for (options, nth) in [(patient(), 1), (patient(), 4), (indexed(), 1)] {
+    let cases = [(patient(), 1, false), (patient(), 4, false), (indexed(), 1, false), (patient(), 1, true)];
+    for (options, nth, is_voided) in cases {
         let mut rig = Rig::two_layers(options, MANY);
         let used = rig.drive.facts().used_bytes;
         corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, nth);
         rig.reopen();
         for object in all() {
             rig.whole(&object);
+        }
+        if is_voided {
+            drop(rig.drive.tick());
+            rig.drive.flush();
+            rig.reopen();
+            void_locations(&mut rig.drive);
         }
         run_jobs(&mut rig.drive);
         let missing = lost(&mut rig);
