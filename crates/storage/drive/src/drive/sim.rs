@@ -318,6 +318,10 @@ impl SimDrive {
     /// Records the keys from `first` up to, but not including, `end` as lost in a corrupt run.
     pub fn hide(&mut self, first: RegisterKey, end: RegisterKey) {
         self.checkpoint();
+        // The repair of an earlier range may have begun another checkpoint.
+        while self.core().table.layers.is_flushing() {
+            run_jobs(&mut self.drive);
+        }
         self.record(&Record::Corruption(CorruptRange {
             start: first.encode().into(),
             end: end.encode().into(),

@@ -231,7 +231,8 @@ fn check_whole(rig: &mut Rig) {
 /// and without an index, and on the log of a release that voided the locations before its recount.
 #[test]
 fn a_range_of_locations_is_known_again() {
-    let cases = [(patient(), 1, false), (patient(), 4, false), (indexed(), 1, false), (patient(), 1, true)];
+    let cases =
+        [(patient(), 1, false), (patient(), 4, false), (indexed(), 1, false), (patient(), 1, true)];
     for (options, nth, is_voided) in cases {
         let mut rig = Rig::two_layers(options, MANY);
         let used = rig.drive.facts().used_bytes;
