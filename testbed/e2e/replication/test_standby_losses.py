@@ -11,7 +11,7 @@ from harness import client, is_ready, run, shared, until
 from rotting import flip, places
 from support.destination_proxy import proxy_to
 from support.replication import add_destination, root_keys, versions, with_keys
-from support.s3_calls import read
+from support.s3_calls import allow_public_acls, read
 from support.sites import (
     add_user,
     bucket_names,
@@ -31,6 +31,7 @@ from support.snapshots import restore_snapshot, take_snapshot
 def sites():
     with two_sites() as sites:
         sites.a.s3().create_bucket(Bucket="data", ACL="public-read")
+        allow_public_acls(sites.a.s3(), "data")
         put(sites.a, "key", b"first")
         yield sites
 
