@@ -35,7 +35,9 @@ class MeteredNode:
             listener.listen()
             listener.settimeout(TIMEOUT)
             options = [f"--address=127.0.0.1:{self.port}", "--console-address=off", "--allow-root-disk"]
-            env = KEYS | {"HOLDFAST_FAULTS": str(folder), "HOLDFAST_MEMORY": "2GiB"} | env
+            # The routes for KMS keys need a secret.
+            secret = {"HOLDFAST_CLUSTER_SECRET": "the secret of a metered node, 32+ bytes"}
+            env = KEYS | secret | {"HOLDFAST_FAULTS": str(folder), "HOLDFAST_MEMORY": "2GiB"} | env
             self.daemon = start("server", *options, "drive{1...4}", env=env)
             meter, _ = listener.accept()
         meter.settimeout(TIMEOUT)
