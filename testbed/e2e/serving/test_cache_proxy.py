@@ -569,7 +569,8 @@ def test_a_caches_key_changes_only_its_own_reports_and_learns_only_what_it_may_r
         holdfast.s3.put_object(Bucket=bucket, Key="plans/a", Body=b"a")
     key, other_key = (add_cache_key(holdfast, folder) for _ in range(2))
     cache = cache_of(holdfast, HOLDFAST_CACHE_NAME="a1", **key)
-    nodes.adminctl("cache", "warm", "s3://models/plans/", "--pin", "--on", "a1,hidden")
+    done = nodes.adminctl("cache", "warm", "s3://models/plans/", "--pin", "--on", "a1,hidden", check=False)
+    assert done.returncode == 1 and "no machine matches hidden" in done.stdout
     done = nodes.adminctl("cache", "warm", "s3://private/plans/", check=False)
     assert done.returncode == 1
     assert "needs s3:ListBucket and s3:GetObject for private/plans/*" in done.stdout + done.stderr
