@@ -148,6 +148,7 @@ def test_minio_settings_whose_protection_is_given_or_off_are_accepted(node):
     assert "MINIO_AUDIT_WEBHOOK_ENABLE: no effect" in node.daemon.output()
 
 
+@pytest.mark.long("only the previous release creates an unprotected ring")
 def test_an_unprotected_ring_only_decrypts_until_the_node_has_minios_key(node, old):
     node.store_unprotected_object(old)
     node.start()

@@ -284,6 +284,7 @@ def test_reset_is_refused_while_another_node_may_have_the_root_key(nodes):
     assert one.status(exit_code=1)["keys"][0]["error"] == ""
 
 
+@pytest.mark.long("only the previous release creates an unprotected ring")
 def test_a_root_key_over_an_unprotected_ring_protects_new_objects_at_once(node, old):
     """INV-CRYPT-6."""
 
@@ -303,6 +304,7 @@ def test_a_root_key_over_an_unprotected_ring_protects_new_objects_at_once(node, 
     assert node.get("new") == 503
 
 
+@pytest.mark.long("only the previous release creates an unprotected ring")
 def test_an_unprotected_ring_encrypts_nothing_while_its_new_root_key_fails(node, vault, old):
     node.store_unprotected_object(old)
     delete_transit_key(vault, "default")
