@@ -52,7 +52,7 @@ def check_sites(primary, standby, record, objects):
 @pytest.mark.long("it needs the previous release; CI opens the same data with this build")
 @pytest.mark.timeout(1800)
 def test_a_cluster_at_an_old_level_and_its_standby_are_upgraded_and_rolled_back(old, folder):
-    """No client retries. After each restart a user is added, whom both releases at both sites must know."""
+    """No client retries. Each restart adds a user, and both releases at both sites must know all of them."""
     record = unpack("0.2.0/cluster", folder)
     with own_network(), serving(folder, record, old) as primary, ExitStack() as running:
         standby = running.enter_context(shared(3, 1, holdfastd=old))
