@@ -20,10 +20,13 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    # A machine may set a timeout of years to mean "no limit", which overflows in huggingface_hub's HTTP client.
-    for name in ("HF_HUB_ETAG_TIMEOUT", "HF_HUB_DOWNLOAD_TIMEOUT"):
-        if name in os.environ:
-            os.environ[name] = str(min(int(os.environ[name]), 600))
+    # Hugging Face's clients run with their defaults. They read these variables when a test module imports them.
+    # Only `download_original` gets the machine's values.
+    for name in [name for name in os.environ if name.startswith("HF_")]:
+        os.environ.setdefault(f"MACHINE_{name}", os.environ.pop(name))
+    # A login or a cache of the machine's user must not reach a test, and Xet remembers what it has sent to a URL.
+    home = os.environ["HF_HOME"] = tempfile.mkdtemp(prefix="holdfast-hf-")
+    config.add_cleanup(lambda: shutil.rmtree(home, ignore_errors=True))
     config.pluginmanager.register(strict)
     config.addinivalue_line("markers", "long(reason): left to `.ci/run --long`; the reason says what CI has instead")
     config.addinivalue_line("markers", "arm: needs the programs for 64-bit ARM, which `.ci/run --long` builds")

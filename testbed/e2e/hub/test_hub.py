@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from console import add_user, allow, console_url, root_keys
 from harness import free_port, shared, until, wait_ready
-from huggingface_hub import HfApi, HfFileSystem, errors, snapshot_download
-from support.hub_models import embed, push, put, read_files
+from huggingface_hub import HfApi, HfFileSystem, errors
+from support.hub_models import download_original, embed, push, put, read_files
 from support.model_hub import SETTINGS, HubClient, hub_client
 
 FILES = {"config.json": b"{}", "empty": b"", "a b/ü+%20&#?.txt": b"odd", "a b/c/weights": bytes(range(256)) * 2000}
@@ -271,7 +271,7 @@ def test_an_imported_model_computes_the_same_embedding_with_a_node_stopped(folde
     """Downloads 24 MB from huggingface.co twice."""
     name = "Xenova/all-MiniLM-L6-v2"
     patterns = ["*.json", "onnx/model_quantized.onnx"]
-    original = Path(snapshot_download(name, allow_patterns=patterns, cache_dir=folder / "original"))
+    original = download_original(name, patterns, folder / "original")
     home = folder / "home"
     with shared(4, 1, env=SETTINGS) as cluster:
         cluster.adminctl("hub", "import", name, *(f"--include={pattern}" for pattern in patterns))

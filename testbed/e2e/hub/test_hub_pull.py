@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 from console import add_user, allow
 from harness import free_port, shared, until, wait_ready
-from huggingface_hub import HfApi, constants, errors
+from huggingface_hub import HfApi, errors
 from support.hub_models import embed, push, put, read_files
 from support.hub_pulls import DEAD, FILES, LARGE, WEIGHTS, keys, open_weights, wait_for_copies, wait_for_parts
 from support.hub_upstream import TOKEN, pull_upstream
@@ -37,12 +37,6 @@ def cluster(upstream):
 def hubs(cluster):
     token = hub_client(cluster).token
     return [HubClient(node, token) for node in cluster.endpoints]
-
-
-@pytest.fixture(autouse=True)
-def default_timeouts(monkeypatch):
-    monkeypatch.setattr(constants, "HF_HUB_DOWNLOAD_TIMEOUT", constants.DEFAULT_DOWNLOAD_TIMEOUT)
-    monkeypatch.setattr(constants, "HF_HUB_ETAG_TIMEOUT", constants.DEFAULT_ETAG_TIMEOUT)
 
 
 def load(hub, name, cache, **options):

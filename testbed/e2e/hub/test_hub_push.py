@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 import pytest
 from console import add_user, allow
 from harness import client, run, shared, until
-from huggingface_hub import HfApi, errors, snapshot_download
+from huggingface_hub import HfApi, errors
 from support.balancer import balancer
-from support.hub_models import push, put, read_files
+from support.hub_models import download_original, push, put, read_files
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 from support.replication import create_versioned, replicate, two_clusters, wait_equal
 from support.s3_calls import error_of
@@ -320,7 +320,7 @@ def test_a_push_survives_the_kill_of_a_node(folder, step):
 def test_transformers_and_datasets_push_and_load_again(hub, folder):
     """Downloads 90 MB from huggingface.co."""
     patterns = ["config.json", "model.safetensors", "tokenizer*.json", "vocab.txt"]
-    original = snapshot_download("sentence-transformers/all-MiniLM-L6-v2", allow_patterns=patterns, cache_dir=folder)
+    original = download_original("sentence-transformers/all-MiniLM-L6-v2", patterns, folder / "original")
     program = """if True:
         import sys, datasets, torch
         from transformers import AutoModel, AutoTokenizer

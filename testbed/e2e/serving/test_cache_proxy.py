@@ -22,9 +22,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from harness import BIN, ROOT, TIMEOUT, client, free_port, is_ready, run, shared, until
-from huggingface_hub import snapshot_download
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, find_program, running_minio
-from support.hub_models import push, read_files
+from support.hub_models import download_original, push, read_files
 from support.metrics import documented, samples
 from support.model_hub import SETTINGS, HubClient, hub_client
 from support.processes import status_field
@@ -629,9 +628,8 @@ def test_real_loaders_load_a_real_model_with_the_manuals_settings(store, nodes, 
     if not (LOADERS / "aws").exists():
         pytest.skip("the loaders are not installed; run .ci/install-tools --long")
     name = "sentence-transformers/all-MiniLM-L6-v2"
-    original = folder / "original"
-    snapshot_download(name, allow_patterns=["config.json", "model.safetensors"], local_dir=original)
-    shutil.rmtree(original / ".cache")
+    snapshot = download_original(name, ["config.json", "model.safetensors"], folder / "download")
+    original = shutil.copytree(snapshot, folder / "original")
     files = read_files(original)
     if isinstance(store, Holdfast):
         commit = nodes.ask("hub", "push", original, name)["commit"]

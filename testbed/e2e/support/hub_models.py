@@ -1,8 +1,10 @@
 """Publishes models to the hub, and checks what a client has downloaded."""
 
+import os
+import sys
 from pathlib import Path
 
-from harness import Cluster
+from harness import Cluster, run
 
 from support.model_hub import write_files
 
@@ -15,6 +17,18 @@ def put(cluster: Cluster, prefix: str, files: dict[str, bytes]) -> None:
 
 def push(cluster: Cluster, folder: Path, name: str, files: dict[str, bytes]) -> str:
     return str(cluster.ask("hub", "push", write_files(folder / name, files), name)["commit"])
+
+
+def download_original(name: str, patterns: list[str], cache: Path) -> Path:
+    """Downloads from huggingface.co with the machine's `HF_*` variables, which may be what lets it reach that site."""
+    own = {it.removeprefix("MACHINE_"): value for it, value in os.environ.items() if it.startswith("MACHINE_HF_")}
+    # A machine may set a timeout of years to mean "no limit", which overflows in huggingface_hub's HTTP client.
+    timeouts = {"HF_HUB_ETAG_TIMEOUT": "600", "HF_HUB_DOWNLOAD_TIMEOUT": "600"}
+    program = """if True:
+        import sys, huggingface_hub
+        print(huggingface_hub.snapshot_download(sys.argv[1], cache_dir=sys.argv[2], allow_patterns=sys.argv[3:]))"""
+    done = run(sys.executable, "-c", program, name, cache, *patterns, env=os.environ | own | timeouts, timeout=600)
+    return Path(done.stdout.strip())
 
 
 def read_files(directory: Path | str) -> dict[str, bytes]:
