@@ -26,7 +26,7 @@ pub const PROTOCOL_MIN: u32 = 9;
 pub const RELEASE_MIN: &str = "0.5";
 
 /// The newest protocol version this build speaks.
-pub const PROTOCOL_MAX: u32 = 9;
+pub const PROTOCOL_MAX: u32 = 10;
 
 /// The protocol version that came with `level`. A cluster at that level allows no older one
 /// (INV-LEVEL-2).

@@ -26,9 +26,13 @@ impl ClusterLevel {
     /// for it.
     pub const FLOOR: Self = Self(7);
 
+    /// Stores facts as fields that level 7 encodes in other values, and the model hub's files by
+    /// their content.
+    pub const RECORDS: Self = Self(8);
+
     /// The highest level that this build supports. A level above the floor gets a constant of its
     /// own, which is deleted with its checks when the floor reaches it.
-    pub const NEWEST: Self = Self::FLOOR;
+    pub const NEWEST: Self = Self::RECORDS;
 }
 
 impl fmt::Display for ClusterLevel {

@@ -53,6 +53,9 @@ pub struct CommitFile {
     /// path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
+    /// Whether the object is named by its content, outside any commit's directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_content: bool,
 }
 
 impl CommitFile {
@@ -105,6 +108,9 @@ impl Repository {
     /// The key of the object that has, or will have, a file of a commit.
     #[must_use]
     pub fn file_key(&self, commit: &str, path: &str, file: &CommitFile) -> String {
+        if file.by_content {
+            return self.content_key(file.content_hash());
+        }
         self.files_prefix(file.directory.as_deref().unwrap_or(commit)) + path
     }
 }
@@ -129,6 +135,12 @@ pub struct CommitList {
     /// The commit that its tag pointed to before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
+    /// Who pushed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
+    /// Its title, and after an empty line its description.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
     /// Where the commit was copied from; `None` for a pushed commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<CommitUpstream>,
@@ -173,7 +185,7 @@ impl CommitList {
     /// What is wrong with it.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let ListHeader { version } = serde_json::from_slice(json).map_err(|it| it.to_string())?;
-        if version > 2 {
+        if version > 3 {
             return Err(format!("version {version} needs a newer Holdfast"));
         }
         let list: Self = serde_json::from_slice(json).map_err(|error| error.to_string())?;
@@ -200,8 +212,7 @@ impl CommitList {
         Ok(list)
     }
 
-    /// The stored form. A list that is `on_demand` or has shared files gets version 2, because a
-    /// reader of version 1 would look for the files in the wrong place.
+    /// The stored form, in the lowest version whose readers find all its files.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let document = VersionedList { version: self.version(), list: self };
@@ -209,6 +220,9 @@ impl CommitList {
     }
 
     fn version(&self) -> u32 {
+        if self.files.values().any(|it| it.by_content) {
+            return 3;
+        }
         if self.on_demand || self.files.values().any(|it| it.directory.is_some()) { 2 } else { 1 }
     }
 
@@ -312,6 +326,17 @@ impl CommitList {
     pub fn fingerprint(&self) -> String {
         let lines = self.files.iter().flat_map(|(path, it)| [it.content_hash(), " ", path, "\n"]);
         short_hash(&lines.collect::<String>())
+    }
+
+    /// The ID under which a push publishes this list. It covers the parent, so that a return to
+    /// earlier content is a new commit, and not the time, so that a repeated push gets the same ID.
+    #[must_use]
+    pub fn commit_id(&self) -> String {
+        let fingerprint = self.fingerprint();
+        match &self.parent {
+            Some(parent) => short_hash(&format!("{fingerprint} {parent}")),
+            None => fingerprint,
+        }
     }
 }
 

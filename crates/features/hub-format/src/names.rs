@@ -104,6 +104,18 @@ impl Repository {
         format!("{}{directory}/", self.prefix())
     }
 
+    /// The key of the object that has a content, for all commits and paths of the repository.
+    #[must_use]
+    pub fn content_key(&self, hash: &str) -> String {
+        self.files_prefix(".files") + hash
+    }
+
+    /// The key whose presence makes the repository private.
+    #[must_use]
+    pub fn private_key(&self) -> String {
+        self.prefix() + ".private"
+    }
+
     /// The key of a commit's list of files.
     #[must_use]
     pub fn commit_key(&self, commit: &str) -> String {

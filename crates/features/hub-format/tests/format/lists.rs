@@ -30,6 +30,7 @@ fn random_list(random: &mut ChaCha8Rng) -> CommitList {
             sha256: random.random_bool(0.5).then(|| "ab".repeat(32)),
             etag: format!("\"{}-2\"", random_id(random)),
             directory: random.random_bool(0.3).then(|| random_id(random)),
+            by_content: false,
         };
         if list.on_demand && random.random() {
             file.clear_location();
