@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that no documented Cargo command compiles a crate again that another one of its profile has compiled, that
-no release build can plant bugs or inject faults, and that `cargo test` builds the programs of the end-to-end tests. It
-compares Cargo's plans and compiles nothing.
+no release build can plant bugs or inject faults, that the packaged daemon has no test clock, and that `cargo test`
+builds the programs of the end-to-end tests. It compares Cargo's plans and compiles nothing.
 
 With --fix, it first rewrites the list of features in crates/base/workspace-hack.
 """
@@ -34,6 +34,8 @@ DEVELOPMENT = [EVERYTHING, "build --workspace", "build --bins", "build -p holdfa
 # for the host.
 HOST_ONLY = ["holdfast-macros", "holdfast-proto-generate"]
 FAULTS_MODULE = '#[cfg(any(debug_assertions, feature = "testing"))]\npub mod faults;'
+TEST_CLOCK = "test-util"
+PACKAGED_FLAGS = "--cfg holdfast_packaged"
 END_TO_END_PROGRAMS = {"adminctl", "holdfast-sim", "holdfastd", "testbed"}
 
 Unit = dict[str, Any]
@@ -110,6 +112,16 @@ def test_code_in_release() -> list[str]:
     return sorted(problems)
 
 
+def test_clock_in_package() -> list[str]:
+    """Any dependency can turn on the feature that lets code pause tokio's clock."""
+    if PACKAGED_FLAGS not in (ROOT / "packaging/build-trained").read_text():
+        return [f"packaging/build-trained must build with {PACKAGED_FLAGS}"]
+    command = "build --profile dist -p holdfast-daemon"
+    units = plans([command], "--locked", "--config", f"build.rustflags='{PACKAGED_FLAGS}'")[command]
+    found = {package(unit)[0] for unit in units if TEST_CLOCK in unit["features"]}
+    return [f"the packaged daemon has the feature {TEST_CLOCK} of {name}" for name in sorted(found)]
+
+
 def unbuilt_programs() -> list[str]:
     """The end-to-end tests would miss these in a clean checkout, and would run an outdated copy in any other."""
     units = plans([EVERYTHING], "--locked")[EVERYTHING]
@@ -148,7 +160,7 @@ def manifest_tables(listed: dict[tuple[str, str, str], set[str]]) -> str:
         series = major if major != "0" else f"0.{minor}"
         has_twin = len({key[2] for key in listed if key[1] == name}) > 1
         start = f'{name}-{series.replace(".", "-")} = {{ package = "{name}",' if has_twin else f"{name} = {{"
-        names = json.dumps(sorted(features))
+        names = json.dumps(sorted(features - {TEST_CLOCK}))
         tables[table] += f'{start} version = "{series}", default-features = false, features = {names} }}\n'
     return "\n".join(f"[{table}]\n{lines}" for table, lines in sorted(tables.items(), reverse=True))
 
@@ -163,7 +175,7 @@ def main() -> int:
         problems.append(
             "run `.ci/check_builds.py --fix`; a new crate must name holdfast-workspace-hack as the others do"
         )
-    problems += test_code_in_release() + unbuilt_programs()
+    problems += test_code_in_release() + test_clock_in_package() + unbuilt_programs()
     print(
         "\n".join(problems) or f"{len(development) + len(RELEASE)} commands compile each library once for each profile"
     )

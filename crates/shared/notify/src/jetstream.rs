@@ -2,12 +2,10 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use async_nats::{
-    Client, ConnectOptions,
-    jetstream::{self, context::PublishErrorKind},
-};
+use async_nats::{Client, ConnectOptions, RequestErrorKind};
 use futures::future::join_all;
-use tokio::sync::Mutex;
+use serde::Deserialize;
+use tokio::{sync::Mutex, task::coop::unconstrained};
 
 use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
 
@@ -21,9 +19,23 @@ pub(crate) struct JetStreamClient {
 
 struct JetStreamSession {
     client: Client,
-    jetstream: jetstream::Context,
     /// The server's last error, such as a missing permission. It is not part of any reply.
     complaint: Arc<parking_lot::Mutex<Option<String>>>,
+}
+
+/// A stream's reply to an event.
+#[derive(Deserialize)]
+struct StreamReply {
+    /// The event's number in the stream, or 0 if it was not stored.
+    #[serde(default)]
+    seq: u64,
+    error: Option<StreamError>,
+}
+
+#[derive(Deserialize)]
+struct StreamError {
+    #[serde(default)]
+    description: String,
 }
 
 impl JetStreamClient {
@@ -71,8 +83,7 @@ impl JetStreamClient {
             });
             match options.connect(format!("nats://{address}")).await {
                 Ok(client) => {
-                    let jetstream = jetstream::new(client.clone());
-                    let session = JetStreamSession { client, jetstream, complaint };
+                    let session = JetStreamSession { client, complaint };
                     return Ok(current.insert(Arc::new(session)).clone());
                 }
                 Err(error) => failure = format!("cannot connect to {address}: {error}"),
@@ -123,17 +134,15 @@ impl JetStreamSession {
         events: &[OutgoingEvent],
     ) -> Result<Vec<DeliveryResult>, String> {
         let too_large = || Err(DeliveryError::Rejected("an event exceeds max_payload".to_owned()));
-        let mut storing = Vec::new();
-        for event in events {
-            let stored = self.jetstream.publish(subject.to_owned(), event.json.clone()).await;
-            storing.push(async move { stored?.await });
-        }
-        let outcomes = join_all(storing).await.into_iter().map(|stored| match stored {
-            Ok(_) => Ok(Ok(())),
+        let storing =
+            events.iter().map(|event| self.client.request(subject.to_owned(), event.json.clone()));
+        // A request that yielded to the runtime before it was sent could be overtaken by the next.
+        let replies = unconstrained(join_all(storing)).await;
+        let outcomes = replies.into_iter().map(|reply| match reply {
+            Ok(reply) => Ok(check_reply(&reply.payload)),
             Err(error) => match error.kind() {
-                PublishErrorKind::MaxPayloadExceeded => Ok(too_large()),
-                PublishErrorKind::Other => Ok(Err(DeliveryError::Rejected(error.to_string()))),
-                PublishErrorKind::StreamNotFound => {
+                RequestErrorKind::MaxPayloadExceeded => Ok(too_large()),
+                RequestErrorKind::NoResponders => {
                     Err(format!("no JetStream stream has the subject {subject}"))
                 }
                 _ => Err(error.to_string()),
@@ -141,4 +150,13 @@ impl JetStreamSession {
         });
         outcomes.collect()
     }
+}
+
+fn check_reply(json: &[u8]) -> DeliveryResult {
+    let why = match serde_json::from_slice(json) {
+        Ok(StreamReply { error: Some(error), .. }) => error.description,
+        Ok(StreamReply { seq: 1.., .. }) => return Ok(()),
+        _ => "the reply is not that of a JetStream stream".to_owned(),
+    };
+    Err(DeliveryError::Rejected(format!("publish failed: {why}")))
 }
