@@ -32,7 +32,8 @@ SECRETS = {
     "HOLDFAST_ROOT_PASSWORD": ROOT_KEYS[1],
     "HOLDFAST_CLUSTER_SECRET": "corpus-cluster-secret-0123456789",
 }
-HEADERS = ("CacheControl", "ContentType", "ServerSideEncryption", "TagCount", "VersionId")
+CONTENT_HEADERS = ("ContentDisposition", "ContentEncoding", "ContentLanguage", "ContentType")
+HEADERS = ("CacheControl", *CONTENT_HEADERS, "ServerSideEncryption", "TagCount", "VersionId")
 
 Record = dict[str, Any]
 
