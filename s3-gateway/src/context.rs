@@ -102,12 +102,6 @@ impl Resource {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Signature(pub(crate) String);
 
-/// A request extension that marks a request as coming from this process. The request needs no
-/// signature, has root's permissions, and appears in traces and the audit log with this name as its
-/// access key.
-#[derive(Clone, Copy)]
-pub struct InternalCaller(pub &'static str);
-
 /// The host and port as the client named them.
 pub(crate) fn host_of(headers: &HeaderMap, uri: &Uri) -> String {
     let host = headers.get(header::HOST).map(HeaderValue::as_bytes);

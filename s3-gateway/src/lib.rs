@@ -19,6 +19,7 @@
 //! | [`config`] | [`GatewayConfig`] and its limits |
 //! | `service` | [`GatewayService`], the hyper and tower service |
 //! | `request` | authenticating, parsing and validating requests |
+//! | `local` | [`LocalCaller`], the sender of a request from within this process |
 //! | `context`, `query`, `headers` | the details of a request that all layers use |
 //! | `admission` | admission control: queues, permits and memory budgets |
 //! | [`identity`] | authorization by policies and ACLs |
@@ -58,6 +59,7 @@ pub mod identity;
 mod idle_timeout;
 mod inventory;
 pub mod lifecycle;
+mod local;
 mod ops;
 pub mod post_form;
 mod proxies;
@@ -72,10 +74,11 @@ mod xml;
 
 pub use body::lingering_close::BodyInProgress;
 pub use config::{GatewayConfig, OwnerName};
-pub use context::{InternalCaller, is_bucket_name};
+pub use context::is_bucket_name;
 pub use holdfast_jobs::bucket_names;
 pub use holdfast_services::{ClusterSecrets, CredentialSource, RootCredentials};
 pub use identity::rules::{IgnoredAcls, bucket_grantees};
+pub use local::{LocalCaller, LocalKey, local_request};
 pub use ops::{
     bucket::is_new_bucket_name, content_id::EqualObjects, public_access::new_bucket_settings,
     replica_headers, replica_record,

@@ -48,7 +48,7 @@ use crate::{
         request_body::RequestBody,
     },
     config::GatewayConfig,
-    context::{self, InternalCaller, RequestInfo, Resource, host_of, is_bucket_name},
+    context::{self, RequestInfo, Resource, host_of, is_bucket_name},
     cors::CorsRules,
     error::{self, refusal_log::RefusalLog},
     headers::original_headers,
@@ -57,6 +57,7 @@ use crate::{
         authority::Authorizer, facts::RequestFacts, rules::RuleCache,
     },
     idle_timeout::IdleTimeoutBody,
+    local::{LocalCaller, LocalIdentity},
     ops::{Operations, leading_slash::KeyResolver},
     post_form,
     proxies::{ClientOrigin, TrustedProxies},
@@ -194,24 +195,24 @@ impl GatewayService {
         }
     }
 
-    /// Whether the sender of a request may perform `action` on a key. The request must have no
-    /// query. The request is not executed. Unlike the status of an S3 response, the result does not
-    /// depend on whether the object exists.
+    /// Whether `caller` may perform `action` on a key. Unlike the status of an S3 response, the
+    /// result does not depend on whether the object exists.
     ///
     /// # Errors
-    /// When the signature is invalid or the store does not respond.
+    /// When the caller's key is invalid or the store does not respond.
     #[dyn_async]
     pub async fn allows(
         &self,
-        mut parts: Parts,
+        caller: &LocalCaller,
         action: &'static str,
         bucket: &str,
         key: &str,
     ) -> Result<bool, String> {
         let authorizer = &self.inner.authorizer;
+        let mut parts = Request::new(()).into_parts().0;
+        caller.attach(&mut parts);
         let origin = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
-        let host = host_of(&parts.headers, &parts.uri);
-        let sender = authentication::verify(&parts, &host, &[], &authorizer.users, self.now());
+        let sender = authentication::verify(&parts, "", &[], &authorizer.users, self.now());
         let sender = sender.await.map_err(|error| error.code().as_str().to_owned())?;
         if sender.caller.is_anonymous() && !authorizer.allows_public {
             return Ok(false);
@@ -303,12 +304,27 @@ impl GatewayService {
         self.respond(request.map(Into::into))
     }
 
+    /// Handles a request from within this process, which [`crate::local_request`] has started.
+    /// Errors are returned as responses.
+    pub fn call_as<B>(
+        &self,
+        caller: &LocalCaller,
+        request: Request<B>,
+    ) -> BoxFuture<'_, Response<GatewayBody>>
+    where
+        B: Into<s3s::Body>,
+    {
+        let (mut parts, body) = request.into_parts();
+        caller.attach(&mut parts);
+        self.respond(Request::from_parts(parts, body.into()))
+    }
+
     #[dyn_async]
     async fn respond(&self, request: Request<s3s::Body>) -> Response<GatewayBody> {
         let (mut parts, body) = request.into_parts();
         let mut origin = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
-        // Internal requests cross no network, so a policy that demands TLS must not refuse them.
-        origin.is_tls |= parts.extensions.get::<InternalCaller>().is_some();
+        // The node's own requests cross no network, so a policy that demands TLS allows them.
+        origin.is_tls |= LocalIdentity::is_node(&parts);
         let request_id = format!("{:016X}", self.inner.random.next_u64());
         let activity = self.inner.activity.begin(&parts, &request_id);
         let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity, origin));

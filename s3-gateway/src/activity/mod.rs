@@ -26,10 +26,7 @@ use std::{
 };
 
 use holdfast_types::{seam::Clock, view::RequestView};
-use http::{
-    HeaderValue, Method, Response, header,
-    request::{Builder, Parts},
-};
+use http::{HeaderValue, Method, Response, header, request::Parts};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 
@@ -75,26 +72,8 @@ const TEXT_BYTES_MAX: usize = 4096;
 pub struct ClientAddress(pub IpAddr);
 
 /// The headers in which proxies name a client's address and scheme.
-pub const FORWARDING_HEADERS: [&str; 5] =
+pub(crate) const FORWARDING_HEADERS: [&str; 5] =
     ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-original-forwarded-for", "x-real-ip"];
-
-/// Other headers that policies, traces and the audit log use.
-const ABOUT_CLIENT: [&str; 4] = ["user-agent", "referer", "traceparent", "tracestate"];
-
-/// Gives a request within this process the address of the client that caused it, and the headers
-/// that describe that client.
-#[must_use]
-pub fn on_behalf_of(client: &Parts, mut request: Builder) -> Builder {
-    for name in ABOUT_CLIENT.into_iter().chain(FORWARDING_HEADERS) {
-        for value in client.headers.get_all(name) {
-            request = request.header(name, value);
-        }
-    }
-    match client.extensions.get::<ClientAddress>() {
-        Some(address) => request.extension(*address),
-        None => request,
-    }
-}
 
 /// The activity of a node's clients.
 pub struct Activity {

@@ -66,6 +66,8 @@ pub struct AdminRequest<'r> {
     pub signer: &'r str,
     /// The signature, in a form that is the same for every replay of the request.
     pub signature: &'r str,
+    /// Whether the request comes from this process. It then has no signature and no host.
+    pub is_local: bool,
     /// Whether the request has passed the check that it is not a replay.
     pub is_replay_checked: AtomicBool,
     /// What the sender may do.

@@ -19,7 +19,6 @@ use http::{HeaderMap, Uri, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
-    context::InternalCaller,
     headers::minio_extensions::is_replica_write,
     headers::original_headers,
     identity::{
@@ -27,6 +26,7 @@ use crate::{
         asks::RequiredAction,
         continued_upload::{ALGORITHM, ContinuedUpload, KEY_ID},
     },
+    local::LocalIdentity,
     proxies::{ClientOrigin, PossibleOrigin},
     query,
 };
@@ -39,7 +39,7 @@ pub(crate) struct RequestFacts {
     pub(crate) origin: ClientOrigin,
     /// Set once a policy has asked for the client's address or scheme.
     is_origin_tested: OnceLock<()>,
-    /// Whether the request comes from this process itself ([`InternalCaller`]).
+    /// Whether the request comes from the node itself ([`LocalIdentity::Node`]).
     pub(crate) is_internal: bool,
     /// The time of the request, in seconds since 1970.
     now: i64,
@@ -118,7 +118,7 @@ impl RequestFacts {
             uri: parts.uri.clone(),
             origin,
             is_origin_tested: OnceLock::new(),
-            is_internal: parts.extensions.get::<InternalCaller>().is_some(),
+            is_internal: LocalIdentity::is_node(parts),
             now,
             region,
             signature: parts.extensions.get().copied().unwrap_or_default(),

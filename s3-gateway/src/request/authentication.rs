@@ -2,7 +2,7 @@
 //!
 //! INV-GATE-4: no part of a request is acted on before its signature is verified, with a known key,
 //! over the method, host, path, query and signed headers as they were received. A request without a
-//! signature is anonymous.
+//! signature is anonymous, unless it comes from this process ([`crate::local`]).
 //!
 //! Codes, statuses and messages are AWS's, because SDKs and tools compare them. Older clients
 //! use [`version_2`].
@@ -14,13 +14,15 @@ use holdfast_sigv4::{
 };
 use http::{HeaderMap, StatusCode, header, request::Parts};
 use s3s::{S3Error, S3Result};
+use sha2::{Digest as _, Sha256};
 use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 
 use crate::{
     body::request_body::Payload,
-    context::{InternalCaller, Resource, Signature, is_sts_request},
+    context::{Resource, Signature, is_sts_request},
     error::{denied, invalid, refusal_log, s3_error, with_elements},
     identity::{Caller, Users, facts::SignatureFacts},
+    local::{LocalIdentity, LocalKey},
     query::{Pair, value},
 };
 
@@ -122,22 +124,19 @@ pub(crate) async fn verify(
 ) -> S3Result<VerifiedRequest> {
     check_host(&parts.headers, host)?;
     let headers = &parts.headers;
-    if let Some(InternalCaller(name)) = parts.extensions.get() {
-        return Ok(VerifiedRequest {
-            access_key: (*name).to_owned(),
-            covered: headers.keys().map(ToString::to_string).collect(),
-            caller: Caller::Root,
-            ..VerifiedRequest::anonymous_request(None)?
-        });
-    }
     let is_presigned = ["X-Amz-Signature", "X-Amz-Algorithm", "X-Amz-Credential"]
         .iter()
         .any(|name| value(query, name).is_some());
-    refuse_two_signatures(headers, is_presigned, version_2::is_claimed(query))?;
+    let local = LocalIdentity::of(parts);
+    let has_header = local.is_some() || headers.contains_key(header::AUTHORIZATION);
+    refuse_two_signatures([has_header, is_presigned, version_2::is_claimed(query)])?;
+    if let Some(identity) = local {
+        return Box::pin(verify_local(identity, parts, users, now)).await;
+    }
     if version_2::is_claimed(query) || version_2::in_header(headers).is_some() {
         return Box::pin(version_2::verify(parts, host, query, users, now)).await;
     }
-    if !is_presigned && !headers.contains_key(header::AUTHORIZATION) {
+    if !is_presigned && !has_header {
         return VerifiedRequest::anonymous_request(
             headers.get(CONTENT_HASH).and_then(|name| name.to_str().ok()),
         );
@@ -167,6 +166,40 @@ pub(crate) async fn verify(
     let body = is_hash_signed && matches!(payload, Payload::Hashed(_));
     let covered = Covered { headers: signed.claim.headers, resource: None, body };
     Ok(VerifiedRequest { access_key, covered, payload, signature, signed: facts, caller })
+}
+
+/// Checks the identity of a request from this process. To policies, a request with a key looks as
+/// if it was signed in its headers just now.
+async fn verify_local(
+    identity: &LocalIdentity,
+    parts: &Parts,
+    users: &Users,
+    now: i64,
+) -> S3Result<VerifiedRequest> {
+    let anonymous = VerifiedRequest::anonymous_request(None)?;
+    let (access_key, caller, signed) = match identity {
+        LocalIdentity::Anonymous => return Ok(anonymous),
+        LocalIdentity::Node(name) => ((*name).to_owned(), Caller::Root, SignatureFacts::default()),
+        LocalIdentity::Key(LocalKey { access_key, secret_key, session_token }) => {
+            let (caller, secret) = signer(users, access_key, session_token.as_deref()).await?;
+            // The time that it takes to compare hashes reveals nothing about the secret key.
+            if Sha256::digest(secret.as_bytes()) != Sha256::digest(secret_key.as_bytes()) {
+                refusal_log::note_signature("", parts.uri.path());
+                let elements =
+                    [("AWSAccessKeyId", access_key.as_str()), ("Detail", "check the secret key")];
+                return Err(denied("SignatureDoesNotMatch", None, &elements));
+            }
+            let signed = SignatureFacts {
+                kind: Some("REST-HEADER"),
+                version: Some(ALGORITHM),
+                signed_at: Some(now),
+                omits_payload: false,
+            };
+            (access_key.clone(), caller, signed)
+        }
+    };
+    let covered = parts.headers.keys().map(ToString::to_string).collect();
+    Ok(VerifiedRequest { access_key, covered, signed, caller, ..anonymous })
 }
 
 impl SignedRequest<'_> {
@@ -211,12 +244,7 @@ fn check_host(headers: &HeaderMap, host: &str) -> S3Result<()> {
     Ok(())
 }
 
-fn refuse_two_signatures(
-    headers: &HeaderMap,
-    is_presigned: bool,
-    is_version_2: bool,
-) -> S3Result<()> {
-    let signatures = [headers.contains_key(header::AUTHORIZATION), is_presigned, is_version_2];
+fn refuse_two_signatures(signatures: [bool; 3]) -> S3Result<()> {
     if signatures.into_iter().filter(|is_there| *is_there).count() > 1 {
         let message = "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query \
                        string parameter or the Authorization header should be specified";

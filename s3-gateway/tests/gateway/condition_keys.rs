@@ -8,7 +8,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use holdfast_iam::directory::{Change, Directory};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::{TrustedProxies, activity::ClientAddress};
+use holdfast_s3_gateway::{LocalCaller, LocalKey, TrustedProxies, activity::ClientAddress};
 use holdfast_services::openid::{WebClaims, WebIdentity, WebIdentityError};
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
@@ -35,6 +35,8 @@ enum Way {
     WebToken,
     /// Signed with the credentials that such a token gave.
     Federated,
+    /// From within the process, with a key.
+    Local,
 }
 
 struct Entrance {
@@ -105,7 +107,7 @@ fn values_of(way: Way) -> Values {
         Way::Anonymous | Way::WebToken | Way::Bearer => return values,
         Way::Presigned => "REST-QUERY-STRING",
         Way::Form => "POST",
-        Way::Header | Way::Metrics | Way::Federated => "REST-HEADER",
+        Way::Header | Way::Metrics | Way::Federated | Way::Local => "REST-HEADER",
     };
     values.extend([("s3:authType", kind), ("s3:signatureAge", RECENT)]);
     values.insert("s3:signatureversion", "AWS4-HMAC-SHA256");
@@ -195,7 +197,7 @@ impl Entrance {
                 let token = holdfast_sigv4::token::make(&call.access_key, &call.secret_key, None);
                 sign::unsigned(call.header("authorization", &format!("Bearer {token}")))
             }
-            Way::Anonymous | Way::WebToken => sign::unsigned(call),
+            Way::Anonymous | Way::WebToken | Way::Local => sign::unsigned(call),
         };
         let length = hyper::body::Body::size_hint(request.body()).lower();
         request.headers_mut().insert("content-length", length.into());
@@ -236,8 +238,14 @@ impl Entrance {
             return harness.service.caller(&parts).await.is_err();
         }
         let body = body.collect().await.expect("in memory").to_bytes();
-        let answer =
-            harness.service.handle(Request::from_parts(parts, s3s::Body::from(body))).await;
+        let answer = if self.way == Way::Local {
+            let Call { access_key, secret_key, .. } = self.call.clone().by("ann");
+            let key = LocalKey { access_key, secret_key, session_token: None };
+            let request = Request::get(parts.uri.path()).body(body).expect("a valid path");
+            harness.service.call_as(&LocalCaller::for_client(&parts, Some(key)), request).await
+        } else {
+            harness.service.handle(Request::from_parts(parts, s3s::Body::from(body))).await
+        };
         let status = answer.status();
         let body = answer.into_body().collect().await.map(http_body_util::Collected::to_bytes);
         let text = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
@@ -266,13 +274,39 @@ const CREATES: (&str, &str) = ("s3:ObjectCreationOperation", "true");
 
 #[tokio::test]
 async fn reads_have_their_condition_keys() {
-    for way in [Way::Header, Way::Presigned, Way::Anonymous, Way::Federated] {
+    for way in [Way::Header, Way::Presigned, Way::Anonymous, Way::Federated, Way::Local] {
         let call = Call::new("GET", "/bkt/k");
         Entrance { action: "s3:GetObject", way, call, own: &[OLD_TAG] }.check().await;
     }
     let call = Call::new("GET", "/bkt?list-type=2&prefix=p&delimiter=d&max-keys=5");
     let own = &[("s3:prefix", "p"), ("s3:delimiter", "d"), ("s3:max-keys", "5")];
     Entrance { action: "s3:ListBucket", way: Way::Header, call, own }.check().await;
+}
+
+/// INV-GATE-4: a request from within the process needs a valid key too.
+#[tokio::test]
+async fn a_local_caller_is_refused_without_valid_credentials() {
+    let harness = harness().await;
+    let client = Request::new(()).into_parts().0;
+    let secret = Call::new("GET", "/").by("ann").secret_key;
+    for (access_key, secret_key, token, status) in [
+        ("ann", secret.as_str(), None, 200),
+        ("ann", "another secret", None, 403),
+        ("ann", "", None, 403),
+        ("ann", secret.as_str(), Some("token"), 400),
+        ("nobody", secret.as_str(), None, 403),
+        ("", "", None, 403),
+    ] {
+        let key = LocalKey {
+            access_key: access_key.to_owned(),
+            secret_key: secret_key.to_owned(),
+            session_token: token.map(str::to_owned),
+        };
+        let caller = LocalCaller::for_client(&client, Some(key));
+        let request = Request::get("/bkt/k").body(Bytes::new()).expect("a valid path");
+        let response = harness.service.call_as(&caller, request).await;
+        assert_eq!(response.status(), status, "{access_key} {secret_key}");
+    }
 }
 
 #[tokio::test]

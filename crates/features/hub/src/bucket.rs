@@ -22,31 +22,16 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{
     CallError, ErrorDocument, MultipartUpload, S3Call, S3Sender, ServerRole, XmlElement, retrying,
 };
-use holdfast_s3_gateway::{GatewayBody, GatewayService, InternalCaller};
+use holdfast_s3_gateway::{GatewayBody, GatewayService, LocalCaller, local_request};
 use holdfast_sigv4::text;
 use holdfast_types::{OperationId, VersionId, seam::Clock};
-use http::{Method, Request, Response, header, request};
+use http::{Method, Request, Response, header};
 use http_body_util::BodyExt as _;
-
-/// The base URL of requests to this node's gateway. Its host name has no dots, so the gateway does
-/// not take a part of it for a bucket's name.
-pub(crate) const LOCAL_URL: &str = "http://model-hub";
 
 /// Enough for the list of a commit with the most files.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 pub(crate) type ObjectResponse = Response<GatewayBody>;
-
-/// Makes requests in the name of a client.
-pub(crate) trait RequestSigner: Sync {
-    /// Starts a request for an escaped path and a query. The signature covers `headers`.
-    fn begin(
-        &self,
-        method: Method,
-        target: (&str, &[(&str, &str)]),
-        headers: &[(&str, &str)],
-    ) -> request::Builder;
-}
 
 pub(crate) struct ServedBucket {
     pub(crate) gateway: GatewayService,
@@ -78,7 +63,7 @@ impl ServedBucket {
     /// [`S3Sender::send_call`] for a `caller`, or for the hub itself.
     pub(crate) async fn send_call_as(
         &self,
-        caller: Option<&dyn RequestSigner>,
+        caller: Option<&LocalCaller>,
         call: &S3Call,
         body: Bytes,
     ) -> Result<Response<Bytes>, CallError> {
@@ -89,7 +74,7 @@ impl ServedBucket {
     /// [`HubStore::request`] for a `caller`, or for the hub itself.
     pub(crate) async fn request_as(
         &self,
-        caller: Option<&dyn RequestSigner>,
+        caller: Option<&LocalCaller>,
         method: Method,
         key: &str,
         headers: &[(&'static str, &str)],
@@ -112,7 +97,7 @@ impl ServedBucket {
     #[dyn_async]
     async fn send_encrypted_if_denied(
         &self,
-        caller: Option<&dyn RequestSigner>,
+        caller: Option<&LocalCaller>,
         call: &S3Call,
         body: Bytes,
     ) -> Result<ObjectResponse, CallError> {
@@ -146,22 +131,19 @@ impl ServedBucket {
     #[dyn_async]
     async fn send_as_is(
         &self,
-        caller: Option<&dyn RequestSigner>,
+        caller: Option<&LocalCaller>,
         call: &S3Call,
         body: Bytes,
     ) -> Result<ObjectResponse, CallError> {
-        let query: Vec<_> = call.query.iter().map(|(name, value)| (*name, &**value)).collect();
-        let headers: Vec<_> =
-            call.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let method = call.method.clone();
-        let request = match caller {
-            Some(client) => client.begin(method, (&call.path, &query), &headers),
-            None => unsigned_with(method, (&call.path, &query), &headers)
-                .extension(InternalCaller("model-hub")),
-        };
+        let hub = LocalCaller::node("model-hub");
+        let caller = caller.unwrap_or(&hub);
+        let mut request = local_request(call.method.clone(), &call.path, &call.query);
+        for (name, value) in &call.headers {
+            request = request.header(name, value);
+        }
         let request = request.header(header::CONTENT_LENGTH, body.len()).body(body);
         let request = request.map_err(|error| CallError::Invalid(error.to_string()))?;
-        retrying(|| self.pass_on(request.clone(), ServerRole::Destination)).await
+        retrying(|| self.pass_on(caller, request.clone(), ServerRole::Destination)).await
     }
 
     /// A HEAD or a GET; `None` if the object is missing.
@@ -335,10 +317,11 @@ impl ServedBucket {
     #[dyn_async]
     pub(crate) async fn pass_on(
         &self,
+        caller: &LocalCaller,
         request: Request<Bytes>,
         role: ServerRole,
     ) -> Result<ObjectResponse, CallError> {
-        let response = self.gateway.handle(request).await;
+        let response = self.gateway.call_as(caller, request).await;
         let status = response.status();
         if status.is_success() || status == http::StatusCode::NOT_MODIFIED {
             return Ok(response);
@@ -389,22 +372,6 @@ impl HubStore for ServedBucket {
 /// Whether a key is that of a hold or of a sweep's lock.
 fn is_lock(key: &str) -> bool {
     Repository::split_key(key).is_some_and(|it| it.1 == ".locks")
-}
-
-/// A request to this node's gateway. The path and the query must be escaped.
-pub(crate) fn unsigned(method: Method, path: &str, query: &str) -> request::Builder {
-    let url = format!("{LOCAL_URL}{path}?{query}");
-    Request::builder().method(method).uri(url.trim_end_matches('?'))
-}
-
-/// Like [`unsigned`], with headers and a query that is not escaped yet.
-pub(crate) fn unsigned_with(
-    method: Method,
-    (path, query): (&str, &[(&str, &str)]),
-    headers: &[(&str, &str)],
-) -> request::Builder {
-    let request = unsigned(method, path, &text::query(query));
-    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))
 }
 
 /// Whether pull-through has verified that an object has a file's content.

@@ -5,20 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_hub_format::{HubReader, HubStore, HubToken, TokenScope};
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::{CallError, S3Call, S3Endpoint, S3Sender, ServerRole};
-use holdfast_s3_gateway::{CredentialSource as _, activity::on_behalf_of};
-use holdfast_sigv4::{UNSIGNED_PAYLOAD, sign::Credentials};
-use http::{
-    HeaderMap, Method, Request, Response, header,
-    request::{Builder, Parts},
-    uri::Authority,
-};
+use holdfast_remote::s3::{CallError, S3Call, S3Sender, ServerRole};
+use holdfast_s3_gateway::{CredentialSource as _, LocalCaller, LocalKey, local_request};
+use http::{HeaderMap, Method, Response, header, request::Parts, uri::Authority};
 
 use crate::{
-    bucket::{
-        LOCAL_URL, ObjectResponse, RequestSigner, ServedBucket, etag_of, read_document,
-        unsigned_with,
-    },
+    bucket::{ObjectResponse, ServedBucket, etag_of, read_document},
     response::{HubError, HubResult, is_hidden},
     route::SCHEME_HEADER,
 };
@@ -32,8 +24,7 @@ const URL_SECONDS: u64 = 86_400;
 pub(crate) struct HubClient {
     pub(crate) bucket: Arc<ServedBucket>,
     pub(crate) request: Parts,
-    /// `None` for an anonymous client.
-    signer: Option<S3Endpoint>,
+    caller: LocalCaller,
     /// Whether the token's scope allows this request to write.
     pub(crate) may_write: bool,
     expires_at: u64,
@@ -46,7 +37,8 @@ impl HubClient {
         let in_url = request.uri.query().and_then(|query| query.strip_prefix(URL_TOKEN));
         let token = in_url.or(bearer_token(&request.headers));
         let Some(token) = token.filter(|it| it.starts_with(HubToken::PREFIX)) else {
-            return Ok(Self { bucket, request, signer: None, may_write: false, expires_at: 0 });
+            let caller = LocalCaller::for_client(&request, None);
+            return Ok(Self { bucket, request, caller, may_write: false, expires_at: 0 });
         };
         let token = HubToken::parse(token);
         let token = token.ok_or_else(|| HubError::bad_token("the token is malformed"))?;
@@ -58,19 +50,19 @@ impl HubClient {
             has_scope(TokenScope::Write) || has_scope(TokenScope::Path(request.uri.path()));
         let is_valid = (may_write || has_scope(TokenScope::Read)) && !has_expired;
         let secret = secret.filter(|_| is_valid);
-        let keys = Credentials {
+        let key = LocalKey {
             access_key: token.access_key,
             secret_key: secret.unwrap_or_default(),
-            region: "us-east-1".to_owned(),
+            session_token: None,
         };
-        let signer = S3Endpoint::new(LOCAL_URL, keys, bucket.clock.clone());
-        let client = Self { bucket, request, signer, may_write, expires_at: token.expires_at };
+        let caller = LocalCaller::for_client(&request, Some(key));
+        let client = Self { bucket, request, caller, may_write, expires_at: token.expires_at };
         if is_valid {
             return Ok(client);
         }
-        // The token is not valid, so this request is signed with an empty secret key and the
-        // gateway refuses it. Sending it puts the attempt in the audit log, and its error shows
-        // whether the lookup above failed only because of an outage.
+        // The token is not valid, so this request has an empty secret key and the gateway refuses
+        // it. Sending it puts the attempt in the audit log, and its error shows whether the lookup
+        // above failed only because of an outage.
         Err(match client.get("", &[]).await {
             Err(error) if error.is_transient() => error.into(),
             _ if has_expired => HubError::bad_token("the token has expired"),
@@ -79,7 +71,7 @@ impl HubClient {
     }
 
     pub(crate) fn access_key(&self) -> Option<&str> {
-        self.signer.as_ref().map(|signer| signer.credentials.access_key.as_str())
+        self.caller.key().map(|key| key.access_key.as_str())
     }
 
     /// A status other than 2xx and 304 is an error.
@@ -90,9 +82,13 @@ impl HubClient {
         query: &[(&str, &str)],
         headers: &[(&str, &str)],
     ) -> Result<ObjectResponse, CallError> {
-        let request = self.build(method, key, query, headers);
+        let mut request = local_request(method, &self.bucket.path(key), query);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Bytes::new());
         let request = request.map_err(|error| CallError::Invalid(error.to_string()))?;
-        self.bucket.pass_on(request, ServerRole::Source).await
+        self.bucket.pass_on(&self.caller, request, ServerRole::Source).await
     }
 
     /// The ETag of an object; `None` if it is missing or forbidden.
@@ -105,10 +101,8 @@ impl HubClient {
 
     /// Whether policies allow an action on a key, whether its object exists or not.
     pub(crate) async fn may(&self, action: &'static str, key: &str) -> HubResult<bool> {
-        let request = self.build(Method::GET, key, &[], &[]).map_err(HubError::unavailable)?;
         let ServedBucket { gateway, name, .. } = &*self.bucket;
-        let allowed = gateway.allows(request.into_parts().0, action, name, key).await;
-        allowed.map_err(HubError::unavailable)
+        gateway.allows(&self.caller, action, name, key).await.map_err(HubError::unavailable)
     }
 
     pub(crate) async fn may_fetch(&self, key: &str) -> HubResult<bool> {
@@ -131,40 +125,12 @@ impl HubClient {
 
     /// Like [`Self::url`], with a token of the caller that is valid only for this path.
     pub(crate) fn signed_url(&self, path: &str) -> HubResult<String> {
-        let Some(signer) = &self.signer else { return self.url(path) };
-        let Credentials { access_key, secret_key, .. } = &signer.credentials;
+        let Some(LocalKey { access_key, secret_key, .. }) = self.caller.key() else {
+            return self.url(path);
+        };
         let expires_at = self.expires_at.min(self.bucket.now_seconds() + URL_SECONDS);
         let token = HubToken::issue(access_key, secret_key, expires_at, TokenScope::Path(path));
         self.url(&format!("{path}?{URL_TOKEN}{token}"))
-    }
-
-    fn build(
-        &self,
-        method: Method,
-        key: &str,
-        query: &[(&str, &str)],
-        headers: &[(&str, &str)],
-    ) -> http::Result<Request<Bytes>> {
-        let mut request = self.begin(method, (&self.bucket.path(key), query), &[]);
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        request.body(Bytes::new())
-    }
-}
-
-impl RequestSigner for HubClient {
-    fn begin(
-        &self,
-        method: Method,
-        target: (&str, &[(&str, &str)]),
-        headers: &[(&str, &str)],
-    ) -> Builder {
-        let request = match &self.signer {
-            Some(signer) => signer.signed(&method, target, headers, UNSIGNED_PAYLOAD),
-            None => unsigned_with(method, target, headers),
-        };
-        on_behalf_of(&self.request, request)
     }
 }
 
@@ -178,7 +144,7 @@ impl HubReader for HubClient {
 #[dyn_async]
 impl S3Sender for HubClient {
     async fn send_call(&self, call: &S3Call, body: Bytes) -> Result<Response<Bytes>, CallError> {
-        self.bucket.send_call_as(Some(self), call, body).await
+        self.bucket.send_call_as(Some(&self.caller), call, body).await
     }
 }
 
@@ -191,7 +157,7 @@ impl HubStore for HubClient {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<(String, Bytes), CallError> {
-        self.bucket.request_as(Some(self), method, key, headers, body).await
+        self.bucket.request_as(Some(&self.caller), method, key, headers, body).await
     }
 }
 

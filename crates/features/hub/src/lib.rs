@@ -1,9 +1,9 @@
 //! The model hub: Hugging Face's HTTP API, served from one bucket.
 //!
 //! The gateway, not this crate, evaluates a client's permissions. Each hub request becomes S3
-//! requests that are signed with the access key in the client's token. They pass through the
-//! gateway with the client's address. That includes pushes. *Pull-through* fetches missing files
-//! from another hub, and stores them under this hub's own identity.
+//! requests with the access key in the client's token, which pass through the gateway with the
+//! client's address. That includes pushes. *Pull-through* fetches missing files from another hub,
+//! and stores them under this hub's own identity.
 //!
 //! Clients cache by commit for ever, so one commit must never show two contents. Every read of a
 //! file is therefore conditional on the ETag of an object that was verified to have that content.

@@ -1,12 +1,9 @@
 //! Anonymous S3 requests to this node's gateway on behalf of a visitor.
 
 use bytes::Bytes;
-use holdfast_s3_gateway::{GatewayBody, GatewayService, activity::on_behalf_of};
+use holdfast_s3_gateway::{GatewayBody, GatewayService, LocalCaller, local_request};
 use holdfast_sigv4::text;
-use http::{Method, Request, Response, StatusCode, request::Parts};
-
-/// A host with one label, from which the gateway never reads a bucket.
-const LOCAL_URL: &str = "http://website";
+use http::{Method, Response, StatusCode, request::Parts};
 
 /// Headers that CORS rules use.
 const CORS: [&str; 3] =
@@ -39,14 +36,13 @@ impl SiteObjects<'_> {
 
     async fn send(&self, method: &Method, key: &str, headers: &[&str]) -> ObjectResult {
         let path = text::path(format!("/{}/{key}", self.bucket).as_bytes());
-        let mut request = Request::builder().method(method).uri(format!("{LOCAL_URL}{path}"));
+        let mut request = local_request::<&str, &str>(method.clone(), &path, &[]);
         for name in CORS.iter().chain(headers) {
             for value in self.visitor.headers.get_all(*name) {
                 request = request.header(*name, value);
             }
         }
-        let request = on_behalf_of(self.visitor, request).body(Bytes::new());
-        let request = request.map_err(|_| StatusCode::URI_TOO_LONG)?;
-        Ok(self.gateway.handle(request).await)
+        let request = request.body(Bytes::new()).map_err(|_| StatusCode::URI_TOO_LONG)?;
+        Ok(self.gateway.call_as(&LocalCaller::for_client(self.visitor, None), request).await)
     }
 }

@@ -1,17 +1,16 @@
-//! `api/request?path=&query=&node=`: a page's S3 or admin request, signed and passed on.
+//! `api/request?path=&query=&node=`: a page's S3 or admin request, passed on with the user's key.
 //!
 //! The path travels in the query, because browsers remove `..` from paths and proxies merge `//`.
 //! Headers that describe an object travel as `x-stored-content-type` and so on, in both directions,
 //! so that neither the browser nor a proxy acts on them.
 
-use bytes::Bytes;
 use holdfast_s3_gateway::BodyInProgress;
 use holdfast_types::view::DecisionQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
 use hyper::body::Incoming;
 
 use crate::{
-    client::{LOCAL_HOST, StoreRequest, UserClient, client_headers},
+    client::{StoreRequest, UserClient},
     message::{ConsoleBody, ConsoleError, ConsoleResult, FormValues, full_response},
     permissions,
 };
@@ -71,20 +70,17 @@ pub(crate) async fn forward(
     if let Some(node) = parameters.get("node").filter(|node| client.config.peers.is_peer(node)) {
         return forward_to_peer(client, node, request).await;
     }
-    let mut request = client.sign(request, LOCAL_HOST, body)?;
+    let mut request = request.with_body(body)?;
     if let Some(in_progress) = browser.extensions.remove::<BodyInProgress>() {
         request.extensions_mut().insert(in_progress);
     }
-    let mut response = client.config.gateway.handle(request).await.map(ConsoleBody::new);
+    let response = client.config.gateway.call_as(&client.caller, request).await;
+    let mut response = response.map(ConsoleBody::new);
     rename_stored_headers(response.headers_mut());
     Ok(response)
 }
 
-async fn forward_to_peer(
-    client: &UserClient,
-    node: &str,
-    mut request: StoreRequest,
-) -> ConsoleResult {
+async fn forward_to_peer(client: &UserClient, node: &str, request: StoreRequest) -> ConsoleResult {
     let route = NODE_ROUTES.iter().find(|(start, _)| request.path.starts_with(start));
     let (_, action) =
         route.ok_or_else(|| ConsoleError::invalid("this request cannot go to another node"))?;
@@ -95,16 +91,7 @@ async fn forward_to_peer(
             return Err(ConsoleError::new(StatusCode::FORBIDDEN, "AccessDenied", message));
         }
     }
-    request.headers.clear();
-    let host = node.split_once("://").map_or(node, |(_, host)| host);
-    let mut request = client.sign(request, host, Bytes::new())?;
-    // This node may be in the peer's trusted networks, and the peer would then trust an
-    // `X-Forwarded-For` that the browser has sent.
-    for name in client_headers() {
-        request.headers_mut().remove(name);
-    }
-    let url = format!("{node}{}", request.uri());
-    *request.uri_mut() = url.parse().map_err(|_| ConsoleError::invalid("the URL is too long"))?;
+    let request = client.sign_for(node, &request)?;
     let (status, body) = client.config.peers.send(request).await.map_err(|why| {
         ConsoleError::unavailable(format!("no response from {node}: {why}; check that it runs"))
     })?;

@@ -1,9 +1,9 @@
 //! The web console: static pages, and the small HTTP API that they call.
 //!
 //! This crate owns sessions and the safe delivery of object bytes to a browser. It leaves
-//! authorization to the gateway: each action becomes an ordinary S3 or admin request, is signed
-//! here with the user's key, and goes through the gateway with the browser's address. Policies,
-//! limits and the audit log therefore apply as they do to any client.
+//! authorization to the gateway: each action becomes an ordinary S3 or admin request, and goes
+//! through the gateway with the user's key and the browser's address. Policies, limits and the
+//! audit log therefore apply as they do to any client.
 //!
 //! The pages are ES modules in `web/`, embedded as they are. The header of `web/router.js` says
 //! how to add one; a page that uses existing S3 or admin requests needs no Rust beyond a line in
@@ -19,7 +19,7 @@
 //! | `session`, `sign_outs` | who is signed in, on every node |
 //! | `stored_tokens` | tokens that are too long for a cookie |
 //! | `sign_in`, `openid` | sign-in with keys or by OpenID Connect |
-//! | `client` | requests to the gateway, signed with a session's key |
+//! | `client` | requests to the gateway with a session's key |
 //! | `bridge` | a page's S3 or admin request, passed on |
 //! | `permissions` | which controls to offer; policy validation |
 //! | `objects` | downloads and share links |

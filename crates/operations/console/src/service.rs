@@ -22,7 +22,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use holdfast_s3_gateway::identity::SignInThrottle;
 use holdfast_types::view::DecisionQuery;
-use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
@@ -71,7 +71,9 @@ impl Console {
     /// Serves one request. Its extensions must have the gateway's `ClientAddress`.
     pub fn handle(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ConsoleBody>> {
         Box::pin(async move {
-            let (parts, body) = request.into_parts();
+            let (mut parts, body) = request.into_parts();
+            // This is the console's own URL, which a policy against hotlinking would refuse.
+            parts.headers.remove(header::REFERER);
             let route = parts.uri.path().strip_prefix("/api/").map(str::to_owned);
             let response = match &route {
                 Some(route) => self.route(route, parts, body).await,
