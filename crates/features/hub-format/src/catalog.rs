@@ -10,8 +10,8 @@ use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use crate::{
-    CommitList, HubListing, HubObject, HubStore, RepoStore, Repository, is_commit, is_file_path,
-    is_revision,
+    CommitList, HubListing, HubObject, HubStore, RefKind, RepoStore, Repository, is_commit,
+    is_file_path, is_revision,
     names::{COMMITS, TAGS},
     read_tag,
 };
@@ -42,8 +42,16 @@ pub struct RevisionSummary {
     pub revision: String,
     /// How it is stored.
     pub kind: RevisionKind,
-    /// The tags that point to it.
+    /// The tags and branches that point to it.
     pub tags: Vec<String>,
+    /// Those of `tags` that are branches.
+    pub branches: Vec<String>,
+    /// The first line of its message.
+    pub title: String,
+    /// The user who pushed it.
+    pub author: Option<String>,
+    /// Whether its repository is private.
+    pub private: bool,
     /// The start of its files' keys.
     pub prefix: String,
     /// The number of its stored files.
@@ -70,7 +78,8 @@ pub struct RevisionSummary {
 struct RepoCatalog {
     repository: Repository,
     revisions: BTreeMap<String, RevisionSummary>,
-    tags: Vec<String>,
+    tags: Vec<(String, RefKind)>,
+    is_private: bool,
     /// The ETag that the listing showed for each commit's list, by commit ID.
     list_etags: BTreeMap<String, String>,
     /// The objects in the directories of commits, by key.
@@ -96,7 +105,9 @@ pub async fn read_catalog(
             object => object?,
         };
         let Some(object) = object else { break };
-        let key = format!("{prefix}{}", object.path);
+        let mut key = format!("{prefix}{}", object.path);
+        // A marker is directly below its repository.
+        key.extend((key.matches('/').count() == 3).then_some('/'));
         let Some((repository, directory, path)) = Repository::split_key(&key) else { continue };
         if let Some(complete) = current.take_if(|it| it.repository != repository) {
             all.extend(complete.finish(store).await?);
@@ -116,6 +127,7 @@ impl RepoCatalog {
             repository,
             revisions: BTreeMap::new(),
             tags: Vec::new(),
+            is_private: false,
             list_etags: BTreeMap::new(),
             objects: BTreeMap::new(),
         }
@@ -126,7 +138,10 @@ impl RepoCatalog {
             self.summary(path).kind = RevisionKind::Commit;
             self.list_etags.insert(path.to_owned(), object.etag);
         } else if directory == TAGS && is_revision(path) {
-            self.tags.push(path.to_owned());
+            self.tags.push((path.to_owned(), object.ref_kind.unwrap_or_default()));
+        } else if path.is_empty() {
+            self.is_private |=
+                self.repository.prefix() + directory == self.repository.private_key();
         } else if is_revision(directory) && is_file_path(path) {
             let revision = self.summary(directory);
             revision.files += 1;
@@ -145,9 +160,13 @@ impl RepoCatalog {
     async fn finish(mut self, store: &dyn HubStore) -> Result<Vec<RevisionSummary>, CallError> {
         let repository = &self.repository.clone();
         let repo = RepoStore { store, repository };
-        for tag in std::mem::take(&mut self.tags) {
+        for (tag, kind) in std::mem::take(&mut self.tags) {
             match read_tag(store, repository, &tag).await {
-                Ok(Some(commit)) => self.summary(&commit).tags.push(tag),
+                Ok(Some(commit)) => {
+                    let summary = self.summary(&commit);
+                    summary.branches.extend((kind == RefKind::Branch).then(|| tag.clone()));
+                    summary.tags.push(tag);
+                }
                 Err(error) if !error.has_code("AccessDenied") => return Err(error),
                 _ => {}
             }
@@ -167,7 +186,8 @@ impl RepoCatalog {
                 _ => self.summary(&commit).unchecked = true,
             }
         }
-        Ok(self.revisions.into_values().collect())
+        let private = self.is_private;
+        Ok(self.revisions.into_values().map(|it| RevisionSummary { private, ..it }).collect())
     }
 
     fn compare(&mut self, commit: &str, mut list: CommitList) {
@@ -193,6 +213,8 @@ impl RepoCatalog {
         }
         let summary = self.summary(commit);
         summary.damage = damage;
+        list.split_message().0.clone_into(&mut summary.title);
+        summary.author.clone_from(&list.author);
         summary.shared_files = shared_files;
         (summary.files, summary.bytes) = list.stored_totals();
         summary.unfetched_files = list.files.len() as u64 - summary.files;
@@ -212,6 +234,10 @@ impl RepoCatalog {
             prefix: self.repository.files_prefix(name),
             name: self.repository.clone(),
             tags: Vec::new(),
+            branches: Vec::new(),
+            title: String::new(),
+            author: None,
+            private: false,
             files: 0,
             bytes: 0,
             modified: String::new(),

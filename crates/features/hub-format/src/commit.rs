@@ -135,6 +135,9 @@ pub struct CommitList {
     /// The commit that its tag pointed to before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
+    /// The nearest ancestor that is still stored, once the parent has been removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ancestor: Option<String>,
     /// Who pushed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
@@ -204,6 +207,7 @@ impl CommitList {
             |it: &CommitUpstream| is_commit(&it.commit) && it.url.len() <= URL_BYTES_MAX;
         let is_valid = list.created.is_none_or(|created| created <= CREATED_MAX)
             && list.parent.as_deref().is_none_or(is_commit)
+            && list.ancestor.as_deref().is_none_or(is_commit)
             && list.upstream.as_ref().is_none_or(is_origin)
             && list.metadata.is_valid();
         if !is_valid {

@@ -11,6 +11,8 @@
 //! | `locating` | which files of a commit are stored now |
 //! | `locks` | preventing the deletion of files that a writer needs |
 //! | `publishing`, `removal` | adding and deleting commits and tags |
+//! | `refs`, `history` | telling tags from branches, and the ancestors of a commit |
+//! | `repositories` | finding repositories |
 //! | `eviction` | deleting files that can be fetched again from another hub |
 //! | `views` | the documents of the admin API |
 //! | `catalog` | repositories with their revisions, sizes and damage |
@@ -19,13 +21,16 @@
 mod catalog;
 mod commit;
 mod eviction;
+mod history;
 mod locating;
 mod locks;
 mod metadata;
 mod names;
 mod publishing;
 mod reader;
+mod refs;
 mod removal;
+mod repositories;
 mod store;
 mod token;
 mod views;
@@ -37,6 +42,7 @@ pub use self::{
         short_hash,
     },
     eviction::FetchedFiles,
+    history::HistoryEntry,
     locks::{CommitHold, is_full},
     metadata::ModelMetadata,
     names::{
@@ -44,7 +50,9 @@ pub use self::{
         is_inner_path, is_revision, is_tag,
     },
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
+    refs::{REF_KIND_HEADER, RefKind, tag_refusal},
     removal::{PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions},
+    repositories::{RepositoryView, list_directories, list_repository_names},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore, replacing},
     token::{HubToken, TokenScope},
     views::{

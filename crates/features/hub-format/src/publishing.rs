@@ -8,7 +8,9 @@ use holdfast_remote::s3::CallError;
 use http::Method;
 
 use crate::{
-    CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, RepoStore,
+    CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, REF_KIND_HEADER, RefKind,
+    RepoStore,
+    refs::{RefWrite, tag_refusal},
     store::{contended, replacing, was_written},
 };
 
@@ -93,10 +95,22 @@ impl RepoStore<'_> {
         tag: &HubTag,
         condition: Option<(&'static str, &str)>,
     ) -> Result<(), CallError> {
+        self.write_ref(name, tag, condition, RefWrite::Move(RefKind::Branch)).await
+    }
+
+    pub(crate) async fn write_ref(
+        &self,
+        name: &str,
+        tag: &HubTag,
+        condition: Option<(&'static str, &str)>,
+        reason: RefWrite,
+    ) -> Result<(), CallError> {
         let list = self.read_with_fetched(&tag.commit).await?.unwrap_or_default();
         let (files, bytes) = list.stored_totals();
         let key = self.repository.tag_key(name);
         let old = self.list_by_key(&key).await?.remove(&key);
+        let kind = reason.kind_after(old.as_ref().map(|it| it.ref_kind.unwrap_or_default()));
+        let kind = kind.ok_or_else(|| CallError::Invalid(tag_refusal(self.repository, name)))?;
         let mut earlier = old.map(|object| object.history).unwrap_or_default();
         // A tag that an earlier release wrote has no history.
         if earlier.is_empty()
@@ -108,15 +122,30 @@ impl RepoStore<'_> {
         let others = earlier.split_whitespace().filter(|it| !it.starts_with(&tag.commit));
         entries.extend(others.take(EARLIER_COMMITS_MAX).map(str::to_owned));
         let history = entries.join(" ");
-        let headers = [&[(HISTORY_HEADER, history.as_str())], condition.as_slice()].concat();
+        let metadata = [(HISTORY_HEADER, history.as_str()), (REF_KIND_HEADER, kind.as_str())];
+        let headers = [&metadata, condition.as_slice()].concat();
         self.store.request(Method::PUT, &key, &headers, tag.to_string().into()).await.map(drop)
     }
 
-    /// Points a tag to a commit, and returns whether that commit exists.
+    /// Points a branch or a tag to a commit on purpose, and returns whether that commit exists. The
+    /// name keeps its kind. A new name becomes a tag, unless it is `main`.
     pub async fn tag_commit(&self, tag: &str, commit: &str) -> Result<bool, CallError> {
+        self.name_commit(tag, commit, None).await
+    }
+
+    /// Like [`Self::tag_commit`]. With a `kind`, the name gets that kind.
+    pub async fn name_commit(
+        &self,
+        name: &str,
+        commit: &str,
+        kind: Option<RefKind>,
+    ) -> Result<bool, CallError> {
+        let usual = if name == "main" { RefKind::Branch } else { RefKind::Tag };
+        let reason = kind.map_or(RefWrite::Move(usual), RefWrite::Set);
+        let target = HubTag { commit: commit.to_owned(), follows_upstream: false };
         let hold = CommitHold::acquire(*self, commit, &CommitList::default()).await?;
         let tagged = match self.read_list(commit).await {
-            Ok(Some(_)) => hold.set_tag(tag).await.map(|()| true),
+            Ok(Some(_)) => self.write_ref(name, &target, None, reason).await.map(|()| true),
             missing => missing.map(|_| false),
         };
         hold.release().await;
@@ -144,17 +173,18 @@ impl CommitHold<'_> {
         self.repo.read_list(&self.commit).await?.ok_or_else(|| contended(&key))
     }
 
-    /// Points a tag to the published commit. The tag is not updated from the upstream hub.
+    /// Points a branch to the published commit, and fails if the name is that of a tag. The branch
+    /// is not updated from the upstream hub.
     pub async fn set_tag(&self, tag: &str) -> Result<(), CallError> {
         let target = HubTag { commit: self.commit.clone(), follows_upstream: false };
-        self.repo.write_tag(tag, &target, None).await
+        self.repo.write_ref(tag, &target, None, RefWrite::Push).await
     }
 
     /// Like [`Self::set_tag`], if the tag's object still has `etag` or, when `etag` is `None`, if
     /// there is still no such tag. Returns whether the tag was written.
     pub async fn move_tag(&self, tag: &str, etag: Option<&str>) -> Result<bool, CallError> {
         let target = HubTag { commit: self.commit.clone(), follows_upstream: false };
-        was_written(self.repo.write_tag(tag, &target, Some(replacing(etag))).await)
+        was_written(self.repo.write_ref(tag, &target, Some(replacing(etag)), RefWrite::Push).await)
     }
 }
 

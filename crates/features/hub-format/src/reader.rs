@@ -9,7 +9,7 @@ use holdfast_remote::s3::{
 };
 use holdfast_sigv4::text::decode_query;
 
-use crate::{Repository, VERIFIED_HEADER, is_commit};
+use crate::{REF_KIND_HEADER, RefKind, Repository, VERIFIED_HEADER, is_commit};
 
 /// The byte range that nodes read from a tag's object, so that a large object in its place is not
 /// loaded into memory.
@@ -86,6 +86,8 @@ pub struct HubObject {
     pub(crate) verified: String,
     /// The value of [`HISTORY_HEADER`], if the listing has metadata.
     pub(crate) history: String,
+    /// The value of [`REF_KIND_HEADER`], if the listing has metadata.
+    pub(crate) ref_kind: Option<RefKind>,
 }
 
 impl HubObject {
@@ -163,6 +165,7 @@ impl PagedLister for HubLister<'_> {
             Some(HubObject {
                 verified: metadata(VERIFIED_HEADER),
                 history: metadata(HISTORY_HEADER),
+                ref_kind: RefKind::parse(&metadata(REF_KIND_HEADER)),
                 path: str::from_utf8(&key).ok()?.strip_prefix(prefix)?.to_owned(),
                 size: entry.text_of("Size").parse().unwrap_or(0),
                 etag: entry.text_of("ETag").to_owned(),

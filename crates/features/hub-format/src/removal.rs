@@ -269,6 +269,7 @@ async fn unpublish(
     repo: RepoStore<'_>,
     commits: &[String],
 ) -> Result<Vec<(String, String)>, CallError> {
+    crate::history::bridge_history(repo, commits).await?;
     let mut unsaved = Vec::new();
     for commit in commits {
         let fingerprint = repo.read_valid_list(commit).await?.map(|list| list.fingerprint());

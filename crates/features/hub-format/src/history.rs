@@ -1,0 +1,105 @@
+//! The history of a commit: the commit itself, and those of its ancestors that are still stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_macros::dyn_async;
+use holdfast_remote::s3::CallError;
+use serde::Serialize;
+
+use crate::{CommitList, RepoStore, is_full};
+
+/// One commit of a history.
+#[derive(Clone, Debug, Serialize)]
+pub struct HistoryEntry {
+    /// The commit's ID.
+    pub commit: String,
+    /// The first line of its message; empty if it has no message.
+    pub title: String,
+    /// The rest of its message.
+    pub description: String,
+    /// The user who pushed it.
+    pub author: Option<String>,
+    /// When it was published, in seconds since 1970.
+    pub created: Option<u64>,
+}
+
+impl CommitList {
+    /// The first line of the message, and the rest. Both are empty if there is no message.
+    #[must_use]
+    pub fn split_message(&self) -> (&str, &str) {
+        let message = self.message.as_deref().unwrap_or_default();
+        let (title, description) = message.split_once('\n').unwrap_or((message, ""));
+        (title.trim(), description.trim())
+    }
+
+    /// The next commit in the history.
+    fn predecessor(&self) -> Option<String> {
+        self.ancestor.clone().or_else(|| self.parent.clone())
+    }
+}
+
+#[dyn_async]
+impl RepoStore<'_> {
+    /// Up to `limit` commits, from `commit` back to its oldest ancestor, at one request for each.
+    /// No commit appears twice, although a commit that was removed and published again can be its
+    /// own ancestor.
+    pub async fn read_history(
+        &self,
+        commit: &str,
+        limit: usize,
+    ) -> Result<Vec<HistoryEntry>, CallError> {
+        let mut entries = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut next = Some(commit.to_owned());
+        while let Some(commit) = next.filter(|it| entries.len() < limit && seen.insert(it.clone()))
+        {
+            let Some(list) = self.read_list(&commit).await? else { break };
+            next = list.predecessor();
+            let (title, description) = list.split_message();
+            entries.push(HistoryEntry {
+                commit,
+                title: title.to_owned(),
+                description: description.to_owned(),
+                author: list.author.clone(),
+                created: list.created,
+            });
+        }
+        Ok(entries)
+    }
+}
+
+/// Lets each history continue across the commits that are about to be `removed`. A full bucket
+/// cannot store that, and the removal must still work in it.
+#[dyn_async]
+pub(crate) async fn bridge_history(
+    repo: RepoStore<'_>,
+    removed: &[String],
+) -> Result<(), CallError> {
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let mut skipped = BTreeMap::new();
+    let mut kept = BTreeMap::new();
+    for commit in repo.list_names().await?.commits {
+        if let Some(list) = repo.read_valid_list(&commit).await? {
+            let links = if removed.contains(&commit) { &mut skipped } else { &mut kept };
+            links.insert(commit, list.predecessor());
+        }
+    }
+    for (commit, predecessor) in &kept {
+        let mut ancestor = predecessor;
+        // The count of steps ends a cycle among the removed commits.
+        for _ in 0..skipped.len() {
+            let Some(older) = ancestor.as_ref().and_then(|it| skipped.get(it)) else { break };
+            ancestor = older;
+        }
+        if ancestor != predecessor && ancestor.as_ref().is_some_and(|it| kept.contains_key(it)) {
+            let link = |list: &mut CommitList| list.ancestor.clone_from(ancestor);
+            match repo.update_list(commit, &link).await {
+                Err(error) if !is_full(&error) => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
