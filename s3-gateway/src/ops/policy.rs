@@ -30,7 +30,8 @@ pub(crate) async fn put(
         }),
         false => Ok(()),
     };
-    gateway.set(&input.bucket, names::POLICY, Some(policy.to_stored()), &check).await?;
+    let stored = policy.as_stored().write(gateway.store.level());
+    gateway.set(&input.bucket, names::POLICY, Some(stored), &check).await?;
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 

@@ -10,6 +10,7 @@ use holdfast_replication::{
     verify::fuzzing::{parse_copy_headers, parse_document},
 };
 use holdfast_s3_gateway::{bucket_names, is_bucket_name};
+use holdfast_types::ClusterLevel;
 use serde_json::{Value, json};
 
 use crate::{
@@ -148,6 +149,7 @@ fn decrypt_changed_body(numbers: &str, patch: &[u8]) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let users = Directory::new(&[]).to_bytes(&link_keys(), &mut |nonce| nonce.fill(2));
+    let users = Directory::new(&[])
+        .to_bytes(&link_keys(), ClusterLevel::NEWEST, &mut |nonce| nonce.fill(2));
     text_seeds(&include_str!("../seeds/admin.txt").replace("$USERS", &hex::encode(users)))
 }

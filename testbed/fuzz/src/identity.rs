@@ -9,6 +9,7 @@ use holdfast_iam::{
 };
 use holdfast_providers::openid::fuzzing::parse_keys_and_token;
 use holdfast_sigv4::token::Token;
+use holdfast_types::ClusterLevel;
 
 use crate::input::{fields, join, text_seeds};
 
@@ -54,7 +55,8 @@ fn evaluate(dialect: Dialect, [text, action, resource, values]: [&str; 4]) -> bo
         .or_else(|_| Policy::parse_as(dialect, text, PolicyKind::Bucket("bkt")));
     let is_valid = strict.is_ok();
     let Ok(policy) = strict.or_else(|_| Policy::imported(dialect, text)) else { return false };
-    let stored = Policy::stored(&policy.to_stored()).expect("a stored policy is readable");
+    let stored = Policy::stored(&policy.as_stored().write(ClusterLevel::NEWEST))
+        .expect("a stored policy is readable");
     assert_eq!(effects(&policy), effects(&stored));
     assert_eq!(policy.is_public(), stored.is_public());
     let _ = policy.narrowed();
@@ -78,7 +80,7 @@ fn import(input: &[u8]) -> bool {
         import.files.read(&path, text.as_bytes()).expect("an export is readable");
     }
     let keys = SealingKeys::of_secret(b"a cluster secret");
-    let stored = directory.to_bytes(&keys, &mut |nonce| nonce.fill(7));
+    let stored = directory.to_bytes(&keys, ClusterLevel::NEWEST, &mut |nonce| nonce.fill(7));
     Directory::read(&stored, &keys, &["root"]).expect("stored users are readable");
     is_imported
 }

@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_iam::{Dialect, StoredPolicy};
 use holdfast_remote::s3::XmlElement;
 use serde_json::Value;
 
-/// A stored policy ends with this if it is evaluated by MinIO's rules.
-const MINIO_POLICY_END: &str = "\t\r\t\r \r\t\n";
-
 pub(super) fn is_minio(settings: &BTreeMap<String, String>) -> bool {
-    settings.get("policy").is_some_and(|text| text.ends_with(MINIO_POLICY_END))
+    settings.get("policy").is_some_and(|text| StoredPolicy::read(text).dialect() == Dialect::Minio)
 }
 
 /// The document of the setting with the query parameter `name`. It is empty if the setting is not
@@ -24,7 +22,8 @@ pub(super) fn document(name: &str, settings: &BTreeMap<String, String>) -> Optio
     let Some(text) = settings.get(stored_name) else { return Some(String::new()) };
     let json = || serde_json::from_str::<Value>(text).ok();
     let root = match name {
-        "policy" | "lifecycle" => return Some(text.trim_end().to_owned()),
+        "policy" => return Some(StoredPolicy::read(text).document().trim_end().to_owned()),
+        "lifecycle" => return Some(text.trim_end().to_owned()),
         "quota" => return Some(format!("{{\"size\":{}}}", text.parse::<u64>().ok()?)),
         "versioning" => parent("VersioningConfiguration", [leaf("Status", text)]),
         "object-lock" => object_lock(text)?,

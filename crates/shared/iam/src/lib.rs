@@ -52,4 +52,6 @@ pub use decide::{
 };
 pub use dialect::Dialect;
 pub use error::{PolicyError, PolicyFlaw};
-pub use policy::{BUCKET_POLICY_BYTES_MAX, Grantee, IDENTITY_POLICY_BYTES_MAX, Policy, PolicyKind};
+pub use policy::{
+    BUCKET_POLICY_BYTES_MAX, Grantee, IDENTITY_POLICY_BYTES_MAX, Policy, PolicyKind, StoredPolicy,
+};

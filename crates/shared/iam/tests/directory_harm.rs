@@ -11,6 +11,7 @@ use holdfast_iam::directory::{
     sessions::{SessionRequest, issue, open},
 };
 use holdfast_types::{
+    ClusterLevel,
     codec::{Reader, Writer},
     mutant::{CountingAllocator, fuzz_parser, peak_allocated_bytes},
 };
@@ -64,7 +65,8 @@ fn stored_directories() {
     change_log::restart(&mut logged, 1);
     let directories = [Directory::new(&["admin"]), cluster(), logged];
     let stored = directories.map(|directory| {
-        let mut bytes = directory.to_bytes(&keys(), &mut |nonce| nonce.fill(7));
+        let mut bytes =
+            directory.to_bytes(&keys(), ClusterLevel::NEWEST, &mut |nonce| nonce.fill(7));
         bytes.truncate(bytes.len() - 16);
         bytes
     });
@@ -74,7 +76,7 @@ fn stored_directories() {
         // Whatever was read can be used and written again.
         read.map(|read| {
             read.caller("alice-key", NOW).map(|caller| caller.policies.iter().count());
-            let again = read.to_bytes(&keys(), &mut |nonce| nonce.fill(7));
+            let again = read.to_bytes(&keys(), ClusterLevel::NEWEST, &mut |nonce| nonce.fill(7));
             assert!(Directory::read(&again, &keys(), &["admin"]).is_ok());
         })
         .is_ok()
@@ -87,12 +89,15 @@ fn log_pages() {
     const HEADER_BYTES: usize = 33;
     let mut before = cluster();
     change_log::restart(&mut before, 1);
-    let stored = before.to_bytes(&keys(), &mut |nonce| nonce.fill(7));
+    let stored = before.to_bytes(&keys(), ClusterLevel::NEWEST, &mut |nonce| nonce.fill(7));
     let before = Arc::new(Directory::read(&stored, &keys(), &["admin"]).expect("read"));
     let mut removed = Directory::clone(&before);
     removed.change(Change::RemoveUser { user: "alice".into() }, NOW).expect("removed");
     let pages = [cluster(), removed].map(|after| {
-        change_log::append(&before, &after, &[], &keys(), &mut |it| it.fill(7)).expect("logged")
+        change_log::append(&before, &after, &[], &keys(), ClusterLevel::NEWEST, &mut |it| {
+            it.fill(7)
+        })
+        .expect("logged")
     });
     let read = |page: &[u8]| {
         let mut read = before.clone();

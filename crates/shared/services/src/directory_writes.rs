@@ -132,9 +132,9 @@ impl Users {
             let after = self.edited(&before, edit, prunes)?;
             let content = slot.content.as_deref().unwrap_or_default();
             let mut random = |buffer: &mut [u8]| fill(&*self.random, buffer);
-            let Some(page) = change_log::append(&before, &after, content, keys, &mut random) else {
-                break;
-            };
+            let level = self.store.level();
+            let page = change_log::append(&before, &after, content, keys, level, &mut random);
+            let Some(page) = page else { break };
             if let Some(next) = change_log::slot_after(&before, &page) {
                 self.log.create(next).await?;
             }

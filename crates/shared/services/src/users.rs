@@ -455,7 +455,7 @@ impl DocumentOwner<Arc<Directory>> for Users {
 
     async fn encode(&self, directory: &Arc<Directory>) -> Result<Vec<u8>, StoreError> {
         let keys = self.keys().await?;
-        Ok(directory.to_bytes(keys, &mut |buffer| fill(&*self.random, buffer)))
+        Ok(directory.to_bytes(keys, self.store.level(), &mut |buffer| fill(&*self.random, buffer)))
     }
 }
 

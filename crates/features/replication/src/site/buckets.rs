@@ -12,12 +12,13 @@ use holdfast_engine_api::{
     meta::ObjectMeta,
     replication::SiteSetting,
     settings::{AuthorizationHook, BucketSettings, SITE},
-    shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings},
+    shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings, shared_settings},
 };
+use holdfast_iam::StoredPolicy;
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::bucket_names;
+use holdfast_s3_gateway::{admin::bucket_documents::POLICY, bucket_names};
 use holdfast_services::site::SiteState;
-use holdfast_types::{OperationId, view::ClusterRole};
+use holdfast_types::{ClusterLevel, OperationId, view::ClusterRole};
 
 use super::{local::LocalSite, refused};
 
@@ -39,6 +40,22 @@ pub(super) async fn list(site: &LocalSite) -> Result<SiteBuckets, StoreError> {
         buckets.extend(shared.map(|settings| (name, settings)));
     }
     Ok(buckets)
+}
+
+/// The settings that the other site gets. It has its own level, and may run the last release.
+pub(super) fn settings_for_link(texts: &BucketTexts) -> BucketTexts {
+    with_policy_form(shared_settings(texts), |policy| policy.write(ClusterLevel::FLOOR))
+}
+
+/// Replaces the text of the bucket's policy by another form of it.
+pub(super) fn with_policy_form(
+    mut texts: BucketTexts,
+    form: impl FnOnce(StoredPolicy<'_>) -> String,
+) -> BucketTexts {
+    if let Some(text) = texts.get_mut(POLICY.setting) {
+        *text = form(StoredPolicy::read(text));
+    }
+    texts
 }
 
 pub(super) fn unless_deleted<T>(outcome: Result<T, StoreError>) -> Result<Option<T>, StoreError> {

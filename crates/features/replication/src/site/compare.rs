@@ -10,6 +10,7 @@ use holdfast_engine_api::{
     StoreError,
     shared_settings::{SITE_BUCKET, shared_settings},
 };
+use holdfast_iam::StoredPolicy;
 use holdfast_macros::dyn_async;
 use holdfast_services::events::targets;
 
@@ -95,7 +96,8 @@ pub(super) async fn describe(site: &LocalSite) -> Result<SiteDescription, StoreE
         records.push((format!("{KMS_KEY} {name}"), Vec::new()));
     }
     for (bucket, settings) in buckets::list(site).await? {
-        let mut shared = shared_settings(&settings.texts);
+        let form = |policy: StoredPolicy<'_>| policy.canonical();
+        let mut shared = buckets::with_policy_form(shared_settings(&settings.texts), form);
         let identity = shared.remove(SITE_BUCKET).unwrap_or_default();
         records.push((format!("{BUCKET_PREFIX}{bucket}"), identity.into()));
         for (name, text) in shared {

@@ -12,7 +12,7 @@ use holdfast_services::{
     minio_origin,
     users::{self, fill},
 };
-use holdfast_types::OperationId;
+use holdfast_types::{ClusterLevel, OperationId};
 
 use super::{local::LocalSite, refused};
 
@@ -50,7 +50,9 @@ pub(super) async fn read_for_link(
     let (revision, directory) = site.services.users.with_revision().await?;
     let mut directory = Directory::clone(&directory);
     change_log::detach(&mut directory);
-    Ok((revision, directory.to_bytes(link, &mut |buffer| fill(&*site.random, buffer))))
+    let random = &mut |buffer: &mut [u8]| fill(&*site.random, buffer);
+    // The other site has its own level, and may run the last release.
+    Ok((revision, directory.to_bytes(link, ClusterLevel::FLOOR, random)))
 }
 
 /// A document's revision and content; nil and `None` if it was never written.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use holdfast_engine_api::{
     StoreError,
     settings::BucketSettings,
-    shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
+    shared_settings::{SITE_BUCKET, SITE_SOURCE},
 };
 use holdfast_iam::directory::{Directory, SealingKeys};
 use holdfast_macros::dyn_async;
@@ -69,7 +69,7 @@ pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8
         }
         LinkRequest::Settings(bucket) => {
             let settings = buckets::unless_deleted(site.store.newest_settings(&bucket).await)?;
-            to_json(&settings.map(|settings| shared_settings(&settings.texts)))
+            to_json(&settings.map(|settings| buckets::settings_for_link(&settings.texts)))
         }
         LinkRequest::Versions(bucket, after) => {
             to_json(&rescue::fingerprints(site, &bucket, after).await?)

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine_api::{
     StoreError,
-    shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
+    shared_settings::{SITE_BUCKET, SITE_LOCAL},
 };
 use holdfast_services::{minio_origin, users};
 use holdfast_types::OperationId;
@@ -154,7 +154,7 @@ async fn send_bucket(
         expected: copy.map(|copy| copy.revision),
         revision: own.id,
         location: site.store.bucket(name).await?.location,
-        settings: shared_settings(&own.texts),
+        settings: buckets::settings_for_link(&own.texts),
     };
     peer.call(site, Standby(StandbyRequest::PutBucket(update))).await
 }

@@ -18,7 +18,7 @@ use holdfast_services::site::SiteState;
 use holdfast_types::{OperationId, limits::PAGE_KEYS_MAX};
 
 use super::{
-    buckets::{BucketTexts, unless_deleted, while_unchanged},
+    buckets::{BucketTexts, unless_deleted, while_unchanged, with_policy_form},
     link::BucketUpdate,
     local::LocalSite,
     refused,
@@ -36,7 +36,8 @@ pub(super) async fn put(
     state: &SiteState,
     update: BucketUpdate,
 ) -> Result<(), StoreError> {
-    let BucketUpdate { name, expected, revision, location, mut settings } = update;
+    let BucketUpdate { name, expected, revision, location, settings } = update;
+    let mut settings = with_policy_form(settings, |policy| policy.write(site.store.level()));
     if !is_bucket_name(&name) {
         return Err(refused(format!("{name:?} is not a valid bucket name")));
     }

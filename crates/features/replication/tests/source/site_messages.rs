@@ -13,7 +13,7 @@ use holdfast_replication::{
 use holdfast_s3_gateway::{bucket_names, is_bucket_name};
 use holdfast_services::{RootCredentials, Services, ServicesConfig};
 use holdfast_types::{
-    NodeIndex, OperationId,
+    ClusterLevel, NodeIndex, OperationId,
     mutant::{CountingAllocator, Mutants, peak_allocated_bytes, rounds},
     seam::SeededRandom,
 };
@@ -88,7 +88,11 @@ impl StandbySite {
 
 fn valid_messages() -> Vec<Value> {
     let id = OperationId(7);
-    let users = hex::encode(Directory::new(&[]).to_bytes(&link_keys(), &mut |nonce| nonce.fill(2)));
+    let users = hex::encode(Directory::new(&[]).to_bytes(
+        &link_keys(),
+        ClusterLevel::NEWEST,
+        &mut |nonce| nonce.fill(2),
+    ));
     let contents = [
         json!("hello"),
         json!({ "standby": { "put-bucket": {

@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     settings::{LEADING_SLASH, OBJECT_LOCK, VERSIONING, Versioning},
     settings_check::check_change,
 };
-use holdfast_iam::Policy;
+use holdfast_iam::{Policy, StoredPolicy};
 use holdfast_provision::{
     AnonymousAccess, BucketSpec, Difference, LineError, Located, SettingSpec,
 };
@@ -172,7 +172,12 @@ impl BucketPlan {
             |action, old, new| Difference { subject: subject.clone(), action, old, new };
         let creation = self.is_new.then(|| difference("create".to_owned(), None, None));
         let settings = self.changed().into_iter().map(|name| {
-            let shown = |texts: &StoredSettings| texts.get(name).map(|text| text.trim().to_owned());
+            let shown = |texts: &StoredSettings| {
+                let text = texts.get(name)?.as_str();
+                let is_policy = name == POLICY.setting;
+                let text = if is_policy { StoredPolicy::read(text).document() } else { text };
+                Some(text.trim().to_owned())
+            };
             let verb = if self.new.contains_key(name) { "set" } else { "remove" };
             difference(format!("{verb} {name}"), shown(&self.old), shown(&self.new))
         });
@@ -194,6 +199,11 @@ impl BucketPlan {
         let verbs = predefined.map_or("access", |(_, verbs)| verbs);
         Some(format!("the policy of bucket {} lets anonymous clients {verbs} objects", self.name))
     }
+}
+
+/// The text of a bucket's policy in a form that is the same at every level, and so at both sites.
+pub(super) fn canonical_policy(texts: &StoredSettings) -> Option<String> {
+    Some(StoredPolicy::read(texts.get(POLICY.setting)?).canonical())
 }
 
 pub(super) fn policy_in(texts: &StoredSettings) -> Option<Policy> {

@@ -13,9 +13,8 @@ use holdfast_provision::{
     AccessKeySpec, AnonymousAccess, BucketSpec, EntryEdits, FileSection, GroupSpec, Located,
     Manifest, PolicySpec, ProvisionHistory, SettingSpec, StartupFile, UserSpec, field,
 };
-use holdfast_s3_gateway::admin::bucket_documents::POLICY;
 
-use super::buckets::{StoredSettings, policy_in};
+use super::buckets::{StoredSettings, canonical_policy, policy_in};
 
 /// A node's file, and the history of applied files that it is compared with.
 pub(super) struct FileEdits<'a> {
@@ -39,8 +38,7 @@ impl FileEdits<'_> {
             return edits.is_new() || (!edits.is_known && is_private);
         };
         let has_deny = policy_in(stored).is_some_and(|policy| policy.has_deny());
-        let is_withdrawn =
-            edits.has_withdrawn_policy(stored.get(POLICY.setting).map(String::as_str));
+        let is_withdrawn = edits.has_withdrawn_policy(canonical_policy(stored).as_deref());
         spec.settings.retain(|Located { value, .. }| match value {
             SettingSpec::Anonymous(AnonymousAccess::None) => edits.may_be_edited(value.field()),
             SettingSpec::Anonymous(_) if is_withdrawn && !has_deny => true,

@@ -8,7 +8,7 @@
 
 use holdfast_engine_api::StoreError;
 use holdfast_iam::{
-    Dialect, Policy,
+    Dialect, Policy, StoredPolicy,
     directory::{Change, Directory, KeyUpdate, UserOrGroup},
 };
 use holdfast_provision::{
@@ -139,7 +139,9 @@ pub(super) async fn withdraw(
         let edit = |texts: &mut StoredSettings| {
             if texts.get(POLICY.setting) == Some(text) {
                 texts.remove(POLICY.setting);
-                texts.extend(denies.clone().map(|left| (POLICY.setting.to_owned(), left)));
+                let left = denies.as_deref().map(StoredPolicy::read);
+                let left = left.map(|left| left.write(admin.store.level()));
+                texts.extend(left.map(|left| (POLICY.setting.to_owned(), left)));
             }
             Ok(())
         };
@@ -183,13 +185,13 @@ fn of_bucket(entry: &OmittedEntry<'_>, texts: &StoredSettings) -> Option<Omitted
     })
 }
 
-/// The stored text of a policy with only the Deny statements of `policy`, if there are any.
+/// The canonical text of a policy with only the Deny statements of `policy`, if there are any.
 fn without_allows(policy: &Policy) -> Option<String> {
     let mut document: Value = serde_json::from_str(policy.text()).ok()?;
     let statements = document.get_mut("Statement")?.as_array_mut()?;
     statements.retain(|statement| statement["Effect"] != "Allow");
     let left = Policy::imported(policy.dialect(), &document.to_string()).ok()?;
-    (left.has_deny() && !left.has_allow()).then(|| left.to_stored())
+    (left.has_deny() && !left.has_allow()).then(|| left.as_stored().canonical())
 }
 
 /// Finds the omitted grants of users, groups and access keys. A user comes after their memberships

@@ -20,7 +20,10 @@
 
 use std::sync::Arc;
 
-use holdfast_types::codec::{Reader, Writer};
+use holdfast_types::{
+    ClusterLevel,
+    codec::{Reader, Writer},
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -128,10 +131,11 @@ pub fn append(
     after: &Directory,
     content: &[u8],
     keys: &SealingKeys,
+    level: ClusterLevel,
     random: FillRandom<'_>,
 ) -> Option<Vec<u8>> {
     let (_, at) = position(before).filter(|(_, at)| at.key_id == keys.current.number)?;
-    let page = extend(before, content, &stored::write_changes(before, after, keys, random))?;
+    let page = extend(before, content, &stored::write_changes(before, after, keys, level, random))?;
     let limit = size_checks::measure(before).clamp(LOG_BYTES_MIN, LOG_BYTES_MAX);
     (at.full_pages_bytes + page.len() <= limit).then_some(page)
 }

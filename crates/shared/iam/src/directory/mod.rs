@@ -70,6 +70,8 @@ mod views;
 
 use std::{fmt, sync::Arc};
 
+use holdfast_types::ClusterLevel;
+
 pub use caller::{CallerKind, DirectoryCaller, IdentityPolicies, ProviderClaims};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
 pub use configured::{ConfiguredProviders, SubjectPolicies, policies_of_subject};
@@ -180,9 +182,15 @@ impl Directory {
         }
     }
 
-    /// Returns the stored form. `random` must fill its buffer with unpredictable bytes.
-    pub fn to_bytes(&self, keys: &SealingKeys, random: &mut dyn FnMut(&mut [u8])) -> Vec<u8> {
-        stored::write(self, keys, random)
+    /// Returns the form that a cluster at `level` stores. `random` must fill its buffer with
+    /// unpredictable bytes.
+    pub fn to_bytes(
+        &self,
+        keys: &SealingKeys,
+        level: ClusterLevel,
+        random: &mut dyn FnMut(&mut [u8]),
+    ) -> Vec<u8> {
+        stored::write(self, keys, level, random)
     }
 
     /// Returns each record's bytes with a name such as `user alice`, for comparing two directories.

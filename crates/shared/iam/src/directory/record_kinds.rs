@@ -9,9 +9,9 @@ use super::{
     records::{AccessKey, Group, NamedPolicy, Parent, SessionsSince, SortedNames},
 };
 
-/// The largest overhead of a stored record besides its texts: nonce, tag, times, lengths and flags.
-/// Every release must use the same value, or one release could refuse changes to a directory that
-/// another release has filled.
+/// The largest overhead of a stored record besides its texts: nonce, tag, times, lengths, flags and
+/// a policy's header. Every release must use the same value, or one release could refuse changes to
+/// a directory that another release has filled.
 const RECORD_BYTES: usize = 88;
 
 /// The largest size of a member's reference to a group.

@@ -20,7 +20,10 @@ use flate2::{
     Compression,
     read::{DeflateDecoder, DeflateEncoder},
 };
-use holdfast_types::codec::{CodecError, Reader, Writer};
+use holdfast_types::{
+    ClusterLevel,
+    codec::{CodecError, Reader, Writer},
+};
 
 use super::{
     Directory,
@@ -248,7 +251,9 @@ fn write(directory: &Directory, request: &SessionRequest, policy: Option<&Policy
     out.varint(directory.created(&request.parent));
     out.varint(issued);
     out.varint(request.expires_micros);
-    write_text(&mut out, &policy.map(Policy::to_stored).unwrap_or_default());
+    // Any node or gateway may get the token, so it has the form that the last release reads.
+    let policy = policy.map(|policy| policy.as_stored().write(ClusterLevel::FLOOR));
+    write_text(&mut out, &policy.unwrap_or_default());
     write_all(&mut out, request.policies.iter(), |out, policy| write_text(out, policy));
     write_claims(&mut out, &request.claims);
     out.into_bytes()

@@ -2,7 +2,10 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_types::codec::{CodecError, Reader, Writer};
+use holdfast_types::{
+    ClusterLevel,
+    codec::{CodecError, Reader, Writer},
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
@@ -20,7 +23,7 @@ use super::{
     },
     sealing::{FillRandom, SealingKey, SealingKeys, Secret},
 };
-use crate::Policy;
+use crate::{Policy, StoredPolicy};
 
 const MAGIC: &[u8; 7] = b"HFUSERS";
 /// The version with the position in a sign-in log, which is only read.
@@ -36,8 +39,16 @@ const CHECKSUM_BYTES: usize = 16;
 
 type Result<T> = std::result::Result<T, DirectoryError>;
 
+/// Returns the text that a record has for a policy.
+type PolicyForm<'a> = &'a dyn Fn(StoredPolicy<'_>) -> String;
+
 /// Writes `directory` with the current key.
-pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRandom<'_>) -> Vec<u8> {
+pub(super) fn write(
+    directory: &Directory,
+    keys: &SealingKeys,
+    level: ClusterLevel,
+    random: FillRandom<'_>,
+) -> Vec<u8> {
     // Most users and keys need less than 192 bytes each.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
     let log = directory.log.and_then(DirectoryLog::of_changes);
@@ -49,7 +60,7 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
     out.raw(MAGIC);
     out.u8(version);
     out.raw(&keys.current.number.to_be_bytes());
-    write_records(&mut out, version, &Directory::new(&[]), directory, &keys.current, random);
+    write_records(&mut out, version, &Directory::new(&[]), directory, &keys.current, level, random);
     if let Some((log, at)) = log {
         log.write(at, &mut out);
     }
@@ -65,10 +76,11 @@ pub(super) fn write_changes(
     before: &Directory,
     after: &Directory,
     keys: &SealingKeys,
+    level: ClusterLevel,
     random: FillRandom<'_>,
 ) -> Vec<u8> {
     let mut out = Writer::new();
-    write_records(&mut out, VERSION, before, after, &keys.current, random);
+    write_records(&mut out, VERSION, before, after, &keys.current, level, random);
     write_removed(&mut out, &before.policies, &after.policies);
     write_removed(&mut out, &before.groups, &after.groups);
     write_removed(&mut out, &before.accounts, &after.accounts);
@@ -87,11 +99,15 @@ fn write_records(
     before: &Directory,
     after: &Directory,
     key: &SealingKey,
+    level: ClusterLevel,
     random: FillRandom<'_>,
 ) {
+    let form = |policy: StoredPolicy<'_>| policy.write(level);
     let mut policies = after.policies.changed_since(&before.policies);
     policies.retain(|(_, named)| !named.is_built_in);
-    write_all(out, policies.into_iter(), |out, (name, named)| write_policy(out, (name, named)));
+    write_all(out, policies.into_iter(), |out, (name, named)| {
+        write_policy(out, (name, named), &form);
+    });
     write_all(out, after.groups.changed_since(&before.groups).into_iter(), write_group);
     let accounts = after.accounts.changed_since(&before.accounts);
     let users = accounts.iter().filter_map(|&(name, it)| Some((name, it.as_user()?)));
@@ -103,7 +119,7 @@ fn write_records(
     }
     let keys = accounts.iter().filter_map(|&(name, it)| Some((name, it.as_key()?)));
     write_all(out, keys.collect::<Vec<_>>().into_iter(), |out, (name, access_key)| {
-        write_key(out, name, access_key, &access_key.secret.sealed(name, key, &mut *random));
+        write_key(out, name, access_key, &access_key.secret.sealed(name, key, &mut *random), &form);
     });
     let revocations = after.sessions_since.changed_since(&before.sessions_since);
     write_all(out, revocations.into_iter(), |out, (parent, since)| {
@@ -122,6 +138,7 @@ where
 
 /// See [`Directory::records`].
 pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
+    let form = |policy: StoredPolicy<'_>| policy.canonical();
     let mut records = Vec::new();
     let mut add = |kind: &str, name: &str, write: &dyn Fn(&mut Writer)| {
         let mut out = Writer::with_capacity(0);
@@ -129,7 +146,7 @@ pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
         records.push((format!("{kind} {name}"), out.into_bytes()));
     };
     for policy in directory.policies().filter(|(_, named)| !named.is_built_in) {
-        add("policy", policy.0, &|out| write_policy(out, policy));
+        add("policy", policy.0, &|out| write_policy(out, policy, &form));
     }
     for group in directory.groups.iter() {
         add("group", group.0, &|out| write_group(out, group));
@@ -138,7 +155,9 @@ pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
         add("user", name, &|out| write_user(out, name, user, user.secret.reveal().as_bytes()));
     }
     for (name, key) in directory.keys() {
-        add("access key", name, &|out| write_key(out, name, key, key.secret.reveal().as_bytes()));
+        add("access key", name, &|out| {
+            write_key(out, name, key, key.secret.reveal().as_bytes(), &form);
+        });
     }
     let ExternalUsers { user_policies, group_policies, .. } = &*directory.external;
     for (kind, all) in [("LDAP user", user_policies), ("LDAP group", group_policies)] {
@@ -152,9 +171,9 @@ pub(super) fn records(directory: &Directory) -> Vec<(String, Vec<u8>)> {
     records
 }
 
-fn write_policy(out: &mut Writer, (name, named): (&str, &NamedPolicy)) {
+fn write_policy(out: &mut Writer, (name, named): (&str, &NamedPolicy), form: PolicyForm<'_>) {
     write_text(out, name);
-    write_text(out, &named.policy.to_stored());
+    write_text(out, &form(named.policy.as_stored()));
     out.varint(named.created_micros);
     out.varint(named.updated_micros);
 }
@@ -188,7 +207,7 @@ fn write_external(out: &mut Writer, before: &ExternalUsers, after: &ExternalUser
     }
 }
 
-fn write_key(out: &mut Writer, name: &str, key: &AccessKey, secret: &[u8]) {
+fn write_key(out: &mut Writer, name: &str, key: &AccessKey, secret: &[u8], form: PolicyForm<'_>) {
     write_text(out, name);
     out.blob(secret);
     out.u8(key.is_enabled.into());
@@ -196,7 +215,7 @@ fn write_key(out: &mut Writer, name: &str, key: &AccessKey, secret: &[u8]) {
     write_text(out, &key.name);
     write_text(out, &key.description);
     out.varint(key.expires_micros);
-    write_text(out, &key.policy.as_deref().map(Policy::to_stored).unwrap_or_default());
+    write_text(out, &key.policy.as_deref().map(Policy::as_stored).map(form).unwrap_or_default());
     out.varint(key.created_micros);
     out.varint(key.updated_micros);
 }

@@ -4,8 +4,7 @@
 //! in the conditions of a statement about KMS or other AWS services. A stored or imported document
 //! is read *leniently*, because it is already in force.
 //!
-//! A document's *dialect* says whether AWS's or MinIO's rules evaluate it. The dialect is stored as
-//! a *marker* of white space at the end of the document.
+//! A document's *dialect* says whether AWS's or MinIO's rules evaluate it.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -46,6 +45,7 @@ use stored::PolicyRevision;
 
 pub use grantees::Grantee;
 pub(crate) use statement::Statement;
+pub use stored::StoredPolicy;
 pub(crate) use targets::ResolvedQuery;
 
 /// The size limit of a bucket policy, which is the same as in S3.
@@ -132,17 +132,17 @@ impl Policy {
     /// # Errors
     /// If the text is too large, or lacks the basic structure of a policy.
     pub fn stored(text: &str) -> Result<Self, PolicyError> {
-        let (text, revision) = PolicyRevision::split(text);
-        Self::read(text, revision, None)
+        let StoredPolicy { document, revision } = StoredPolicy::read(text);
+        Self::read(document, revision, None)
     }
 
-    /// The text that [`Self::stored`] reads back with the same meaning.
+    /// The document and its dialect, whose texts [`Self::stored`] reads back with the same meaning.
     #[must_use]
-    pub fn to_stored(&self) -> String {
-        [self.text.as_str(), self.revision.marker()].concat()
+    pub fn as_stored(&self) -> StoredPolicy<'_> {
+        StoredPolicy { document: &self.text, revision: self.revision }
     }
 
-    /// The length of [`Self::to_stored`].
+    /// The length of [`StoredPolicy::canonical`], which counts towards the size of the directory.
     pub(crate) fn stored_bytes(&self) -> usize {
         self.text.len() + self.revision.marker().len()
     }

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use holdfast_iam::directory::{
     Change, Directory, DirectoryError, ExternalUser, Parent, SealingKeys, change_log,
 };
-use holdfast_types::codec::Writer;
+use holdfast_types::{ClusterLevel, codec::Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::*;
@@ -77,7 +77,14 @@ impl Documents {
         let mut after = Directory::clone(directory);
         after.change(change, NOW).expect("a valid change");
         let last = self.last_page(directory);
-        match change_log::append(directory, &after, last, &keys(), &mut random(2)) {
+        match change_log::append(
+            directory,
+            &after,
+            last,
+            &keys(),
+            ClusterLevel::NEWEST,
+            &mut random(2),
+        ) {
             Some(page) => self.put_page(directory, page),
             None => {
                 self.close(directory);
@@ -208,7 +215,17 @@ fn a_new_cluster_secret_needs_a_rewrite_and_another_site_gets_no_log() {
     documents.change(&mut directory, put_user("logged", Some("a long secret"), None));
     let new = SealingKeys { earlier: vec![keys().current], ..SealingKeys::of_secret(b"new") };
     let last = documents.last_page(&directory);
-    assert!(change_log::append(&directory, &directory, last, &new, &mut random(2)).is_none());
+    assert!(
+        change_log::append(
+            &directory,
+            &directory,
+            last,
+            &new,
+            ClusterLevel::NEWEST,
+            &mut random(2)
+        )
+        .is_none()
+    );
 
     let mut sent = Directory::clone(&directory);
     change_log::detach(&mut sent);

@@ -8,6 +8,7 @@ use holdfast_iam::directory::{
         ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Import, Mapping, export,
     },
 };
+use holdfast_types::ClusterLevel;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::*;
@@ -34,11 +35,14 @@ fn written_and_read() {
     assert!(export(&again) == export(&directory));
     let (before, after) = (directory.key("alice-limited"), again.key("alice-limited"));
     assert_eq!(format!("{before:?}"), format!("{after:?}"));
-    assert_eq!(again.to_bytes(&keys(), &mut |_| panic!("no secret is new")), bytes);
+    assert_eq!(
+        again.to_bytes(&keys(), ClusterLevel::NEWEST, &mut |_| panic!("no secret is new")),
+        bytes
+    );
 
     again.change(put_user("bob", Some("bob's new secret"), None), NOW).expect("changed");
     let mut drawn = 0;
-    again.to_bytes(&keys(), &mut |nonce| drawn += nonce.len());
+    again.to_bytes(&keys(), ClusterLevel::NEWEST, &mut |nonce| drawn += nonce.len());
     assert_eq!(drawn, 12);
     for secret in ["alice's secret", "secret of root-key"] {
         let is_there = bytes.windows(secret.len()).any(|at| at == secret.as_bytes());
@@ -84,7 +88,8 @@ fn other_cluster_secrets() {
     };
     let steps = [keys(&old, &[]), keys(&old, &[&new]), keys(&new, &[&old]), keys(&new, &[])];
     let directory = cluster();
-    let written = steps.each_ref().map(|step| directory.to_bytes(step, &mut random(1)));
+    let written =
+        steps.each_ref().map(|step| directory.to_bytes(step, ClusterLevel::NEWEST, &mut random(1)));
     for (writer, reader) in [(0, 0), (0, 1), (1, 0), (1, 2), (2, 1), (2, 2), (2, 3), (3, 3)] {
         let read = read(&written[writer], &steps[reader]);
         assert!(export(&read.expect("read")) == export(&directory), "{writer} to {reader}");
@@ -94,7 +99,11 @@ fn other_cluster_secrets() {
         assert_eq!(error, DirectoryError::OtherSecret);
     }
     // A node that has both keys encrypts everything with the new one when it writes.
-    let again = read(&written[0], &steps[2]).expect("read").to_bytes(&steps[2], &mut random(2));
+    let again = read(&written[0], &steps[2]).expect("read").to_bytes(
+        &steps[2],
+        ClusterLevel::NEWEST,
+        &mut random(2),
+    );
     assert!(export(&read(&again, &steps[3]).expect("read")) == export(&directory));
 }
 

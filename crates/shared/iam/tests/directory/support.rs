@@ -3,7 +3,10 @@
 use holdfast_iam::directory::{
     Change, Directory, KeyUpdate, NewKey, Parent, SealingKeys, Secret, UserOrGroup,
 };
-use holdfast_types::seam::{Random as _, SeededRandom};
+use holdfast_types::{
+    ClusterLevel,
+    seam::{Random as _, SeededRandom},
+};
 
 pub const NOW: u64 = 1_700_000_000_000_000;
 pub const SECOND: u64 = 1_000_000;
@@ -27,7 +30,7 @@ pub fn random(seed: u64) -> impl FnMut(&mut [u8]) {
 }
 
 pub fn to_bytes(directory: &Directory) -> Vec<u8> {
-    directory.to_bytes(&keys(), &mut random(1))
+    directory.to_bytes(&keys(), ClusterLevel::NEWEST, &mut random(1))
 }
 
 pub fn put_user(user: &str, secret: Option<&str>, is_enabled: Option<bool>) -> Change {

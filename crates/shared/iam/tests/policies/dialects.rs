@@ -7,6 +7,7 @@ use holdfast_iam::{
     ConditionFacts, Dialect, Effect, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, PermissionQuery,
     Policies, Policy, PolicyKind, Principal, decide,
 };
+use holdfast_types::ClusterLevel;
 use serde_json::{Value, json};
 
 /// A request is `ACTION RESOURCE [OPERATION]`, and `!` stands for `NotAction`. `-` means that the
@@ -137,12 +138,18 @@ fn document(statements: &[Value]) -> String {
     json!({"Version": "2012-10-17", "Statement": statements}).to_string()
 }
 
+/// The texts that the last release and this one store.
+fn stored_forms(policy: &Policy) -> [String; 2] {
+    [ClusterLevel::FLOOR, ClusterLevel::NEWEST].map(|level| policy.as_stored().write(level))
+}
+
 /// The outcome in each dialect, after the policy was stored and read again.
 fn outcomes(text: &str, kind: PolicyKind<'_>, ask: &PermissionQuery<'_>) -> [&'static str; 2] {
     [Dialect::Aws, Dialect::Minio].map(|dialect| {
         let Ok(policy) = Policy::parse_as(dialect, text, kind) else { return "-" };
-        let stored = Policy::stored(&policy.to_stored()).expect("it was valid");
+        let [old, stored] = stored_forms(&policy).map(|it| Policy::stored(&it).expect("valid"));
         assert_eq!((stored.text(), stored.dialect()), (text, dialect));
+        assert_eq!((old.text(), old.dialect()), (text, dialect));
         if is_allowed(&stored, kind, ask) { "yes" } else { "no" }
     })
 }
@@ -226,16 +233,16 @@ fn named_account_is_that_user_in_new_policies() {
         ("Deny", "admin", Principal::Root, false, false),
     ] {
         let text = bucket_policy(effect, &format!("arn:aws:iam::{account}:root"));
-        let new = Policy::parse(&text, kind).expect("valid").to_stored();
+        let [marked, new] = stored_forms(&Policy::parse(&text, kind).expect("valid"));
         let ask = PermissionQuery {
             principal,
             action: "s3:GetObject",
             resource: "arn:aws:s3:::b/k",
             facts,
         };
-        let found = [new, text.clone()]
+        let found = [marked, new, text.clone()]
             .map(|stored| is_allowed(&Policy::stored(&stored).expect("valid"), kind, &ask));
-        assert_eq!(found, [is_new_allowed, is_old_allowed], "{principal:?} {text}");
+        assert_eq!(found, [is_new_allowed, is_new_allowed, is_old_allowed], "{principal:?} {text}");
     }
 }
 
@@ -245,14 +252,31 @@ fn named_account_is_that_user_in_new_policies() {
 fn stored_dialect_is_readable_by_older_nodes_and_cannot_be_forged() {
     let text = document(&[json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"})]);
     let parse = |text: &str| Policy::parse_as(Dialect::Minio, text, PolicyKind::Identity);
-    let stored = parse(&text).expect("valid").to_stored();
+    let [stored, _] = stored_forms(&parse(&text).expect("valid"));
     assert_eq!(serde_json::from_str::<Value>(&stored).expect("JSON").to_string(), text);
     assert!(parse(&(" ".repeat(IDENTITY_POLICY_BYTES_MAX - text.len()) + &text)).is_err());
 
     let twice = stored.clone() + &stored[text.len()..];
     for forged in [stored, twice] {
         let sent = Policy::parse(&forged, PolicyKind::Identity).expect("valid");
-        assert_eq!(Policy::stored(&sent.to_stored()).expect("valid").dialect(), Dialect::Aws);
+        for stored in stored_forms(&sent) {
+            assert_eq!(Policy::stored(&stored).expect("valid").dialect(), Dialect::Aws);
+        }
+    }
+}
+
+#[test]
+fn dialect_is_a_field_of_the_header_and_cannot_be_forged() {
+    let text = document(&[json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"})]);
+    let policy = Policy::parse_as(Dialect::Minio, &text, PolicyKind::Identity).expect("valid");
+    let [marked, stored] = stored_forms(&policy);
+    assert_eq!(stored, format!("{{\"dialect\":\"minio\"}}\n{text}"));
+    assert_eq!(Policy::stored(&stored).expect("valid").as_stored().canonical(), marked);
+
+    assert!(Policy::parse(&stored, PolicyKind::Identity).is_err());
+    assert!(Policy::imported(Dialect::Aws, &stored).is_err());
+    for unknown in [r#"{"dialect":"other"}"#, r#"{"dialect":"minio","limit":1}"#] {
+        assert!(Policy::stored(&format!("{unknown}\n{text}")).is_err(), "{unknown}");
     }
 }
 

@@ -6,6 +6,7 @@ use holdfast_iam::{
     BUCKET_POLICY_BYTES_MAX, Effect, ExplainedPolicy, PermissionQuery, Policies, Policy,
     PolicyKind, Principal, canned, decide,
 };
+use holdfast_types::ClusterLevel;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 
@@ -385,7 +386,7 @@ fn unserved_actions_are_accepted_and_allow_nothing() {
 fn byte_order_mark_is_dropped() {
     let text = json!({"Statement": statement("Allow", false)}).to_string();
     let policy = Policy::parse(&format!("\u{feff}{text}"), PolicyKind::Identity).expect("valid");
-    assert_eq!(policy.to_stored(), text);
+    assert_eq!(policy.as_stored().write(ClusterLevel::NEWEST), text);
 }
 
 #[test]
