@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_engine_api::{api, meta};
 use holdfast_register::{bucket::Ownership, upload::UploadStatus};
 use holdfast_types::{
-    BucketId, ObjectLock, OperationId,
+    BucketId, ClusterLevel, ObjectLock, OperationId,
     mutant::{Mutants, rounds},
 };
 
@@ -115,8 +115,11 @@ fn buckets() {
         Some(record)
     };
     let moving = Ownership::uniform(1).opened(Default::default(), 2, OperationId(3)).unwrap();
-    let samples = [plain.to_bytes(), set.to_bytes(), set.owned_as(&moving).to_bytes()];
-    torment("bucket", &samples, read, BucketRecord::to_bytes);
+    let records = [plain, set.clone(), set.owned_as(&moving)];
+    for level in [ClusterLevel::FLOOR, ClusterLevel::NEWEST] {
+        let write = |record: &BucketRecord| record.to_bytes(level);
+        torment("bucket", &records.each_ref().map(write), read, write);
+    }
 }
 
 #[test]

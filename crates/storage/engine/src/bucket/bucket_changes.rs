@@ -220,7 +220,7 @@ impl Buckets {
                     if let Some(ownership) = &born_as {
                         record = record.owned_as(ownership);
                     }
-                    let draft = Draft::record(operation, record.to_bytes());
+                    let draft = Draft::record(operation, record.to_bytes(self.sets.level()));
                     let draft = Draft { kind, creates_bucket: born_as.is_some(), ..draft };
                     DraftDecision::Write(draft, BucketReply::Replaced)
                 }

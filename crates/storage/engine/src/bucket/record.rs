@@ -13,7 +13,8 @@ use holdfast_register::{
     bucket::{Ownership, Registration},
 };
 use holdfast_types::{
-    BucketEpoch, BucketId, BucketPhase, BucketStamp, EntryKind, OperationId, codec::CodecError,
+    BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, OperationId,
+    codec::CodecError,
 };
 use prost::Message;
 
@@ -59,16 +60,10 @@ pub(crate) struct BucketRecord {
     pub(crate) loss_cleared: u32,
 }
 
-/// Added to the stored phase of a bucket with settings, so that releases without settings cannot
-/// read the record. They would ignore the settings, and drop them when they rewrite it.
+/// Below cluster level 8, the stored phase repeats what `settings` and `ownership` say: these
+/// numbers are added for settings without versioning, for versioning, and for maps.
 const WITH_SETTINGS: u32 = 16;
-
-/// Added instead of [`WITH_SETTINGS`] for a bucket with versioning, because a release without
-/// versioning would overwrite the version `null`.
 const WITH_VERSIONS: u32 = 32;
-
-/// Added to the stored phase of a bucket with an `ownership`, on top of the offsets above, because
-/// a release without pools would look for its keys in the wrong sets.
 const WITH_MAPS: u32 = 64;
 
 /// The map that a cluster is formatted with.
@@ -151,7 +146,7 @@ impl BucketRecord {
     /// [`CodecError`] when the bytes are not a valid record.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut record = Self::decode(bytes).map_err(|_| CodecError::Unknown("bucket record"))?;
-        record.phase = record.phase.wrapping_sub(record.phase_offset());
+        record.phase = record.phase.checked_sub(record.phase_offset()).unwrap_or(record.phase);
         let phase = u8::try_from(record.phase).map_err(|_| CodecError::Unknown("bucket phase"))?;
         BucketPhase::try_from(phase)?;
         if record.id.len() != 16 {
@@ -168,13 +163,13 @@ impl BucketRecord {
         Ok(record)
     }
 
-    /// The stored form.
-    pub(crate) fn to_bytes(&self) -> Bytes {
-        if self.phase_offset() == 0 {
-            return self.encode_to_vec().into();
+    /// The form that a cluster at `level` stores.
+    pub(crate) fn to_bytes(&self, level: ClusterLevel) -> Bytes {
+        if level < ClusterLevel::RECORDS {
+            let phase = self.phase + self.phase_offset();
+            return Self { phase, ..self.clone() }.encode_to_vec().into();
         }
-        let phase = self.phase + self.phase_offset();
-        Self { phase, ..self.clone() }.encode_to_vec().into()
+        self.encode_to_vec().into()
     }
 
     fn phase_offset(&self) -> u32 {
@@ -233,49 +228,57 @@ mod tests {
     #[test]
     fn damaged_records_are_errors() {
         let record = BucketRecord::creating(BucketId(7), "eu", 10);
-        assert_eq!(BucketRecord::from_bytes(&record.to_bytes()), Ok(record.clone()));
+        assert_eq!(
+            BucketRecord::from_bytes(&record.to_bytes(ClusterLevel::NEWEST)),
+            Ok(record.clone())
+        );
         for bad in [
             BucketRecord { id: Bytes::from_static(b"short"), ..record.clone() },
             BucketRecord { phase: 9, ..record.clone() },
             BucketRecord { phase: 256 + 2, ..record },
         ] {
-            assert!(BucketRecord::from_bytes(&bad.to_bytes()).is_err(), "{bad:?}");
+            assert!(
+                BucketRecord::from_bytes(&bad.to_bytes(ClusterLevel::NEWEST)).is_err(),
+                "{bad:?}"
+            );
         }
     }
 
     #[test]
-    fn only_a_bucket_with_maps_is_unreadable_for_releases_without_pools() {
+    fn the_first_map_is_not_stored() {
         let plain = BucketRecord::creating(BucketId(7), "eu", 10);
         assert_eq!(plain.clone().owned_as(&Ownership::uniform(1)), plain);
-        let moved = plain.clone().owned_as(&Ownership::uniform(2));
-        assert_eq!(BucketRecord::decode(moved.to_bytes()).expect("protobuf").phase, 65);
-        assert_eq!(BucketRecord::from_bytes(&moved.to_bytes()), Ok(moved));
         let without_map = plain.owned_as(&Ownership::uniform(0));
-        assert!(BucketRecord::from_bytes(&without_map.to_bytes()).is_err());
+        assert!(BucketRecord::from_bytes(&without_map.to_bytes(ClusterLevel::NEWEST)).is_err());
     }
 
-    /// A release that does not know settings never serves a bucket that has some, because the
-    /// stored phase of such a bucket is outside 1 to 4, the only phases that the first release
-    /// accepts.
     #[test]
-    fn settings_are_not_for_releases_that_know_none() {
+    fn features_are_added_to_the_phase_only_below_level_8() {
         let plain = BucketRecord::creating(BucketId(7), "eu", 10);
-        let settings = BTreeMap::from([("policy".to_owned(), "{}".to_owned())]);
-        let set = BucketRecord { settings, ..plain.clone() };
-        let phase = |record: &BucketRecord| {
-            BucketRecord::decode(record.to_bytes()).expect("protobuf").phase
+        let with = |name: &str, text: &str| BucketRecord {
+            settings: BTreeMap::from([(name.to_owned(), text.to_owned())]),
+            ..plain.clone()
         };
-        assert_eq!((phase(&plain), phase(&set)), (1, 17));
-        let settings = BTreeMap::from([("versioning".to_owned(), "Suspended".to_owned())]);
-        let versioned = BucketRecord { settings, ..plain.clone() };
-        assert_eq!(phase(&versioned), 33, "nor does one that knows settings but not versions");
-        assert_eq!(BucketRecord::from_bytes(&versioned.to_bytes()), Ok(versioned));
+        for (record, old_phase) in [
+            (plain.clone(), 1),
+            (with("policy", "{}"), 17),
+            (with("versioning", "Suspended"), 33),
+            (plain.clone().owned_as(&Ownership::uniform(2)), 65),
+            (with("policy", "{}").owned_as(&Ownership::uniform(2)), 81),
+        ] {
+            for (level, phase) in [(ClusterLevel::FLOOR, old_phase), (ClusterLevel::RECORDS, 1)] {
+                let bytes = record.to_bytes(level);
+                assert_eq!(BucketRecord::from_bytes(&bytes), Ok(record.clone()));
+                assert_eq!(BucketRecord::decode(bytes).expect("protobuf").phase, phase);
+            }
+        }
+    }
+
+    #[test]
+    fn settings_from_the_creation_have_the_id_of_the_bucket() {
+        let plain = BucketRecord::creating(BucketId(7), "eu", 10);
         assert_eq!(plain.settings().id, OperationId::NIL);
-        assert_eq!(
-            set.settings().id,
-            OperationId(7),
-            "what it was created with is told from other buckets'"
-        );
-        assert_eq!(BucketRecord::from_bytes(&set.to_bytes()), Ok(set));
+        let settings = BTreeMap::from([("policy".to_owned(), "{}".to_owned())]);
+        assert_eq!(BucketRecord { settings, ..plain }.settings().id, OperationId(7));
     }
 }

@@ -154,7 +154,8 @@ impl Buckets {
             Ok(match met.filter(|met| met.stamp() == seen) {
                 Some(met) => {
                     let next = BucketRecord { epoch: met.epoch + 1, ..met }.owned_as(ownership);
-                    DraftDecision::Write(Draft::record(operation, next.to_bytes()), ())
+                    let bytes = next.to_bytes(self.sets.level());
+                    DraftDecision::Write(Draft::record(operation, bytes), ())
                 }
                 None => DraftDecision::Keep(()),
             })

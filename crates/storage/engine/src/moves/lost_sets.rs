@@ -241,7 +241,7 @@ impl LostSets {
     ) -> Result<(), StoreError> {
         // A bucket that is being created gets its next epoch when it becomes live.
         next.epoch += u64::from(seen.phase() == BucketPhase::Live);
-        let draft = Draft::record(self.sets.draw_operation(), next.to_bytes());
+        let draft = Draft::record(self.sets.draw_operation(), next.to_bytes(self.sets.level()));
         let key = RegisterKey::bucket(name);
         let decide = |current: Option<&Candidate>| {
             let stored = BucketRecord::of(current).map_err(|error| damaged(&key, &error))?;

@@ -29,7 +29,7 @@ fn marked(live: BucketRecord, now_micros: u64) -> BucketRecord {
 
 /// Writes a registry record and does nothing else, like a process that dies after that step.
 async fn leave_record(engine: &Engine, record: &BucketRecord) {
-    let draft = Draft::record(engine.sets().draw_operation(), record.to_bytes());
+    let draft = Draft::record(engine.sets().draw_operation(), record.to_bytes(engine.level()));
     let decide = |_: Option<&_>| Ok(DraftDecision::Write(draft.clone(), ()));
     let (key, scope) = (RegisterKey::bucket("b"), BucketStamp::REGISTRY);
     engine.sets().first().update(scope, key, VersionId::NULL, decide).await.expect("all drives up");
@@ -199,7 +199,7 @@ async fn buckets_are_listed_in_pages() {
     }
     engine.store.buckets.delete("a2").await.unwrap();
     let half = BucketRecord::creating(BucketId(9), "", engine.sets().now_micros());
-    let draft = Draft::record(engine.sets().draw_operation(), half.to_bytes());
+    let draft = Draft::record(engine.sets().draw_operation(), half.to_bytes(engine.level()));
     let (key, scope) = (RegisterKey::bucket("half"), BucketStamp::REGISTRY);
     engine.sets().first().write(scope, key, VersionId::NULL, draft).await.unwrap();
 

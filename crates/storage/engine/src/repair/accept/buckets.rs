@@ -108,7 +108,7 @@ async fn catch_up(sets: &Sets, name: &str, stamp: BucketStamp) -> Result<bool, S
             return Ok(DraftDecision::Write(Draft::tombstone(operation), true));
         }
         let record = BucketRecord { epoch: stamp.epoch.0 + 1, ..record };
-        Ok(DraftDecision::Write(Draft::record(operation, record.to_bytes()), true))
+        Ok(DraftDecision::Write(Draft::record(operation, record.to_bytes(sets.level())), true))
     };
     sets.update_registry(&key, decide).await
 }
@@ -130,7 +130,8 @@ async fn register(
     let key = RegisterKey::bucket(&name);
     let decide = |current: Option<&Candidate>| match BucketRecord::of(current) {
         Ok(None) => {
-            Ok(DraftDecision::Write(Draft::record(sets.draw_operation(), record.to_bytes()), ()))
+            let bytes = record.to_bytes(sets.level());
+            Ok(DraftDecision::Write(Draft::record(sets.draw_operation(), bytes), ()))
         }
         _ => Err(StoreError::BucketExists { bucket: name.clone() }),
     };
