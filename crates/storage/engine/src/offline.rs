@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{BucketStamp, Entry, RegisterKey};
-use prost::Message as _;
 
 use crate::{
     bucket::{
-        backup::is_unfinished,
         move_document::{DOCUMENT, MoveDocument},
         record::BucketRecord,
     },
@@ -52,8 +50,8 @@ pub fn backup_register() -> RegisterKey {
 /// the entry shows no backup.
 #[must_use]
 pub fn backup_limit_micros(entry: &Entry) -> Option<u64> {
-    let document = MoveDocument::decode(&entry.metadata[..]).ok()?;
-    Some(document.backup_until_micros).filter(|limit| is_unfinished(*limit))
+    let document = MoveDocument::from_bytes(&entry.metadata).ok()?;
+    document.has_unfinished_backup().then_some(document.backup_until_micros)
 }
 
 /// The register in which each set records a backup until `adminctl backup finish`.

@@ -13,15 +13,6 @@ pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup fin
 /// A node commits a re-encoding only if a check that is at most this old has found no backup.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// The stored time limit of a backup that has ended itself, until `adminctl backup` has reported
-/// that. A node of release 0.4 takes it for a limit that has passed, and refuses the copies too.
-pub(crate) const VOID_UNTIL_MICROS: u64 = 1;
-
-/// Whether a backup with this stored time limit was started, and has not ended.
-pub(crate) const fn is_unfinished(until_micros: u64) -> bool {
-    until_micros > VOID_UNTIL_MICROS
-}
-
 /// Whether a backup is in progress. Fails if the registry's set has no read quorum.
 pub(crate) async fn is_in_progress(buckets: &Buckets) -> Result<bool, StoreError> {
     Ok(read_progress(buckets).await?.is_backing_up(buckets.sets.now_micros()))

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{Candidate, bucket::KeyRange};
-use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError};
+use holdfast_types::{BucketId, ClusterLevel, EntryKind, RegisterKey, codec::CodecError};
 use prost::Message;
 
 use crate::set::draft::{Draft, DraftDecision};
@@ -25,6 +25,9 @@ const EDIT_ATTEMPTS_MAX: u64 = 4;
 /// The limit on the random pause after the first conflict. It grows with each attempt. It is long,
 /// so that the other writers can finish.
 const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
+
+/// Below cluster level 8, this time limit of a backup stands for `has_void_backup`.
+const VOID_UNTIL_MICROS: u64 = 1;
 
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -73,6 +76,9 @@ pub(crate) struct MoveDocument {
     /// widening keeps space for it.
     #[prost(uint64, tag = "16")]
     pub(crate) largest_key_bytes: u64,
+    /// Whether a void backup has ended itself, and `adminctl backup` has not reported that yet.
+    #[prost(bool, tag = "17")]
+    pub(crate) has_void_backup: bool,
 }
 
 /// What movers have done.
@@ -177,6 +183,16 @@ impl MoveDocument {
         now_micros < self.backup_until_micros
     }
 
+    /// Whether a backup was started, and has not ended. Its time limit may have passed.
+    pub(crate) const fn has_unfinished_backup(&self) -> bool {
+        self.backup_until_micros > 0
+    }
+
+    /// Whether there is a backup that `adminctl backup` has not reported on.
+    pub(crate) const fn has_unreported_backup(&self) -> bool {
+        self.has_unfinished_backup() || self.has_void_backup
+    }
+
     /// The leases of movers and workers that have not expired.
     pub(crate) fn live_leases(&self, now_micros: u64) -> impl Iterator<Item = &MoverLease> {
         self.leases.iter().chain(&self.workers).filter(move |it| it.until_micros > now_micros)
@@ -187,9 +203,28 @@ impl MoveDocument {
         self.goal >= goal && self.finished_micros > 0
     }
 
+    /// Reads the stored form of any level.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, prost::DecodeError> {
+        let mut document = Self::decode(bytes)?;
+        if document.backup_until_micros == VOID_UNTIL_MICROS {
+            document.backup_until_micros = 0;
+            document.has_void_backup = true;
+        }
+        Ok(document)
+    }
+
+    /// The form that a cluster at `level` stores.
+    fn to_bytes(&self, level: ClusterLevel) -> Vec<u8> {
+        if level < ClusterLevel::RECORDS && self.has_void_backup {
+            let old = Self { has_void_backup: false, ..self.clone() };
+            return Self { backup_until_micros: VOID_UNTIL_MICROS, ..old }.encode_to_vec();
+        }
+        self.encode_to_vec()
+    }
+
     fn of(register: Option<&Candidate>) -> Result<Self, StoreError> {
         let live = register.filter(|found| found.entry.kind == EntryKind::Put);
-        let decoded = live.map(|found| Self::decode(&found.entry.metadata[..])).transpose();
+        let decoded = live.map(|found| Self::from_bytes(&found.entry.metadata)).transpose();
         decoded.map(Option::unwrap_or_default).map_err(|_| {
             damaged(&RegisterKey::document(DOCUMENT), &CodecError::Unknown("move document"))
         })
@@ -213,7 +248,8 @@ pub(crate) async fn edit_progress(
         if next == stored {
             return Ok(DraftDecision::Keep(next));
         }
-        let draft = Draft::record(buckets.sets.draw_operation(), next.encode_to_vec().into());
+        let bytes = next.to_bytes(buckets.sets.level());
+        let draft = Draft::record(buckets.sets.draw_operation(), bytes.into());
         Ok(DraftDecision::Write(draft, next))
     };
     let key = RegisterKey::document(DOCUMENT);
@@ -244,4 +280,22 @@ pub(crate) async fn open_windows(
         windows.extend(ownership.window().map(|window| (id, window.range.clone())));
     }
     Ok(windows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_void_backup_is_a_time_limit_only_below_level_8() {
+        let void = MoveDocument { has_void_backup: true, ..MoveDocument::default() };
+        for (level, fields) in
+            [(ClusterLevel::FLOOR, (1, false)), (ClusterLevel::RECORDS, (0, true))]
+        {
+            let bytes = void.to_bytes(level);
+            let stored = MoveDocument::decode(&bytes[..]).expect("protobuf");
+            assert_eq!((stored.backup_until_micros, stored.has_void_backup), fields);
+            assert_eq!(MoveDocument::from_bytes(&bytes), Ok(void.clone()));
+        }
+    }
 }

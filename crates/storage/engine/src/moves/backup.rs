@@ -16,7 +16,7 @@ use holdfast_types::{limits, view::BackupView};
 
 use crate::{
     bucket::{
-        backup::{CHECK_EVERY, VOID_UNTIL_MICROS, is_in_progress, is_unfinished},
+        backup::{CHECK_EVERY, is_in_progress},
         move_document::{MoveDocument, edit_progress, read_progress},
     },
     set::{
@@ -61,6 +61,7 @@ pub struct BackupRequest {
 /// A backup that `adminctl backup finish` has not reported on.
 pub(super) struct StoredBackup {
     pub(super) started_micros: u64,
+    /// 0 if the backup has ended itself.
     until_micros: u64,
     view: BackupView,
 }
@@ -92,7 +93,7 @@ impl Moves {
     pub async fn start_backup(&self, request: BackupRequest) -> Result<String, StoreError> {
         request.check()?;
         let earlier = read_progress(&self.buckets).await?;
-        let is_new = earlier.backup_until_micros == 0;
+        let is_new = !earlier.has_unreported_backup();
         let latest_clock = self.sets.now_micros() + limits::CLOCK_SKEW_MICROS_MAX;
         if !is_new && !earlier.is_backing_up(latest_clock) {
             // The earlier backup is void. Extending it would make its copies look consistent, so
@@ -157,6 +158,7 @@ impl Moves {
         self.edit_records(&announce).await?;
         let extend = |progress: &mut MoveDocument| {
             progress.backup_until_micros = progress.backup_until_micros.max(until);
+            progress.has_void_backup = false;
         };
         let until = edit_progress(&self.buckets, extend).await?.backup_until_micros;
         self.raise_backup_epoch().await?;
@@ -219,7 +221,11 @@ impl Moves {
     /// Resumes writes, moves and re-encoding.
     pub(super) async fn end_backup(&self) -> Result<(), StoreError> {
         self.edit_records(&|record| *record = BackupRecord::default()).await?;
-        edit_progress(&self.buckets, |progress| progress.backup_until_micros = 0).await.map(drop)
+        let end = |progress: &mut MoveDocument| {
+            progress.backup_until_micros = 0;
+            progress.has_void_backup = false;
+        };
+        edit_progress(&self.buckets, end).await.map(drop)
     }
 
     /// The backup that was started and has not ended.
@@ -228,7 +234,7 @@ impl Moves {
     /// When a set has no read quorum.
     #[dyn_async]
     pub async fn backup(&self) -> Result<Option<BackupView>, StoreError> {
-        Ok(self.read_backup().await?.filter(|it| is_unfinished(it.until_micros)).map(|it| it.view))
+        Ok(self.read_backup().await?.filter(|it| it.until_micros > 0).map(|it| it.view))
     }
 
     /// The unfinished backup, if its copies can no longer be accepted and it holds no writes.
@@ -236,7 +242,7 @@ impl Moves {
         let is_void = |StoredBackup { until_micros, view, .. }: &StoredBackup| {
             // Every backup is unrecorded while it starts.
             let is_refused = !["", UNRECORDED].contains(&view.refusal.as_str());
-            is_unfinished(*until_micros) && is_refused && view.hold_seconds_left.is_none()
+            *until_micros > 0 && is_refused && view.hold_seconds_left.is_none()
         };
         Ok(self.read_backup().await?.filter(is_void))
     }
@@ -255,7 +261,8 @@ impl Moves {
         // 2. After a crash before this step, the next round repeats both.
         let end = |progress: &mut MoveDocument| {
             if progress.backup_until_micros == backup.until_micros {
-                progress.backup_until_micros = VOID_UNTIL_MICROS;
+                progress.backup_until_micros = 0;
+                progress.has_void_backup = true;
             }
         };
         edit_progress(&self.buckets, end).await?;
@@ -264,10 +271,11 @@ impl Moves {
     }
 
     async fn read_backup(&self) -> Result<Option<StoredBackup>, StoreError> {
-        let until_micros = read_progress(&self.buckets).await?.backup_until_micros;
-        if until_micros == 0 {
+        let progress = read_progress(&self.buckets).await?;
+        if !progress.has_unreported_backup() {
             return Ok(None);
         }
+        let until_micros = progress.backup_until_micros;
         let records = try_join_all(self.sets.all().iter().map(BackupRecord::read)).await?;
         let limit = until_micros.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX);
         let mut view = evaluate(&records, limit, self.sets.losses(), self.sets.now_micros());

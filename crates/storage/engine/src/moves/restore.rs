@@ -12,7 +12,7 @@ use holdfast_types::{RegisterKey, view::ReplicationPause};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bucket::{backup::is_unfinished, move_document::read_progress},
+    bucket::move_document::read_progress,
     set::{
         backup_gate::BackupRecord,
         draft::{Draft, DraftDecision},
@@ -70,7 +70,7 @@ impl RestoreState<'_> {
     /// When a backup is unfinished, or the registry's set has no write quorum.
     #[dyn_async]
     pub async fn resume_replication(&self) -> Result<(), StoreError> {
-        if is_unfinished(read_progress(&self.0.buckets).await?.backup_until_micros) {
+        if read_progress(&self.0.buckets).await?.has_unfinished_backup() {
             let message = "a backup is unfinished; first run `adminctl drive accept --restored` if \
                  this cluster was restored, or else `adminctl backup finish` without options";
             return Err(StoreError::InvalidRequest { message: message.to_owned() });
@@ -91,7 +91,7 @@ impl RestoreState<'_> {
         // Read the backup's state before the restore document. `note_restore` writes them in the
         // opposite order, so at least one of them shows the restore.
         let mut may_be_copy = false;
-        if is_unfinished(read_progress(&self.0.buckets).await?.backup_until_micros) {
+        if read_progress(&self.0.buckets).await?.has_unfinished_backup() {
             let record = BackupRecord::read(self.0.sets.at(self.0.sets.registry_index())?).await?;
             // Copies of drives that were taken node by node have no quorum until an operator runs
             // `adminctl drive accept`. The copy of a single node, or copies taken while the backup
