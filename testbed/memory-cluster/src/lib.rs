@@ -146,6 +146,7 @@ impl Cluster {
             epoch: SetEpoch(1),
             drives: slots(index).map(slot).collect(),
             parity: Parity::DEFAULT,
+            accepted_losses: None,
         };
         let specs = (0..nodes).map(|node| NodeSpec::new(format!("http://node{}:9000", node + 1)));
         let pools = vec![Pool::new(1, (0..sets).map(set).collect())];
@@ -216,7 +217,13 @@ impl Cluster {
             specs,
             Pool::new(
                 0,
-                vec![SetLayout { index, epoch: SetEpoch(1), drives, parity: Parity::DEFAULT }],
+                vec![SetLayout {
+                    index,
+                    epoch: SetEpoch(1),
+                    drives,
+                    parity: Parity::DEFAULT,
+                    accepted_losses: None,
+                }],
             ),
         )
     }

@@ -39,6 +39,9 @@ const VERSION_LOSSES: u64 = 4;
 /// The version with non-default parities and [`Pool::widens`].
 const VERSION_GROWTH: u64 = 5;
 
+/// The version with [`SetLayout::accepted_losses`].
+const VERSION_ACCEPTED_LOSSES: u64 = 6;
+
 /// The size limit of a document, which allows 16,384 drives at under 4 KiB each, with their paths.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
@@ -183,6 +186,10 @@ pub struct SetLayout {
     /// The set's parity, which is the same in all sets of a pool and never changes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parity: Parity,
+    /// The stored form of [`Self::losses`]. It is `None` without a loss, and in a membership from
+    /// below cluster level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepted_losses: Option<u64>,
 }
 
 impl SetLayout {
@@ -285,6 +292,7 @@ impl Layout {
                 epoch: SetEpoch(0),
                 drives,
                 parity: Parity::DEFAULT,
+                accepted_losses: None,
             });
         }
         Ok(sets)
@@ -315,6 +323,9 @@ impl Layout {
     /// The lowest version that has all fields in use. Readers refuse any other, so it is part of
     /// the format.
     fn version(&self) -> u64 {
+        if self.sets().any(|set| set.accepted_losses.is_some()) {
+            return VERSION_ACCEPTED_LOSSES;
+        }
         let has_chosen_parity = self.sets().any(|set| set.parity != Parity::DEFAULT);
         if has_chosen_parity || self.pools.iter().any(|pool| pool.widens.is_some()) {
             return VERSION_GROWTH;
@@ -355,7 +366,7 @@ impl Layout {
         if head.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));
         }
-        if !(VERSION_FIRST..=VERSION_GROWTH).contains(&head.version) {
+        if !(VERSION_FIRST..=VERSION_ACCEPTED_LOSSES).contains(&head.version) {
             return Err(PlacementError::DocumentVersion { found: head.version });
         }
         let document: LayoutEnvelope<Self> =

@@ -144,6 +144,11 @@ impl Members {
         self.membership.read().epoch
     }
 
+    /// How many times an operator has accepted a loss of writes in the set.
+    pub(crate) fn losses(&self) -> u64 {
+        self.with(|known| known.set.losses_at(known.epoch))
+    }
+
     pub(super) fn publish(&self, membership: Arc<LocatedMembership>) {
         *self.membership.write() = membership;
     }

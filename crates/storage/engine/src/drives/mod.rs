@@ -61,7 +61,7 @@ use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
     BucketStamp, ErrorClass, Geometry, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch,
-    SetIndex, ShardIndex,
+    SetIndex, ShardIndex, SharedLevel,
     seam::{Clock, Random},
     view::ACCEPT_COMMAND,
 };
@@ -96,6 +96,8 @@ pub(crate) struct SetDrives {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
+    /// The highest cluster level that this process has seen.
+    pub(crate) level: SharedLevel,
     pub(crate) runner: Arc<WorkerRunner>,
     pub(crate) corruption_reports: CorruptionReports,
     pub(crate) missed_entries: MissedEntries,
@@ -124,7 +126,7 @@ impl SetDrives {
         set: &SetLayout,
         actor: Recipient<SetReport>,
     ) -> Arc<Self> {
-        let EngineContext { nodes, local, clock, random, knobs, runner, .. } = seams.clone();
+        let EngineContext { nodes, local, clock, random, knobs, level, runner, .. } = seams.clone();
         Arc::new(Self {
             index: set.index,
             quorum: set.quorum(),
@@ -136,6 +138,7 @@ impl SetDrives {
             clock,
             random,
             knobs,
+            level,
             runner,
             corruption_reports: CorruptionReports::default(),
             missed_entries: MissedEntries::default(),

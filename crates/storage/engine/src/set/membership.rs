@@ -37,7 +37,7 @@ use super::{
     backup_gate::FIRST_BACKUP_EPOCH,
     draft::{Draft, DraftDecision},
     lacking,
-    sets::{EPOCHS_PER_LOSS, Sets},
+    sets::Sets,
 };
 
 /// The state of the data on a drive that is to be replaced.
@@ -134,13 +134,10 @@ impl SetMembership<'_> {
     ) -> Result<SetLayout, StoreError> {
         // Also exceed the highest epoch that was seen, because a drive may have adopted an epoch
         // whose membership is lost.
-        let renewed = |known: &SetLayout| {
-            let losses = known.epoch.max(self.drives().members.epoch()).0 / EPOCHS_PER_LOSS;
-            SetLayout { epoch: SetEpoch((losses + 1) * EPOCHS_PER_LOSS), ..known.clone() }
-        };
+        let renewed = |known: &SetLayout| known.after_loss(self.drives().members.epoch());
         match self.change(&|known| Ok(renewed(known))).await {
             Err(StoreError::BelowQuorum { .. }) if has_lost_ranges => {
-                let next = renewed(&self.0.membership());
+                let next = renewed(&self.0.membership()).stored_at(self.drives().level.get());
                 self.issue(&next, None).await?;
                 self.drives().learn_membership(&next).await;
                 Ok(next)
@@ -155,6 +152,11 @@ impl SetMembership<'_> {
         beside: Option<usize>,
     ) -> Result<(SetLayout, Issued), StoreError> {
         let drives = self.drives();
+        let change: MembershipChange<'_> = &|known: &SetLayout| {
+            let next = change(known)?;
+            // An epoch has one membership, so only a new epoch can get a newer form.
+            Ok(if next.epoch > known.epoch { next.stored_at(drives.level.get()) } else { next })
+        };
         // Writing the register needs W counting drives. With fewer, the new membership is decided
         // once all of them have adopted it.
         drives.fetch_membership().await;
@@ -626,9 +628,7 @@ impl Membership {
     /// is `None`, every loss counts.
     #[must_use]
     pub fn has_accepted_loss_since(&self, earlier: Option<&Layout>) -> bool {
-        let losses = |layout: &Layout| -> u64 {
-            layout.sets().map(|set| set.epoch.0 / EPOCHS_PER_LOSS).sum()
-        };
+        let losses = |layout: &Layout| -> u64 { layout.sets().map(SetLayout::losses).sum() };
         losses(&self.current_layout()) > earlier.map_or(0, losses)
     }
 

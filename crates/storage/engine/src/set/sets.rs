@@ -22,12 +22,6 @@ use crate::{
 
 use super::{Set, actor::SetActor, owed::RecorderSlot};
 
-/// When an operator accepts a loss of data, the set's epoch rises to the next multiple of this. The
-/// jump is large, so that the new epoch exceeds any epoch that the drives may have forgotten. The
-/// epoch divided by this number also counts the set's losses, and every node knows the epoch from
-/// the layout. A drive keeps its epoch even if the membership itself is lost.
-pub(crate) const EPOCHS_PER_LOSS: u64 = 1_000_000;
-
 /// How long an operator's query waits for a node. A healthy node replies in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
 
@@ -174,8 +168,7 @@ impl Sets {
 
     /// How many times an operator has given up a set, or accepted its loss of writes.
     pub(crate) fn losses(&self) -> usize {
-        let epochs = self.every().iter().map(|set| set.drives.members.epoch().0);
-        let accepted: u64 = epochs.map(|epoch| epoch / EPOCHS_PER_LOSS).sum();
+        let accepted: u64 = self.every().iter().map(|set| set.drives.members.losses()).sum();
         self.layout().losses.len() + accepted as usize
     }
 

@@ -1,7 +1,7 @@
 //! A set's membership as a separate document, and its changes. The document is the value of a
 //! register in that set, and each drive also keeps a copy (`docs/internals/format/layout.md`).
 
-use holdfast_types::{DriveId, Keyspace, Parity, RegisterKey, SetEpoch, SetIndex};
+use holdfast_types::{ClusterLevel, DriveId, Keyspace, Parity, RegisterKey, SetEpoch, SetIndex};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -16,6 +16,13 @@ const VERSION_FIRST: u64 = 1;
 
 /// The version of a set with another parity.
 const VERSION_PARITY: u64 = 2;
+
+/// The version with [`SetLayout::accepted_losses`].
+const VERSION_LOSSES: u64 = 3;
+
+/// When an operator accepts a loss of data, the set's epoch *jumps* to the next multiple of this,
+/// so that it exceeds any epoch that the drives may have forgotten.
+const EPOCH_JUMP: u64 = 1_000_000;
 
 /// The size limit of a document, which allows 16 drives with the longest paths.
 const BYTES_MAX: usize = 128 << 10;
@@ -36,6 +43,11 @@ struct MembershipEnvelope {
 pub(super) fn set_of_document(key: &RegisterKey) -> Option<SetIndex> {
     let digits = key.name.strip_prefix(PREFIX).filter(|_| key.space == Keyspace::Document)?;
     std::str::from_utf8(digits).ok()?.parse().ok().map(SetIndex)
+}
+
+/// The number of jumps from the epoch `from` to the epoch `to`.
+const fn count_jumps(from: SetEpoch, to: SetEpoch) -> u64 {
+    (to.0 / EPOCH_JUMP).saturating_sub(from.0 / EPOCH_JUMP)
 }
 
 impl SetLayout {
@@ -83,6 +95,9 @@ impl SetLayout {
     }
 
     fn version(&self) -> u64 {
+        if self.accepted_losses.is_some() {
+            return VERSION_LOSSES;
+        }
         if self.parity == Parity::DEFAULT { VERSION_FIRST } else { VERSION_PARITY }
     }
 
@@ -154,6 +169,43 @@ impl SetLayout {
         Self { epoch: SetEpoch(self.epoch.0 + 1), ..self.clone() }
     }
 
+    /// How many times an operator has accepted a loss of writes in this set.
+    #[must_use]
+    pub fn losses(&self) -> u64 {
+        self.accepted_losses.unwrap_or(count_jumps(SetEpoch(0), self.epoch))
+    }
+
+    /// As [`Self::losses`], when a drive has the epoch `seen`. A drive keeps its epoch even if that
+    /// membership is lost, so each jump beyond this membership counts too.
+    #[must_use]
+    pub fn losses_at(&self, seen: SetEpoch) -> u64 {
+        self.losses().saturating_add(count_jumps(self.epoch, seen))
+    }
+
+    /// Whether a loss may have been accepted between two epochs of a set.
+    #[must_use]
+    pub const fn has_loss_between(one: SetEpoch, other: SetEpoch) -> bool {
+        one.0 / EPOCH_JUMP != other.0 / EPOCH_JUMP
+    }
+
+    /// The membership after an operator has accepted a loss. Its epoch also exceeds `seen`.
+    #[must_use]
+    pub fn after_loss(&self, seen: SetEpoch) -> Self {
+        let epoch = SetEpoch((self.epoch.max(seen).0 / EPOCH_JUMP + 1) * EPOCH_JUMP);
+        let accepted_losses = self.accepted_losses.map(|_| self.losses_at(epoch));
+        Self { epoch, accepted_losses, ..self.clone() }
+    }
+
+    /// This membership as a cluster at `level` stores it. Its meaning is the same at every level,
+    /// so `level` may be outdated.
+    #[must_use]
+    pub fn stored_at(self, level: ClusterLevel) -> Self {
+        if level < ClusterLevel::RECORDS {
+            return self;
+        }
+        Self { accepted_losses: Some(self.losses()).filter(|count| *count > 0), ..self }
+    }
+
     /// The number of counting drives.
     #[must_use]
     pub fn counting(&self) -> usize {
@@ -197,6 +249,27 @@ mod tests {
             bytes[at] ^= 4;
             assert_ne!(SetLayout::from_bytes(&bytes), Ok(set.clone()), "byte {at}");
         }
+    }
+
+    #[test]
+    fn losses_become_a_field_at_level_8_and_keep_their_count() {
+        let (old, new) = (ClusterLevel::FLOOR, ClusterLevel::RECORDS);
+        let intact = layout().registry_set().renewed();
+        assert_eq!(intact.clone().stored_at(new), intact);
+        let once = intact.after_loss(SetEpoch(0)).stored_at(old);
+        assert_eq!((once.epoch.0, once.accepted_losses, once.losses()), (1_000_000, None, 1));
+        let rewritten = once.renewed().stored_at(new);
+        assert_eq!(rewritten.accepted_losses, Some(1));
+        assert_eq!(SetLayout::from_bytes(&rewritten.to_bytes()), Ok(rewritten.clone()));
+        let mut whole = layout();
+        assert!(whole.absorb(&rewritten));
+        assert_eq!(Layout::from_bytes(&whole.to_bytes()), Ok(whole));
+
+        // A node that has not noticed the raise counts in the field too.
+        assert_eq!(rewritten.after_loss(SetEpoch(0)).stored_at(old).accepted_losses, Some(2));
+        // The membership of the second loss is itself lost.
+        assert_eq!(rewritten.losses_at(SetEpoch(2_000_001)), 2);
+        assert_eq!(rewritten.after_loss(SetEpoch(2_000_001)).accepted_losses, Some(3));
     }
 
     /// The drives of a set are replaced one at a time, and every change increases the epoch.

@@ -127,8 +127,8 @@ fn foreign_documents_are_refused() {
     };
     let spacing = read("\n", "\n\n");
     assert_eq!(spacing, Ok(good()), "spacing does not count");
-    let version = read("\"version\": 2", "\"version\": 6");
-    assert_eq!(version, Err(PlacementError::DocumentVersion { found: 6 }));
+    let version = read("\"version\": 2", "\"version\": 7");
+    assert_eq!(version, Err(PlacementError::DocumentVersion { found: 7 }));
     assert_eq!(read("/mnt/d1", "/mnt/d9"), Err(PlacementError::DocumentChecksum));
     for (from, to) in [
         ("holdfast-layout", "another"),

@@ -23,6 +23,7 @@ fn layout(pools: &[(u64, usize)]) -> Layout {
             epoch: SetEpoch(0),
             drives,
             parity: holdfast_types::Parity::DEFAULT,
+            accepted_losses: None,
         };
         index += 1;
         made

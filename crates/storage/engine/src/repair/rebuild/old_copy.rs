@@ -11,6 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_drive_api::Gap;
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
+use holdfast_placement::SetLayout;
 use holdfast_types::{DriveId, SetEpoch, SetIndex};
 
 use crate::{
@@ -20,7 +21,7 @@ use crate::{
         stamps::{StampCache, with_register},
         throttle::Throttle,
     },
-    set::{Set, sets::EPOCHS_PER_LOSS},
+    set::Set,
 };
 
 use super::{Rebuilds, display_name};
@@ -35,7 +36,7 @@ impl Rebuilds {
             set.drives.is_active()
                 && !self.throttle.is_suspended()
                 && set.drives.n() > 1
-                && set.drives.members.epoch().0 / EPOCHS_PER_LOSS == epoch.0 / EPOCHS_PER_LOSS
+                && !SetLayout::has_loss_between(epoch, set.drives.members.epoch())
         })
     }
 
