@@ -338,8 +338,8 @@ impl Process {
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
         others.set(others_in(&document.layout, &[], Some(my_index), &peers));
-        startup.level.read_drives(startup.directories.paths(), document.layout.cluster).await;
-        levels.learn_mark(&self.level_mark, document.layout.cluster, clock).await;
+        let marked = startup.level.read_drives(startup.directories.paths(), found.layout.cluster);
+        levels.learn_mark(&self.level_mark, marked.await, found.layout.cluster, clock).await;
         let asked = asked_before_opening(named, &others);
         let has_moved_alone = copies::moves_alone(&found.layout, &url, &document.layout);
         let opener = self.opening(my_index, &asked, &sizes);
@@ -540,7 +540,8 @@ impl Process {
             Arc::new(ClusterNodes::new(peers, PeerList::default(), None, MovableNode::link));
         members.follow(&document.layout, &[]);
         let levels = LevelNodes { me: None, others: members.others.clone() };
-        levels.learn_mark(&self.level_mark, document.layout.cluster, self.clock.as_ref()).await;
+        let cluster = document.layout.cluster;
+        levels.learn_mark(&self.level_mark, ClusterLevel::default(), cluster, &*self.clock).await;
         let sizes = node_sizes(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
         let others = members.others.clone();

@@ -103,9 +103,20 @@ impl LevelNodes {
 
     /// Raises the mark of a starting process to the highest mark of a node, and at least to the
     /// floor. While the cluster is below the floor, this waits until no process of a release
-    /// without the floor is left, because the mark would lock that process out.
+    /// without the floor is left, because the mark would lock that process out. `of_drives` is the
+    /// highest mark on this process's own drives.
     #[dyn_async]
-    pub async fn learn_mark(&self, mark: &SharedLevel, cluster: ClusterId, clock: &dyn Clock) {
+    pub async fn learn_mark(
+        &self,
+        mark: &SharedLevel,
+        of_drives: ClusterLevel,
+        cluster: ClusterId,
+        clock: &dyn Clock,
+    ) {
+        // New drives are formatted at the floor, so that mark does not show the cluster's level.
+        if of_drives > ClusterLevel::FLOOR {
+            mark.raise(of_drives);
+        }
         let mut logger = WaitLogger::new(clock);
         while mark.get() < ClusterLevel::NEWEST {
             let nodes = self.all();
@@ -113,7 +124,9 @@ impl LevelNodes {
             for reply in replies.iter().flatten() {
                 mark.raise(ClusterLevel(reply.level.min(ClusterLevel::NEWEST.0.into()) as u8));
             }
-            let too_old = self.too_old_for_floor(&replies);
+            let refused = self.others.now().into_iter().filter(|peer| peer.is_incompatible());
+            let refused = refused.map(|peer| peer.name().to_owned()).collect();
+            let too_old = too_old_for_floor(refused, &replies, of_drives);
             if mark.get() >= ClusterLevel::FLOOR || too_old.is_empty() {
                 mark.raise(ClusterLevel::FLOOR);
                 return Self::mark_floor(&nodes, &replies, cluster).await;
@@ -126,16 +139,6 @@ impl LevelNodes {
             ));
             tokio::time::sleep(READ_EVERY).await;
         }
-    }
-
-    /// The running nodes and gateways whose release does not support the floor.
-    fn too_old_for_floor(&self, replies: &[LevelResult]) -> BTreeSet<String> {
-        let refused = self.others.now().into_iter().filter(|peer| peer.is_incompatible());
-        // A node reports the peers that do not support its own newest level.
-        let replies = replies.iter().flatten();
-        let of_floor = replies.filter(|reply| reply.newest == u32::from(ClusterLevel::FLOOR.0));
-        let reported = of_floor.flat_map(|reply| reply.older_peers.clone());
-        refused.map(|peer| peer.name().to_owned()).chain(reported).collect()
     }
 
     /// Marks the nodes that have replied with a level below the floor. Any other node adopts the
@@ -213,6 +216,25 @@ impl LevelNodes {
         }
         obstacles.into_iter().collect()
     }
+}
+
+/// The running nodes and gateways that the floor would lock out. `refused` are the nodes whose
+/// release this one refuses, and `of_drives` is the highest mark on this process's drives.
+fn too_old_for_floor(
+    mut refused: BTreeSet<String>,
+    replies: &[LevelResult],
+    of_drives: ClusterLevel,
+) -> BTreeSet<String> {
+    // Such drives were either raised, or formatted for a node of the last release, which reports
+    // the older ones. So one stray node cannot keep a raised cluster from starting.
+    if of_drives >= ClusterLevel::FLOOR {
+        refused.clear();
+    }
+    // A node reports the peers that do not support its own newest level.
+    let replies = replies.iter().flatten();
+    let of_floor = replies.filter(|reply| reply.newest == u32::from(ClusterLevel::FLOOR.0));
+    refused.extend(of_floor.flat_map(|reply| reply.older_peers.clone()));
+    refused
 }
 
 fn request(cluster: ClusterId, mark: u8) -> v1::LevelRequest {
@@ -306,5 +328,22 @@ impl LevelControl for LevelKeeper {
         }
         tracing::info!(%level, "raised the cluster level");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_drives_do_not_hide_the_older_peers_of_the_last_release() {
+        let floor = ClusterLevel::FLOOR;
+        let older_peers = vec!["gateway".to_owned()];
+        let replies = [Ok(v1::LevelReply { level: 5, newest: floor.0.into(), older_peers })];
+        let find = |of_drives| {
+            Vec::from_iter(too_old_for_floor(["node".to_owned()].into(), &replies, of_drives))
+        };
+        assert_eq!(find(ClusterLevel(5)), ["gateway", "node"]);
+        assert_eq!(find(floor), ["gateway"]);
     }
 }

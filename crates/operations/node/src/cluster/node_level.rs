@@ -32,13 +32,13 @@ pub struct NodeLevel {
 }
 
 impl NodeLevel {
-    /// Raises the level to the highest mark on the drives of `cluster` at `paths`.
-    pub async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
+    /// The highest mark on the drives of `cluster` at `paths`.
+    pub async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) -> ClusterLevel {
         let storage = self.storage.clone();
         let read =
             move || paths.iter().filter_map(|path| level_of_drive(&*storage, path, cluster)).max();
         let highest = holdfast_blocking::spawn(read).await.expect("reading does not panic");
-        self.level.raise(highest.unwrap_or_default());
+        highest.unwrap_or_default()
     }
 
     /// Raises the level, and waits until every open drive is durably marked with it.
