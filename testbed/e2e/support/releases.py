@@ -15,7 +15,7 @@ from support.replication import root_keys
 
 NEW = BIN / "holdfastd"
 # The highest cluster levels of this build, and of the release that .ci/build-last-release builds.
-LEVEL = 7
+LEVEL = 8
 RELEASED_LEVEL = 7
 ADDS_A_LEVEL = RELEASED_LEVEL < LEVEL
 
