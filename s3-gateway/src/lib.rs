@@ -23,6 +23,7 @@
 //! | `context`, `query`, `headers` | the details of a request that all layers use |
 //! | `admission` | admission control: queues, permits and memory budgets |
 //! | [`identity`] | authorization by policies and ACLs |
+//! | [`view`] | the hook through which the model hub shapes its bucket |
 //! | `body` | bodies of requests: framing, hashes, timeouts |
 //! | `idle_timeout` | the timeout for bodies that stall |
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
@@ -69,6 +70,7 @@ mod response;
 mod service;
 mod sse;
 pub mod sts;
+pub mod view;
 pub mod website;
 mod xml;
 
@@ -80,8 +82,7 @@ pub use holdfast_services::{ClusterSecrets, CredentialSource, RootCredentials};
 pub use identity::rules::{IgnoredAcls, bucket_grantees};
 pub use local::{LocalCaller, LocalKey, local_request};
 pub use ops::{
-    bucket::is_new_bucket_name, content_id::EqualObjects, public_access::new_bucket_settings,
-    replica_headers, replica_record,
+    bucket::is_new_bucket_name, public_access::new_bucket_settings, replica_headers, replica_record,
 };
 pub use proxies::{ClientOrigin, TrustedProxies};
 pub use response::GatewayBody;

@@ -6,11 +6,9 @@ use std::{sync::Arc, time::Duration};
 use holdfast_admin::{AgentHost, CacheAgent, EngineSource};
 use holdfast_disk_cache::{DiskCache, DiskCacheConfig};
 use holdfast_engine::Engine;
-use holdfast_hub::Hub;
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_node::failure::FatalError;
-use holdfast_s3_gateway::EqualObjects;
 use holdfast_types::seam::Clock;
 
 use super::{Process, sizes::memory_bytes};
@@ -56,15 +54,14 @@ pub(super) fn open(
 }
 
 /// Lets reads use the cache, and starts the agent that carries out `adminctl cache warm`.
-pub(super) fn attach(process: &Process, engine: &Arc<Engine>, hub: &Hub) {
+pub(super) fn attach(process: &Process, engine: &Arc<Engine>) {
     let cache = process.disk_cache.get().cloned();
     if let Some(cache) = &cache {
         engine.attach_disk_cache(cache.clone());
     }
     let Process { workers, clock, random, config, .. } = process;
     let name = machine_name(config.cache_name.clone(), config.listen.port);
-    let copies = hub.node().map(|node| node as Arc<dyn EqualObjects>);
-    let host = AgentHost::Gateway(EngineSource::new(engine.clone(), copies, clock.clone()).into());
+    let host = AgentHost::Gateway(EngineSource::new(engine.clone(), clock.clone()).into());
     let start = || CacheAgent::start(name, host, cache, workers, clock, random.as_ref());
     process.cache_agent.get_or_init(start);
 }

@@ -166,12 +166,25 @@ impl Process {
     }
 
     /// Starts this node's lifecycle jobs, and lets it take over the jobs of other nodes.
-    fn start_jobs(&self, config: &GatewayConfig, services: &Services, turns: BucketAssignment) {
+    fn start_jobs(
+        &self,
+        config: &GatewayConfig,
+        services: &Services,
+        turns: BucketAssignment,
+        hub: &Hub,
+    ) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
         let Services { jobs, notifier, .. } = services;
         jobs.keep_resuming();
-        lifecycle::start_lifecycle_worker(jobs, activity.clone(), day, turns.clone(), notifier);
+        lifecycle::start_lifecycle_worker(
+            jobs,
+            activity.clone(),
+            day,
+            turns.clone(),
+            notifier,
+            hub.view(),
+        );
         if let Some(expiry) = self.config.uploads_expiry {
             lifecycle::expire_uploads(jobs, activity, day, turns, expiry);
         }
@@ -336,9 +349,9 @@ impl Process {
         admin.hub = hub.node();
         if sources.drives.is_some() {
             let own = BucketAssignment::following(&sources.server, admin.other_nodes.clone());
-            self.start_jobs(&config, &sources.services, own);
+            self.start_jobs(&config, &sources.services, own, &hub);
         } else {
-            disk_cache::attach(self, engine, &hub);
+            disk_cache::attach(self, engine);
         }
         let admin = holdfast_admin::install(&gateway, admin);
         self.start_admin_workers(&admin, &sources);

@@ -11,6 +11,7 @@ mod expected_owner;
 mod found;
 mod last_allowed;
 mod minio_rules;
+mod privacy;
 
 use std::{cell::Cell, fmt, sync::Arc};
 
@@ -30,7 +31,7 @@ use holdfast_services::site::RESCUE_BUCKET_PREFIX;
 use parking_lot::Mutex;
 
 pub(crate) use self::authorizer::Authorizer;
-use self::{found::FoundObject, last_allowed::LastAllowed};
+use self::{found::FoundObject, last_allowed::LastAllowed, privacy::KnownMarkers};
 use crate::{
     activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
     identity::{
@@ -42,6 +43,7 @@ use crate::{
         verdict::{AccessVerdict, DecisionReason},
     },
     proxies::ClientOrigin,
+    view::{BucketView, ViewReader, ViewedObject},
 };
 
 /// Authorizes the actions of one request.
@@ -56,7 +58,10 @@ pub(crate) struct RequestAuthorizer {
     /// The bucket's default encryption setting, if the request's encryption depends on it. The
     /// inner `None` means that the bucket had no default.
     pub(crate) default_encryption: Mutex<Option<Option<String>>>,
+    /// The key of the object that a view has given for the key that the request reads.
+    pub(crate) resolved_key: Mutex<Option<String>>,
     allowed: LastAllowed,
+    markers: KnownMarkers,
 }
 
 impl RequestAuthorizer {
@@ -68,9 +73,24 @@ impl RequestAuthorizer {
         facts: Arc<RequestFacts>,
         witness: DecisionRecorder,
     ) -> Self {
-        let default_encryption = Mutex::default();
-        let allowed = LastAllowed::default();
-        Self { authorizer, caller, asked, facts, witness, default_encryption, allowed }
+        Self {
+            authorizer,
+            caller,
+            asked,
+            facts,
+            witness,
+            default_encryption: Mutex::default(),
+            resolved_key: Mutex::default(),
+            allowed: LastAllowed::default(),
+            markers: KnownMarkers::default(),
+        }
+    }
+
+    /// The view through which the caller sees a bucket. The node itself and the other site of a
+    /// primary and standby pair see what is stored.
+    pub(crate) fn view_of(&self, bucket: &str) -> Option<&dyn BucketView> {
+        let view = self.authorizer.view.get().filter(|view| view.bucket() == bucket)?;
+        (!self.facts.is_internal && !self.caller.is_site()).then_some(&**view)
     }
 
     /// As [`Self::judge`], but returns `false` instead of `AccessDenied`.
@@ -244,6 +264,12 @@ impl RequestAuthorizer {
         settings: &BucketSettings,
     ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let (verdict, absence) = self.explain_by_rules(asked, settings).await?;
+        if let Some(view) = self.view_of(&asked.bucket)
+            && let Some(why) = Box::pin(self.private_refusal(view, asked, settings)).await?
+        {
+            let private = AccessVerdict::new(Effect::Denied, DecisionReason::Text(why.to_owned()));
+            return Ok((if verdict.is_allowed() { private } else { verdict }, None));
+        }
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
             let why = DecisionReason::Text(
                 "the user who started an upload can abort it and list its parts".to_owned(),
@@ -281,7 +307,13 @@ impl RequestAuthorizer {
         let Ok(version) = asked.version.as_deref().map(str::parse).transpose() else {
             return Ok(Err(StoreError::NoSuchVersion));
         };
-        let key = Bytes::copy_from_slice(asked.key.as_bytes());
+        let mut key = Bytes::copy_from_slice(asked.key.as_bytes());
+        if let Some(view) = self.view_of(&asked.bucket)
+            && let Some(ViewedObject::StoredAt(stored)) =
+                view.resolve(&asked.key, ViewReader::Client).await?
+        {
+            key = stored.into();
+        }
         let get = GetObject { bucket: asked.bucket.clone(), key, version, ..GetObject::default() };
         match self.authorizer.store.head_object(get).await {
             Ok(found) => Ok(Ok(FoundObject::of(&found.info.meta))),
@@ -621,10 +653,13 @@ impl AuthorizationHook for RequestAuthorizer {
         key: &[u8],
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
+        let is_resolved = self.resolved_key.lock().as_ref().is_some_and(|it| it.as_bytes() == key);
         let is_it = |asked: &&RequiredAction| {
-            asked.reads_object() && asked.bucket == bucket && asked.key.as_bytes() == key
+            let has_key = is_resolved || asked.key.as_bytes() == key;
+            asked.reads_object() && asked.bucket == bucket && has_key
         };
-        match self.asked.iter().find(is_it) {
+        // The read of a copy's source is the last action.
+        match self.asked.iter().rfind(is_it) {
             Some(asked) => self.check_found(asked, found).await,
             None => Err(StoreError::AccessDenied {
                 message: "the request was not authorized for this action".to_owned(),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
-    api::{KeyVersion, ListObjects, UploadInfo},
+    api::{DeleteKey, KeyVersion, ListObjects, UploadInfo},
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
     settings::{AuthorizationHook, BucketSettings, Versioning},
@@ -26,7 +26,7 @@ use super::{
     scans::{FinishedScan, LifecycleScans, active_rules, read_rules, scan_basis},
     schedule::{EarliestDue, Schedule},
 };
-use crate::{activity::Activity, inventory::UploadPages};
+use crate::{activity::Activity, inventory::UploadPages, view::BucketView};
 
 /// The job argument with the time at which the rules are evaluated. That time has passed the clock
 /// check in [`super::calendar`].
@@ -89,6 +89,8 @@ pub(super) struct ExpiryWork {
     pub(super) activity: Arc<Activity>,
     /// `None` for the job that only aborts idle uploads.
     pub(super) notifier: Option<Arc<Notifier>>,
+    /// Decides which objects of its bucket must stay.
+    pub(super) view: Option<Arc<dyn BucketView>>,
     pub(super) day: Duration,
     pub(super) kind: ExpiryKind,
     pub(super) scans: Arc<LifecycleScans>,
@@ -229,11 +231,29 @@ impl ExpiryPass {
                 listed += page.versions.len() as u64;
                 page.versions.retain(|it| part.is_none_or(|part| part.has(&it.object.key)));
                 earliest.add(schedule, &page.versions);
-                let due = planner.plan(page.versions, page.next.is_none());
+                let mut due = planner.plan(page.versions, page.next.is_none());
+                self.spare_viewed(name, &mut due).await?;
                 self.delete_page(bucket, &due, run).await?;
             }
         }
         Ok(Some(earliest.micros))
+    }
+
+    /// Drops the deletions of current versions that the bucket's view needs.
+    async fn spare_viewed(
+        &self,
+        bucket: &str,
+        due: &mut Vec<DueDeletion>,
+    ) -> Result<(), StoreError> {
+        let Some(view) = self.work.view.as_ref().filter(|view| view.bucket() == bucket) else {
+            return Ok(());
+        };
+        let current = due.iter().filter(|it| it.version.is_none());
+        let keys: Vec<DeleteKey> =
+            current.map(|it| DeleteKey { key: it.key.clone(), ..DeleteKey::default() }).collect();
+        let mut refusals = view.refuse_deletes(&keys, true).await?.into_iter();
+        due.retain(|it| it.version.is_some() || refusals.next().flatten().is_none());
+        Ok(())
     }
 
     /// Carries out the deletions of a page in batches, each of which runs on the next runtime.
@@ -441,7 +461,7 @@ impl AuthorizationHook for RulesUnchangedHook {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_engine_api::{api::DeleteKey, settings::VERSIONING};
+    use holdfast_engine_api::settings::VERSIONING;
     use holdfast_memory_cluster::memory_store;
     use holdfast_types::{
         ClusterLevel,
@@ -471,6 +491,7 @@ mod tests {
             nodes: Arc::new(|| 1),
             batches: Arc::new(Semaphore::new(BATCHES_MAX)),
             notifier: None,
+            view: None,
             day,
             kind: ExpiryKind::Rules,
         };

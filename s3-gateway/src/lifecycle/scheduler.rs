@@ -22,7 +22,7 @@ use super::{
     deletion::{BATCHES_MAX, DUE_AT, ExpiryKind, ExpiryWork, FAILED, ROUND, UPLOADS_ONLY},
     scans::{LifecycleScans, active_rules, read_rules},
 };
-use crate::activity::Activity;
+use crate::{activity::Activity, view::BucketView};
 
 /// Expiry times are rounded up to midnight UTC, so the first round after midnight finds nearly
 /// everything that is due that day. The others are for changed rules, and for scans that failed.
@@ -80,8 +80,9 @@ pub fn start_lifecycle_worker(
     day: Duration,
     turns: BucketAssignment,
     notifier: &Arc<Notifier>,
+    view: Option<Arc<dyn BucketView>>,
 ) {
-    start(jobs, activity, day, turns, Some(notifier.clone()), ExpiryKind::Rules);
+    start(jobs, activity, day, turns, Some(notifier.clone()), view, ExpiryKind::Rules);
 }
 
 /// Starts the worker that aborts uploads that have received no part for `expiry`. Must be called
@@ -93,7 +94,7 @@ pub fn expire_uploads(
     turns: BucketAssignment,
     expiry: Duration,
 ) {
-    start(jobs, activity, day, turns, None, ExpiryKind::IdleUploads(expiry));
+    start(jobs, activity, day, turns, None, None, ExpiryKind::IdleUploads(expiry));
 }
 
 /// Starts a job that applies a bucket's lifecycle rules now, even if its next scan is not due.
@@ -135,6 +136,7 @@ pub(super) fn start(
     day: Duration,
     turns: BucketAssignment,
     notifier: Option<Arc<Notifier>>,
+    view: Option<Arc<dyn BucketView>>,
     kind: ExpiryKind,
 ) {
     let scans = LifecycleScans::new(jobs.store.clone(), jobs.clock.clone(), day);
@@ -143,6 +145,7 @@ pub(super) fn start(
         store: jobs.store.clone(),
         activity,
         notifier,
+        view,
         day,
         kind,
         scans: scans.clone(),

@@ -64,7 +64,7 @@ impl ExpiringCluster {
             let turns = BucketAssignment::new(name, &others);
             let activity = Activity::new(clock.clone(), String::new());
             jobs.keep_resuming();
-            scheduler::start(&jobs, activity, DAY, turns, None, ExpiryKind::Rules);
+            scheduler::start(&jobs, activity, DAY, turns, None, None, ExpiryKind::Rules);
             jobs
         };
         let jobs = names.iter().enumerate().map(start_node).collect::<Vec<_>>().swap_remove(0);

@@ -34,6 +34,7 @@ pub(crate) async fn of_object(
     let (version, key) = (version(input.version_id.as_deref())?, Bytes::from(input.key));
     let bucket = input.bucket.clone();
     let get = api::GetObject { bucket, key, version, ..Default::default() };
+    let get = gateway.resolve(get).await.map_err(s3_error)?;
     let meta = gateway.store.head_object(get).await.map_err(s3_error)?.info.meta;
     let rules = gateway.known_rules(&input.bucket).await?;
     let owner = gateway.owner_by_rules(&input.bucket, &rules);

@@ -19,7 +19,7 @@ use holdfast_types::OperationId;
 use crate::{
     headers::minio_extensions,
     identity::{RequestAuthorizer, asks::RequiredAction},
-    ops::{events::RequestEvents, grants::NamedAcl, leading_slash, write_gate},
+    ops::{events::RequestEvents, grants::NamedAcl, leading_slash, viewed, write_gate},
     sse,
 };
 
@@ -57,6 +57,9 @@ impl AuthorizationHook for RequestAuthorizationHook {
         self.authority.check(bucket, settings).await?;
         let allowed = self.decided.as_ref().map_or(&[][..], |decided| &decided.allowed);
         write_gate::check(&self.authority, allowed, bucket, settings)?;
+        if let Some(view) = self.authority.view_of(bucket) {
+            Box::pin(viewed::check_change(&self.authority, view)).await?;
+        }
         if let Some(decided) = &self.decided {
             return decided.check(&self.authority, settings).await;
         }

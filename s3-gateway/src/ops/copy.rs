@@ -62,7 +62,7 @@ pub(crate) async fn copy(
     source.key_access = Some(Encrypting(gateway).source(&input.bucket).await?);
     let checksum = integrity_headers::asked(&request.headers)?;
     let copy = api::CopyObject {
-        source,
+        source: gateway.resolve(source).await.map_err(s3_error)?,
         bucket: input.bucket,
         key: Bytes::from(input.key),
         attributes: new_object::without_reserved_metadata(gateway, attributes),

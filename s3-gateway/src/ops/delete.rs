@@ -15,7 +15,7 @@ use crate::{
         Gateway,
         authorization_hook::PreauthorizedActions,
         leading_slash::{KeyResolver, without_slash},
-        object_lock, replica,
+        object_lock, replica, viewed,
     },
 };
 
@@ -170,7 +170,11 @@ async fn each(
         true => Vec::new(),
         false => {
             let decided = PreauthorizedActions { settings: settings.id, allowed: allowed.concat() };
-            gateway.decided(decided).store.delete_objects(bucket, keys).await?
+            let gateway = gateway.decided(decided);
+            match gateway.authority.view_of(bucket) {
+                Some(view) => Box::pin(viewed::delete_many(&gateway, view, keys)).await?,
+                None => gateway.store.delete_objects(bucket, keys).await?,
+            }
         }
     };
     for (key, result) in watched.iter().flatten().zip(&deleted) {

@@ -16,7 +16,7 @@ use crate::{
     error::{invalid, s3_error},
     headers::minio_extensions,
     identity::{RequestAuthorizer, asks},
-    ops::{Gateway, list_token, replica},
+    ops::{Gateway, list_token, replica, viewed_list::ViewLister},
     xml::list_xml::ListXml,
 };
 
@@ -111,7 +111,11 @@ impl ListParameters {
     }
 
     async fn page(&self, gateway: &Gateway, list: api::ListObjects) -> S3Result<ObjectPage> {
-        let mut page = gateway.store.list_objects(list).await.map_err(s3_error)?;
+        let page = match gateway.authority.view_of(&self.bucket) {
+            Some(view) => Box::pin(ViewLister { gateway, view }.objects(list)).await,
+            None => gateway.store.list_objects(list).await,
+        };
+        let mut page = page.map_err(s3_error)?;
         if self.with_attributes {
             let objects =
                 page.objects.iter_mut().map(|object| hide(gateway, &self.bucket, object, None));
@@ -275,7 +279,11 @@ pub(crate) async fn versions(
         api::ListVersions { list: asked.request(Bytes::from(key_marker.clone())), after_version };
     let with_digests = replica::lists_digests(gateway, &asked.bucket).await?;
     list.list.with_attributes |= with_digests;
-    let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
+    let page = match gateway.authority.view_of(&asked.bucket) {
+        Some(view) => Box::pin(ViewLister { gateway, view }.versions(list)).await,
+        None => gateway.store.list_versions(list).await,
+    };
+    let mut page = page.map_err(s3_error)?;
     if with_digests && gateway.authority.caller.is_site() {
         // Hide SSE-C objects from the other site of a primary and standby pair. They are not
         // replicated, so a former primary has the only copy, and a repair from the other site would

@@ -8,7 +8,7 @@
 mod acl;
 mod authorization_hook;
 pub(crate) mod bucket;
-pub(crate) mod content_id;
+mod content_id;
 mod copy;
 mod cors;
 mod delete;
@@ -41,13 +41,12 @@ mod settings;
 mod tagging;
 mod unconfigured;
 mod versioning;
+mod viewed;
+mod viewed_list;
 mod website;
 mod write_gate;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock, Weak},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use holdfast_engine_api::{
@@ -99,7 +98,6 @@ pub(crate) struct GatewayEnvironment {
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
     pub(crate) destinations: Arc<DestinationRegistry>,
-    pub(crate) equal_objects: OnceLock<Weak<dyn content_id::EqualObjects>>,
 }
 
 impl Gateway {
@@ -239,7 +237,6 @@ impl Operations {
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
             destinations: services.destinations.clone(),
-            equal_objects: OnceLock::new(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {

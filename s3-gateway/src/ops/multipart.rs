@@ -33,6 +33,7 @@ use crate::{
         object_lock,
         object_metadata::{ACL, TAGGING},
         replica,
+        viewed_list::ViewLister,
     },
 };
 
@@ -287,7 +288,11 @@ pub(crate) async fn list(
         after_upload,
         limit,
     };
-    let mut page = gateway.store.list_uploads(list).await.map_err(s3_error)?;
+    let page = match gateway.authority.view_of(&input.bucket) {
+        Some(view) => Box::pin(ViewLister { gateway, view }.uploads(list)).await,
+        None => gateway.store.list_uploads(list).await,
+    };
+    let mut page = page.map_err(s3_error)?;
     if let Some(sent) = request.extensions.get::<SentKey>() {
         sent.restrict(&mut page, input.prefix.as_deref().unwrap_or_default());
         input.prefix = Some(sent.0.clone());

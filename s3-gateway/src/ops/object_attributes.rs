@@ -31,6 +31,7 @@ pub(crate) async fn attributes(
         key_access,
         ..Default::default()
     };
+    let get = gateway.resolve(get).await.map_err(s3_error)?;
     let info = match gateway.store.head_object(get).await {
         Ok(found) => found.info,
         Err(error) => return Err(s3_error(gateway.authority.absent(error).await)),

@@ -86,6 +86,7 @@ pub(crate) async fn copy(
         ..Default::default()
     };
     let source_bucket = source.bucket.clone();
+    let source = gateway.resolve(source).await.map_err(s3_error)?;
     let copied = gateway.store.copy_part(source, put).await.map_err(source_error)?;
     let part = copied.target;
     let mut result = CopyPartResult {

@@ -157,6 +157,7 @@ async fn read_validated<R>(
 where
     R: Future<Output = Result<ObjectRead, StoreError>>,
 {
+    let get = gateway.resolve(get).await.map_err(s3_error)?;
     match read_with_if_range(gateway, get, validator, read).await {
         Ok(found) => {
             gateway.authority.check_read(&found.0.info.meta).await.map_err(s3_error)?;

@@ -98,6 +98,7 @@ pub(crate) async fn of_object(
     let input = request.input;
     let (version, key) = (version(input.version_id.as_deref())?, Bytes::from(input.key));
     let get = api::GetObject { bucket: input.bucket, key, version, ..Default::default() };
+    let get = gateway.resolve(get).await.map_err(s3_error)?;
     let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
     let tag_set = shown(info.meta.tags);
     let version_id = gateway.read_version(info.version).await;

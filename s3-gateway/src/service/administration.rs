@@ -1,6 +1,6 @@
 //! Hands verified admin requests to the [`Administration`].
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use http::{Request, Response, request::Parts};
 use s3s::S3Result;
@@ -17,10 +17,10 @@ use crate::{
     error::not_implemented,
     identity::{Caller, RequestAuthorizer},
     local::LocalIdentity,
-    ops::content_id::EqualObjects,
     proxies::ClientOrigin,
     query::Pair,
     request::authentication::VerifiedRequest,
+    view::BucketView,
 };
 
 pub(super) fn is_asked(resource: &Resource, query: &[Pair<'_>]) -> bool {
@@ -37,9 +37,9 @@ impl GatewayService {
         assert!(self.inner.admin.set(administration).is_ok(), "the admin handler is set only once");
     }
 
-    /// Lets GETs treat equal objects as one. Only the first call has an effect.
-    pub fn install_equal_objects(&self, equal: Weak<dyn EqualObjects>) {
-        let _ = self.inner.operations.names.equal_objects.set(equal);
+    /// Gives a bucket a view. Only the first call has an effect.
+    pub fn install_view(&self, view: Arc<dyn BucketView>) {
+        let _ = self.inner.authorizer.view.set(view);
     }
 
     /// An editor that validates bucket settings as this gateway does.

@@ -81,7 +81,7 @@ async fn what_is_old_goes() {
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let turns = BucketAssignment::new("node1:9000", &[]);
     let services = harness.service.services();
-    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier);
+    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier, None);
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -167,7 +167,7 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     tokio::time::pause();
     let turns = BucketAssignment::new("node1:9000", &[]);
     let services = harness.service.services();
-    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier);
+    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier, None);
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
         // The scheduler checks the clock every minute.

@@ -43,7 +43,7 @@ pub use self::{
     },
     eviction::FetchedFiles,
     history::HistoryEntry,
-    locks::{CommitHold, is_full},
+    locks::{CommitHold, HOLD_SECONDS, SWEEP_SECONDS, is_full},
     metadata::ModelMetadata,
     names::{
         RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_git_path, is_hex,

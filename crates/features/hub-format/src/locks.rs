@@ -21,11 +21,11 @@ use tokio::time::{sleep, timeout};
 use crate::{CommitList, RepoStore};
 
 /// A hold that was not renewed for this long belongs to a killed writer.
-pub(crate) const HOLD_SECONDS: u64 = 86_400;
+pub const HOLD_SECONDS: u64 = 86_400;
 
 /// A sweep's lock expires this long after its last renewal. This must exceed twice
 /// `RENEWAL_TIMEOUT`, plus the clock skew between nodes and the time of a DELETE in flight.
-const SWEEP_SECONDS: u64 = 120;
+pub const SWEEP_SECONDS: u64 = 120;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 

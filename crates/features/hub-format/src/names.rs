@@ -163,7 +163,9 @@ impl Repository {
         Some((repository, parts.next()?, parts.next()?))
     }
 
-    pub(crate) fn lock_key(&self, name: &str) -> String {
+    /// The key of a writer's hold, or of a sweep's lock.
+    #[must_use]
+    pub fn lock_key(&self, name: &str) -> String {
         self.files_prefix(".locks") + name
     }
 

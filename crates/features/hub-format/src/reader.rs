@@ -151,6 +151,8 @@ impl PagedLister for HubLister<'_> {
         (token, _): PageMarker,
     ) -> Result<ListedPage<HubObject>, CallError> {
         let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
+        // S3 clients see the files of a commit in its directory, wherever they are stored.
+        query.push(("stored", "true"));
         query.extend(self.is_shallow.then_some(("delimiter", "/")));
         query.extend(self.has_metadata.then_some(("metadata", "true")));
         query.extend((!token.is_empty()).then_some(("continuation-token", token.as_str())));

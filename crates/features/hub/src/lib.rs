@@ -17,7 +17,7 @@
 //! | `names` | finding a repository by its name in any letter case, or by an alias |
 //! | `revisions` | from a revision's name to its files, with a cache |
 //! | `download`, `range` | HEAD and GET of a file |
-//! | `equal_files` | the unchanged files of commits, which caches keep once |
+//! | `view` | the directories of commits, as S3 clients see them |
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `push` | uploads and commits of clients |
 //! | `xet` | the formats of Xet, and downloads above 50 GB |
@@ -29,7 +29,6 @@
 mod bucket;
 mod client;
 mod download;
-mod equal_files;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -45,6 +44,7 @@ mod revisions;
 mod route;
 mod service;
 mod tree;
+mod view;
 mod xet;
 
 pub use self::{

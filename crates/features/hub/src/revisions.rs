@@ -83,6 +83,26 @@ impl Default for SnapshotCache {
     }
 }
 
+impl SnapshotCache {
+    /// The snapshot of the commit whose list has this key.
+    pub(crate) fn get(&self, key: &str) -> Option<Arc<RepoSnapshot>> {
+        self.commits.read().get(&key.to_owned()).cloned()
+    }
+
+    pub(crate) fn insert(&self, repository: &Repository, new: RepoSnapshot) -> Arc<RepoSnapshot> {
+        let key = repository.commit_key(&new.commit);
+        // Responses hold their snapshot until they are sent, so equal ones must share memory.
+        if let Some(cached) = self.get(&key).filter(|it| **it == new) {
+            return cached;
+        }
+        let names = new.list.files.keys().chain([&key, &new.prefix]);
+        let bytes = names.map(|name| ENTRY_BYTES + name.len()).sum();
+        let new = Arc::new(new);
+        self.commits.write().insert(key, new.clone(), bytes);
+        new
+    }
+}
+
 /// One repository, as one caller sees it.
 pub(crate) struct RepoAccess<'a> {
     pub(crate) client: &'a HubClient,
@@ -192,7 +212,7 @@ impl RepoAccess<'_> {
 
     /// The cached commit. It may have been removed, and the caller's permissions are not checked.
     fn cached(&self, commit: &str) -> Option<Arc<RepoSnapshot>> {
-        self.cache.commits.read().get(&self.repository.commit_key(commit)).cloned()
+        self.cache.get(&self.repository.commit_key(commit))
     }
 
     async fn find_name(
@@ -304,15 +324,6 @@ impl RepoAccess<'_> {
     }
 
     fn store(&self, snapshot: RepoSnapshot) -> Arc<RepoSnapshot> {
-        // Responses hold their snapshot until they are sent, so equal ones must share memory.
-        if let Some(cached) = self.cached(&snapshot.commit).filter(|it| **it == snapshot) {
-            return cached;
-        }
-        let key = self.repository.commit_key(&snapshot.commit);
-        let names = snapshot.list.files.keys().chain([&key, &snapshot.prefix]);
-        let bytes = names.map(|name| ENTRY_BYTES + name.len()).sum();
-        let snapshot = Arc::new(snapshot);
-        self.cache.commits.write().insert(key, snapshot.clone(), bytes);
-        snapshot
+        self.cache.insert(self.repository, snapshot)
     }
 }

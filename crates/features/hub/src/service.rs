@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use holdfast_hub_format::{RepoKind, Repository, is_revision};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::GatewayService;
+use holdfast_s3_gateway::{GatewayService, view::BucketView};
 use holdfast_types::seam::Clock;
 use http::{Method, Request, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
@@ -28,7 +28,9 @@ use crate::{
     response::{HubBody, HubError, HubResult, json_response, set_header},
     revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
     route::{ROOT, RepoOperation, RepoRoute, form_values, is_set},
-    tree, xet,
+    tree,
+    view::CommitView,
+    xet,
 };
 
 /// The longest request body, which is enough for a few thousand paths in `paths-info`. A body must
@@ -40,7 +42,9 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Hub {
     /// `None` if the hub is off.
     node: Option<Arc<HubNode>>,
-    cache: SnapshotCache,
+    /// `None` if the hub is off.
+    view: Option<Arc<dyn BucketView>>,
+    cache: Arc<SnapshotCache>,
     /// A permit for each MiB that pushes may use.
     push_memory: Arc<Semaphore>,
 }
@@ -67,7 +71,6 @@ impl Hub {
             let has_drives = !config.is_gateway;
             let has_upstream = config.pull.is_some() && has_drives;
             let node = owner::create_node(ServedBucket { gateway, name, clock }, config);
-            node.bucket.gateway.install_equal_objects(Arc::<HubNode>::downgrade(&node));
             if has_drives {
                 workers.start(PushExpiry(node.clone()));
             }
@@ -77,13 +80,25 @@ impl Hub {
             node
         });
         let push_memory = Arc::new(Semaphore::new(MEMORY_MIB as usize));
-        Self { node, cache: SnapshotCache::default(), push_memory }
+        let cache = Arc::<SnapshotCache>::default();
+        let view = node.as_ref().map(|node| {
+            let view: Arc<dyn BucketView> = Arc::new(CommitView::new(node, cache.clone()));
+            node.bucket.gateway.install_view(view.clone());
+            view
+        });
+        Self { node, view, cache, push_memory }
     }
 
     /// The operations for the admin API; `None` if the hub is off.
     #[must_use]
     pub fn node(&self) -> Option<Arc<HubNode>> {
         self.node.clone()
+    }
+
+    /// The view of the hub's bucket, for lifecycle rules; `None` if the hub is off.
+    #[must_use]
+    pub fn view(&self) -> Option<Arc<dyn BucketView>> {
+        self.view.clone()
     }
 
     /// Serves one request. Its extensions must have the gateway's `ClientAddress`.

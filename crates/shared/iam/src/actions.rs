@@ -5,8 +5,8 @@
 //!
 //! The table also lists actions that Holdfast does not serve, so that it accepts the policies that
 //! AWS and MinIO accept and still catches a misspelt name. Sources: AWS's service authorization
-//! reference for S3, STS and KMS, and `policy/` in minio/pkg. `s3:FetchModel` is Holdfast's own
-//! action, for the model hub.
+//! reference for S3, STS and KMS, and `policy/` in minio/pkg. `s3:FetchModel` and
+//! `s3:ReadPrivateModel` are Holdfast's own actions, for the model hub.
 
 use std::sync::LazyLock;
 
@@ -66,7 +66,7 @@ const TABLE: [(&str, ResourceKind, &str); 6] = [
          PutObject PutObjectAcl PutObjectAnnotation PutObjectFanOut PutObjectLegalHold
          PutObjectRetention PutObjectTagging PutObjectVersionAcl PutObjectVersionAnnotation
          PutObjectVersionTagging ReplicateDelete ReplicateObject ReplicateObjectAnnotation
-         ReplicateTags RestoreObject UpdateObjectEncryption FetchModel",
+         ReplicateTags RestoreObject UpdateObjectEncryption FetchModel ReadPrivateModel",
     ),
     (
         "s3",

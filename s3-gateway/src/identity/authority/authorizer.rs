@@ -1,12 +1,18 @@
 //! [`Authorizer`], the state that all authorization decisions of a gateway share.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+};
 
 use holdfast_engine_api::ObjectStore;
 
-use crate::identity::{
-    Users,
-    rules::{BucketRules, IgnoredAcls, RuleCache},
+use crate::{
+    identity::{
+        Users,
+        rules::{BucketRules, IgnoredAcls, RuleCache},
+    },
+    view::BucketView,
 };
 
 /// The users, store and configuration on which authorization decisions are based.
@@ -21,6 +27,8 @@ pub(crate) struct Authorizer {
     pub(crate) ignored_acls: IgnoredAcls,
     /// The bucket of the model hub.
     pub(crate) hub_bucket: Option<String>,
+    /// The view of the hub's bucket. It is installed before the first request.
+    pub(crate) view: OnceLock<Arc<dyn BucketView>>,
     /// Root's owner ID.
     pub(crate) owner: String,
     /// The cluster's region.

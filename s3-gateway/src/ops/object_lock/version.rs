@@ -26,6 +26,7 @@ impl NamedVersion {
         require_enabled(gateway, &self.bucket).await?;
         let key = Bytes::from(self.key);
         let get = api::GetObject { bucket: self.bucket, key, version, ..Default::default() };
+        let get = gateway.resolve(get).await.map_err(s3_error)?;
         let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
         gateway.announce(&info).await;
         Ok(info.meta.lock)

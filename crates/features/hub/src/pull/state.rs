@@ -14,12 +14,9 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_engine_api::meta::ObjectMeta;
 use holdfast_hub_format::{PullView, RepoOrigin, Repository};
 use holdfast_hub_source::{UpstreamHub, UpstreamRevision};
-use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, HttpClient};
-use holdfast_s3_gateway::EqualObjects;
 use holdfast_types::view::ClusterView;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -33,7 +30,6 @@ use super::{
 };
 use crate::{
     bucket::ServedBucket,
-    equal_files::{CopiesByEtag, content_name, find_copies},
     response::{HubChunks, HubError, HubResult},
 };
 
@@ -51,9 +47,6 @@ const DRIVE_SPACE_WAIT: Duration = Duration::from_secs(2);
 
 const RECHECK_SECONDS: u64 = 600;
 const MISS_SECONDS: u64 = 60;
-
-/// How long a gateway reuses its search for the older copies of a commit's files.
-const COPIES_SECONDS: u64 = 60;
 
 /// Lets a burst of clients share one response or failure.
 const BURST_SECONDS: u64 = 2;
@@ -163,7 +156,6 @@ pub struct HubNode {
     /// For the history of a replicated tag: the newest commit whose files are all here, and whether
     /// that is the commit that the tag names.
     pub(super) replica_tags: SharedCalls<(Option<String>, bool)>,
-    copies: SharedCalls<Arc<CopiesByEtag>>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
@@ -250,9 +242,6 @@ impl HubNode {
                 Ok((_, true)) => RECHECK_SECONDS,
                 _ => BURST_SECONDS,
             }),
-            copies: SharedCalls::new(clock.clone(), RECHECK_WAIT, |result| {
-                if result.is_ok() { COPIES_SECONDS } else { BURST_SECONDS }
-            }),
             unsent_uses: Mutex::default(),
             execute,
             upstream,
@@ -328,36 +317,5 @@ impl HubNode {
 
     pub(super) fn now_micros(&self) -> u64 {
         self.bucket.clock.monotonic_micros()
-    }
-}
-
-#[dyn_async]
-impl EqualObjects for HubNode {
-    fn content_name(&self, bucket: &str, key: &str, meta: &ObjectMeta) -> Option<String> {
-        (bucket == self.bucket.name).then(|| content_name(key, meta))?
-    }
-
-    fn reads_oldest(&self, bucket: &str) -> bool {
-        self.config.is_gateway && bucket == self.bucket.name
-    }
-
-    /// Also `None` if the search fails or is slow, because any copy serves as well.
-    async fn oldest(&self, key: &str, meta: &ObjectMeta) -> Option<String> {
-        let name = content_name(key, meta)?;
-        let (repository, commit, _) = Repository::split_key(key)?;
-        let directory = repository.files_prefix(commit);
-        let bucket = self.bucket.clone();
-        let commit = commit.to_owned();
-        let search = async move {
-            Ok(Arc::new(find_copies(&**bucket.store(), &bucket.name, &repository, &commit).await?))
-        };
-        let copies = self.copies.run(directory, Box::pin(search)).await.ok()?;
-        for (_, older) in copies.get(&meta.etag)?.iter().take_while(|(_, it)| it != key) {
-            let copy = self.bucket.describe(older).await.ok().flatten();
-            if copy.and_then(|copy| content_name(older, &copy)).as_ref() == Some(&name) {
-                return Some(older.clone());
-            }
-        }
-        None
     }
 }

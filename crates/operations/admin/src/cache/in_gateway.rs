@@ -5,10 +5,9 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_disk_cache::CachedBody;
 use holdfast_engine::{Engine, StoredObject};
-use holdfast_engine_api::{ObjectStore as _, StoreError, api::GetObject};
+use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerError;
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::EqualObjects;
 use holdfast_types::seam::Clock;
 
 use super::{
@@ -21,35 +20,13 @@ use super::{
 pub struct EngineSource {
     engine: Arc<Engine>,
     documents: CacheDocuments,
-    /// `None` if the hub is off.
-    copies: Option<Arc<dyn EqualObjects>>,
 }
 
 impl EngineSource {
-    /// `copies` must be what the gateway's GETs use.
+    /// The source of a gateway with this engine.
     #[must_use]
-    pub fn new(
-        engine: Arc<Engine>,
-        copies: Option<Arc<dyn EqualObjects>>,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        Self { documents: CacheDocuments::new(engine.store.clone(), clock), engine, copies }
-    }
-
-    /// The object whose body a GET of `key` returns.
-    async fn served_object(&self, bucket: &str, key: &str) -> Result<StoredObject, StoreError> {
-        let mut served = Bytes::from(key.to_owned());
-        if let Some(copies) = self.copies.as_ref().filter(|it| it.reads_oldest(bucket)) {
-            let get =
-                GetObject { bucket: bucket.into(), key: served.clone(), ..Default::default() };
-            // An object with SSE-C has no HEAD without its key, but can be warmed.
-            if let Ok(own) = self.engine.store.head_object(get).await
-                && let Some(copy) = copies.oldest(key, &own.info.meta).await
-            {
-                served = copy.into();
-            }
-        }
-        self.engine.stored_object(bucket, &served).await
+    pub fn new(engine: Arc<Engine>, clock: Arc<dyn Clock>) -> Self {
+        Self { documents: CacheDocuments::new(engine.store.clone(), clock), engine }
     }
 }
 
@@ -73,7 +50,7 @@ impl WarmSource for EngineSource {
     }
 
     async fn open(&self, bucket: &str, key: &str) -> Result<Option<Box<dyn SourceObject>>, String> {
-        match self.served_object(bucket, key).await {
+        match self.engine.stored_object(bucket, &Bytes::from(key.to_owned())).await {
             Ok(object) => Ok(Some(Box::new(object))),
             Err(StoreError::NoSuchKey { .. }) => Ok(None),
             Err(error) => Err(error.to_string()),

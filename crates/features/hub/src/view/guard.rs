@@ -1,0 +1,284 @@
+//! Refuses the S3 writes and deletions that would damage a published commit.
+//!
+//! A file is *needed* while a commit's list names it, or the *hold* of a writer who is about to
+//! publish one. The hub's own commands delete lists before files, and so do S3 tools that delete a
+//! whole repository, because `.commits/` sorts first. This guards against mistakes only: a user who
+//! may delete a list can delete its commit.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use holdfast_engine_api::{StoreError, api::DeleteKey};
+use holdfast_hub_format::{
+    CommitFile, HASH_HEADER, HOLD_SECONDS, HubTag, Repository, SWEEP_SECONDS, is_commit, short_hash,
+};
+use holdfast_macros::dyn_async;
+use holdfast_s3_gateway::view::ViewedWrite;
+use holdfast_types::{fifo_cache::FifoCache, seam::Clock};
+use http::header::{IF_MATCH, IF_NONE_MATCH};
+use parking_lot::Mutex;
+
+use super::commits::{CommitPath, CommitReader, has_content, places_of, split_repository};
+
+/// A prune deletes a repository's files one by one, and need not read all lists for each.
+const CACHE_BYTES: usize = 64 << 20;
+
+/// The memory of a needed file, beside its key.
+const ENTRY_BYTES: usize = 400;
+
+pub(super) struct CommitGuard {
+    reader: CommitReader,
+    clock: Arc<dyn Clock>,
+    /// By the repository's prefix.
+    listed: Mutex<FifoCache<String, Arc<ListedFiles>>>,
+}
+
+/// The files that the lists of one repository name.
+#[derive(Default)]
+struct ListedFiles {
+    /// A hash of the names and ETags of those lists.
+    version: String,
+    commits: BTreeSet<String>,
+    /// For each key, one of the commits that need it, and its entry there.
+    files: BTreeMap<String, (String, CommitFile)>,
+    /// Why a list is unreadable. It may name any file.
+    damage: Option<String>,
+}
+
+/// All that may not be deleted in one repository.
+struct NeededKeys {
+    listed: Arc<ListedFiles>,
+    /// The commit of a hold, by each key that it names.
+    held: BTreeMap<String, String>,
+    /// The commits that have a tag. They are read only for lifecycle rules.
+    tagged: BTreeSet<String>,
+}
+
+impl CommitGuard {
+    pub(super) fn new(reader: CommitReader, clock: Arc<dyn Clock>) -> Self {
+        Self { reader, clock, listed: Mutex::new(FifoCache::new(CACHE_BYTES)) }
+    }
+}
+
+#[dyn_async]
+impl CommitGuard {
+    /// A file that is missing or damaged may be written, so that a backup can be restored in any
+    /// order.
+    pub(super) async fn refuse_write(
+        &self,
+        write: &ViewedWrite<'_>,
+    ) -> Result<Option<String>, StoreError> {
+        let key = write.key;
+        let Some((repository, _)) = split_repository(key).filter(|it| is_file(&it.0, key)) else {
+            return Ok(None);
+        };
+        if is_verified_write(write) {
+            return Ok(None);
+        }
+        let current = self.reader.head(key).await?;
+        let at = CommitPath::parse(key);
+        let published = match &at {
+            Some(at) => self.reader.published(&repository, at.commit).await?,
+            None => None,
+        };
+        let is_harmless = if current.is_some() { write.is_self_copy } else { published.is_none() };
+        if is_harmless {
+            return Ok(None);
+        }
+        let listed = self.listed_files(&repository).await?;
+        if let Some((commit, file)) = listed.files.get(key) {
+            let is_intact = current.is_some_and(|object| has_content(&object.meta, file));
+            return Ok(is_intact.then(|| needed_by(&repository, commit, key)));
+        }
+        let Some((at, Ok(snapshot))) = at.zip(published) else {
+            return Ok(listed.damage.clone().filter(|_| current.is_some()));
+        };
+        // A tool that copies one directory after the other may restore a file's copy before its
+        // content.
+        let is_awaited = snapshot.list.files.contains_key(at.path)
+            && self.reader.find_file(&repository, &snapshot, at.path).await?.is_none();
+        Ok((!is_awaited).then(|| unchangeable(&repository, at.commit)))
+    }
+
+    pub(super) async fn refuse_deletes(
+        &self,
+        keys: &[DeleteKey],
+        is_expiry: bool,
+    ) -> Result<Vec<Option<String>>, StoreError> {
+        let mut known: BTreeMap<String, NeededKeys> = BTreeMap::new();
+        let mut refusals = Vec::new();
+        for delete in keys {
+            let key = str::from_utf8(&delete.key).unwrap_or_default();
+            let Some((repository, _)) = split_repository(key) else {
+                refusals.push(None);
+                continue;
+            };
+            let list_of = key.strip_prefix(&repository.commit_key("")).filter(|_| is_expiry);
+            if !is_file(&repository, key) && list_of.is_none() {
+                let opens = is_expiry && key == repository.private_key();
+                refusals.push(opens.then(|| "the repository would become public".to_owned()));
+                continue;
+            }
+            let prefix = repository.prefix();
+            if !known.contains_key(&prefix) {
+                known.insert(prefix.clone(), self.needed_keys(&repository, is_expiry).await?);
+            }
+            let needed = &known[&prefix];
+            refusals.push(match list_of {
+                Some(commit) => needed.tagged.get(commit).map(|it| format!("{it} has a tag")),
+                None => self.refuse_delete(&repository, needed, key, delete).await?,
+            });
+        }
+        Ok(refusals)
+    }
+
+    async fn refuse_delete(
+        &self,
+        repository: &Repository,
+        needed: &NeededKeys,
+        key: &str,
+        delete: &DeleteKey,
+    ) -> Result<Option<String>, StoreError> {
+        let listed = &needed.listed;
+        let user = listed.files.get(key).map(|(commit, _)| commit).or(needed.held.get(key));
+        let refusal = user.map(|commit| needed_by(repository, commit, key));
+        let refusal = refusal.or_else(|| listed.damage.clone());
+        let published = CommitPath::parse(key).filter(|at| listed.commits.contains(at.commit));
+        if refusal.is_none() && published.is_none() {
+            return Ok(None);
+        }
+        match self.reader.store.head_object(self.reader.request(key)).await {
+            Ok(current) => {
+                Ok(refusal.filter(|_| delete.version.is_none_or(|it| it == current.info.version)))
+            }
+            // The removal of a delete marker restores the file.
+            Err(StoreError::NoSuchKey { delete_marker: Some(_) }) => Ok(None),
+            Err(StoreError::NoSuchKey { .. }) => {
+                Ok(published.map(|at| unchangeable(repository, at.commit)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Holds are read before lists and tags. A writer releases its hold only after it has stored
+    /// its list and tag, so one of these reads sees the writer's commit.
+    async fn needed_keys(
+        &self,
+        repository: &Repository,
+        with_tags: bool,
+    ) -> Result<NeededKeys, StoreError> {
+        let mut held = self.held_keys(repository).await?;
+        let listed = self.listed_files(repository).await?;
+        held.retain(|_, commit| !listed.commits.contains(commit));
+        let mut tagged = BTreeSet::new();
+        if with_tags {
+            for (name, _) in self.reader.list_all(&repository.tag_key("")).await? {
+                let (_, body) =
+                    self.reader.read(&repository.tag_key(&name)).await?.unwrap_or_default();
+                tagged.extend(HubTag::parse(&body).map(|tag| tag.commit));
+            }
+        }
+        Ok(NeededKeys { listed, held, tagged })
+    }
+
+    /// Empty during a sweep, which has read the holds itself. A later writer waits for the sweep,
+    /// and its hold must not make the sweep fail.
+    async fn held_keys(
+        &self,
+        repository: &Repository,
+    ) -> Result<BTreeMap<String, String>, StoreError> {
+        let now = self.clock.wall_micros();
+        let mut holds = Vec::new();
+        for (name, lock) in self.reader.list_all(&repository.lock_key("")).await? {
+            let age_seconds = now.saturating_sub(lock.meta.modified_micros) / 1_000_000;
+            let owner = name.split('.').next().unwrap_or_default().to_owned();
+            if !is_commit(&owner) && age_seconds < SWEEP_SECONDS {
+                return Ok(BTreeMap::new());
+            } else if is_commit(&owner) && age_seconds < HOLD_SECONDS {
+                holds.push((owner, repository.lock_key(&name)));
+            }
+        }
+        let prefix = repository.prefix();
+        let mut held = BTreeMap::new();
+        for (commit, key) in holds {
+            let (_, json) = self.reader.read(&key).await?.unwrap_or_default();
+            let paths: Vec<String> = serde_json::from_slice(&json).unwrap_or_default();
+            held.extend(paths.iter().map(|path| (format!("{prefix}{path}"), commit.clone())));
+        }
+        Ok(held)
+    }
+
+    async fn listed_files(&self, repository: &Repository) -> Result<Arc<ListedFiles>, StoreError> {
+        let mut lists = self.reader.list_all(&repository.commit_key("")).await?;
+        lists.retain(|(name, _)| is_commit(name));
+        let names: String =
+            lists.iter().flat_map(|(name, it)| [name.as_str(), it.meta.etag.as_str()]).collect();
+        let version = short_hash(&names);
+        let prefix = repository.prefix();
+        let cached = self.listed.lock().get(&prefix).cloned();
+        if let Some(cached) = cached.filter(|it| it.version == version) {
+            return Ok(cached);
+        }
+        let mut listed = ListedFiles { version, ..ListedFiles::default() };
+        let mut is_as_listed = true;
+        for (commit, object) in lists {
+            match self.reader.load(repository, &commit, &object.meta.etag).await? {
+                Some(Ok(snapshot)) => {
+                    for (path, file) in &snapshot.list.files {
+                        for key in places_of(repository, &snapshot, path, file) {
+                            listed
+                                .files
+                                .entry(key)
+                                .or_insert_with(|| (commit.clone(), file.clone()));
+                        }
+                    }
+                }
+                Some(Err(damage)) => listed.damage = Some(damage),
+                None => {
+                    is_as_listed = false;
+                    continue;
+                }
+            }
+            listed.commits.insert(commit);
+        }
+        let keys = listed.files.keys().chain(&listed.commits).chain([&prefix]);
+        let bytes = keys.map(|key| ENTRY_BYTES + key.len()).sum();
+        let listed = Arc::new(listed);
+        if is_as_listed {
+            self.listed.lock().insert(prefix, listed.clone(), bytes);
+        }
+        Ok(listed)
+    }
+}
+
+/// Whether a key is among those in which a repository's commits have their files.
+fn is_file(repository: &Repository, key: &str) -> bool {
+    key.starts_with(&repository.content_key("")) || CommitPath::parse(key).is_some()
+}
+
+/// Whether one of the hub's writers stores content whose hash it has checked. It names that hash,
+/// and the object that it expects to replace. An upload has one of the two in each of its requests.
+fn is_verified_write(write: &ViewedWrite<'_>) -> bool {
+    let has_hash = write.headers.contains_key(HASH_HEADER);
+    let has_condition = [IF_MATCH, IF_NONE_MATCH].iter().any(|it| write.headers.contains_key(it));
+    match write.operation {
+        "CreateMultipartUpload" => has_hash,
+        "CompleteMultipartUpload" => has_condition,
+        _ => has_hash && has_condition,
+    }
+}
+
+fn needed_by(repository: &Repository, commit: &str, key: &str) -> String {
+    let name = repository.url_path();
+    format!("a commit needs {key}; to delete the commit, run `adminctl hub remove {name}@{commit}`")
+}
+
+fn unchangeable(repository: &Repository, commit: &str) -> String {
+    let name = repository.url_path();
+    format!(
+        "the files of a published commit never change; push a new commit, or run `adminctl hub \
+         remove {name}@{commit}`"
+    )
+}
