@@ -3,8 +3,10 @@
 The upgrades need that release's `holdfastd` in the directory that $HOLDFAST_RELEASED_BIN names."""
 
 import hashlib
+import json
 import os
 import random
+import signal
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,7 +15,10 @@ from botocore.exceptions import ClientError
 from event_targets import Webhook, set_rule
 from harness import Daemon, client, free_port, is_ready, retry_on, run, until, wait_ready
 from support import model_hub
+from support.backups import damage_first
+from support.dialects import check_policies, count_headers, rewrite_policies, write_policies
 from support.pools import MOVE_TIMEOUT, add_user, fill, history, is_formatted, operator, stored, write_history
+from support.release_data import serving
 from support.releases import ADDS_A_LEVEL, LEVEL, NEW, RELEASED_LEVEL, Load, mark, marks, may_stop, restart
 from support.releases import make as make
 from support.releases import old as old
@@ -427,23 +432,91 @@ def test_a_cluster_formed_with_an_old_node_starts_at_a_level_that_both_support(o
 
 
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
-def test_a_single_node_is_upgraded_and_can_go_back(old, folder, start):
-    port, drive = free_port(), folder / "drive"
-    s3 = client(f"http://127.0.0.1:{port}", *ROOT.values())
+def test_a_single_node_is_upgraded_and_can_go_back_until_its_level_is_raised(old, folder):
+    """The node has the facts that level 8 stores in another form: the dialects of policies, an accepted loss, a void
+    backup, and buckets with settings and versions."""
+    with serving(folder, {"nodes": [["drive"]], "env": {}}, old) as node:
+        s3, drive = node.s3(), folder / "drive"
 
-    def serve(binary):
-        return start("server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", drive, env=ROOT, binary=binary)
+        def check(binary, losses=1):
+            node.daemons[1].stop()
+            node.launch(1, binary)
+            node.wait_ready()
+            check_policies(node)
+            assert s3.list_buckets()["ResponseMetadata"]["HTTPHeaders"]["x-amz-holdfast-losses"] == str(losses)
+            assert not has_unfinished_backup(node)
+            assert s3.get_bucket_versioning(Bucket="data")["Status"] == "Enabled"
+            assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"
 
-    wait_ready(node := serve(old), port)
-    s3.create_bucket(Bucket="data")
-    s3.put_object(Bucket="data", Key="key", Body=b"old")
-    node.stop()
-    wait_ready(node := serve(NEW), port)
-    s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
-    s3.put_object(Bucket="data", Key="key", Body=b"new")
-    assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"
-    node.stop()
-    assert mark(drive) == RELEASED_LEVEL
-    wait_ready(serve(old), port)
-    assert s3.get_object(Bucket="data", Key="key")["Body"].read() == b"new"
-    assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"
+        def rewrite(rate):
+            rewrite_policies(node, folder)
+            s3.put_bucket_tagging(Bucket="data", Tagging={"TagSet": [{"Key": "rate", "Value": rate}]})
+            # The rate is in the same document as the backup.
+            node.adminctl("pool", "rate", rate)
+
+        s3.create_bucket(Bucket="data")
+        s3.put_object(Bucket="data", Key="key", Body=b"old")
+        s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
+        write_policies(node, folder)
+        lose_a_write(node, old, "first-loss")
+        spoil_a_backup(node)
+
+        check(NEW)
+        assert "adminctl level raise" in node.adminctl("status", check=False).stdout
+        report_and_spoil_again(node)
+        rewrite("1MiB")
+        s3.put_object(Bucket="data", Key="key", Body=b"new")
+        check(old)
+        assert (mark(drive), count_headers(node), stored_losses(drive)) == (RELEASED_LEVEL, 0, None)
+        assert s3.get_object(Bucket="data", Key="key")["Body"].read() == b"new"
+        report_and_spoil_again(node)
+
+        check(NEW)
+        node.adminctl("level", "raise", "--yes")
+        assert mark(drive) == LEVEL and "level raise" not in node.adminctl("status", check=False).stdout
+        check(NEW)
+        rewrite("2MiB")
+        assert count_headers(node) == 3
+        check(NEW)
+        report_and_spoil_again(node)
+        until("the layout should count the loss", lambda: stored_losses(drive) == 1)
+        check(NEW)
+        lose_a_write(node, NEW, "second-loss")
+        check(NEW, losses=2)
+        until("the layout should count both losses", lambda: stored_losses(drive) == 2)
+
+
+def stored_losses(drive):
+    return json.loads((drive / "layout").read_text())["layout"]["pools"][0]["sets"][0].get("accepted_losses")
+
+
+def lose_a_write(node, binary, key):
+    """Damages the log of the only drive, and accepts the loss."""
+    for name in (key, "after-the-gap"):
+        node.s3().put_object(Bucket="data", Key=name, Body=os.urandom(20_000))
+    node.daemons[1].stop(signal.SIGKILL)
+    damage_first(node.drive(1, 1).glob("log/*.seg"), key.encode())
+    node.launch(1, binary)
+    plan = ("drive", "accept", "--dry-run")
+    until("the gap should be found", lambda: "its log is damaged" in node.adminctl(*plan, check=False).stdout)
+    node.adminctl("drive", "accept", "--yes")
+    node.wait_ready()
+
+
+def has_unfinished_backup(node):
+    """Asks twice, because a node leaves the backup out of its report if reading it takes too long."""
+    return any("[backup-unfinished]" in node.adminctl("status", "problems", check=False).stdout for _ in range(2))
+
+
+def spoil_a_backup(node):
+    node.adminctl("backup", "start")
+    assert has_unfinished_backup(node)
+    node.s3().delete_object(Bucket="data", Key="spoiler")
+    until("the backup should end itself", lambda: not has_unfinished_backup(node))
+
+
+def report_and_spoil_again(node):
+    """Only the first command reports why a backup has ended."""
+    for expected in ('"spoiler" was deleted', "no backup is in progress"):
+        assert expected in node.adminctl("backup", "finish", check=False).stderr
+    spoil_a_backup(node)

@@ -7,6 +7,7 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 from harness import client, free_port, is_ready, until, wait_ready
+from support.dialects import check_policies, count_headers, write_policies
 from support.releases import NEW, restart
 from support.releases import old as old
 from support.replication import root_keys, two_clusters, versions, with_keys
@@ -261,7 +262,7 @@ def test_a_gateway_that_outlives_its_nodes_serves_no_client_of_a_replaced_primar
 
 
 @pytest.mark.long("it needs the previous release")
-def test_logged_changes_of_users_reach_a_standby_of_the_previous_release(old):
+def test_users_and_policies_reach_a_standby_of_the_previous_release(old, folder):
     with two_clusters(1, holdfastd=old) as (a, b):
         add_user(a, "ann")
         with_keys(a, root_keys(b), "site", "add", *b.endpoints, *(f"--primary-url={url}" for url in a.endpoints))
@@ -273,3 +274,24 @@ def test_logged_changes_of_users_reach_a_standby_of_the_previous_release(old):
             add_user(a, name)
         assert "not arrived" not in a.adminctl("user", "remove", "ann").stdout
         assert [it["user"] for it in json.loads(b.adminctl("--json", "user", "list").stdout)] == ["bob", "eve"]
+
+        def check_standby(headers):
+            wait_caught_up(a)
+            check_policies(b)
+            a.adminctl("replicate", "verify")
+            assert count_headers(b) == headers
+
+        a.adminctl("user", "remove", "bob")
+        write_policies(a, folder)
+        assert count_headers(a) == 3
+        check_standby(0)
+        b.fault("stop-node", 1)
+        restart(b, 1, NEW, stop=False)
+        b.wait_healthy()
+        for headers in (0, 3):
+            if headers:
+                b.adminctl("level", "raise", "--yes")
+            add_user(a, f"user{headers}")
+            for bucket in ("for-anyone", "for-bob"):
+                a.s3().put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": str(headers), "Value": ""}]})
+            check_standby(headers)
