@@ -10,13 +10,11 @@ use holdfast_types::view::{AcceptPlan, AcceptProgress, LossKind, LossView, SetAc
 use serde::Serialize;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     confirm::is_confirmed,
     losses::{LossList, LossOptions, describe_loss},
     tables::print,
 };
-
-const PATH: &str = "/_admin/v1/drive/accept";
 
 /// The time limit of one step, which may read the logs of many drives.
 const STEP_TIME: Duration = Duration::from_secs(600);
@@ -150,8 +148,7 @@ async fn list_expected(
 
 impl AcceptRun {
     async fn plan(&self, is_restored: bool) -> Result<AcceptPlan, ClientError> {
-        let response = self.client.get(PATH, &[("restored", &is_restored.to_string())]).await?;
-        Ok(serde_json::from_slice(&response)?)
+        self.client.call(routes::ACCEPT_PLAN, &[("restored", &is_restored.to_string())]).await
     }
 
     async fn carry_out(&self, plan: &AcceptPlan) -> Result<(), ClientError> {
@@ -247,8 +244,7 @@ impl AcceptRun {
     async fn post(&self, query: &[(&str, &str)]) -> Result<AcceptProgress, ClientError> {
         let mut attempt = 1;
         loop {
-            let response = self.client.post(PATH, query).await?;
-            let mut progress: AcceptProgress = serde_json::from_str(&response)?;
+            let mut progress = self.client.call(routes::ACCEPT_STEP, query).await?;
             progress.losses.drain(..).try_for_each(|loss| self.record(loss))?;
             if progress.error.is_empty() {
                 self.report.borrow_mut().compared += progress.compared;

@@ -10,8 +10,7 @@ use holdfast_preflight::text::decode;
 use holdfast_provision::{ApplyReport, Manifest, OmittedAction, SecretSources, parse_file};
 
 use crate::{
-    client::{Client, ClientError},
-    shown,
+    client::{Client, ClientError, routes},
     users::input,
 };
 
@@ -51,7 +50,7 @@ pub(crate) async fn run(
     json: bool,
 ) -> Result<String, ClientError> {
     let path = args.file.as_deref();
-    let body = serde_json::to_vec(&path.map(read).transpose()?)?;
+    let manifest = path.map(read).transpose()?;
     let name = path.filter(|path| *path != Path::new("-"));
     let name = name.and_then(|path| std::path::absolute(path).ok());
     let name = name.map(|path| path.display().to_string());
@@ -61,7 +60,7 @@ pub(crate) async fn run(
     query.extend((!is_default).then_some(("omitted", args.action().word())));
     query.extend(name.as_deref().map(|name| ("file", name)));
     let client = client.with_timeout(TIMEOUT);
-    let report = client.post_with_body("/minio/admin/holdfast/v1/apply", &query, body.into()).await;
+    let report = client.fetch(routes::APPLY, &query, &manifest).await;
     let report = match (report, path) {
         (Err(ClientError::Refused { code, message, .. }), Some(path))
             if code == "InvalidManifest" =>
@@ -73,12 +72,7 @@ pub(crate) async fn run(
     if !args.dry_run {
         crate::site::warn_of_revocations(&client).await;
     }
-    let is_ignored = serde_json::from_slice::<ApplyReport>(&report)?.omitted_grants.is_none();
-    if let Some(path) = path.filter(|_| is_ignored && !is_default) {
-        let why = "the node took the file, but its release ignores omitted grants; upgrade it";
-        return Err(invalid(path, why));
-    }
-    shown::<ApplyReport>(&report, json, |report| describe(report, args))
+    report.show(json, |report| describe(report, args))
 }
 
 fn read(path: &Path) -> Result<Manifest, ClientError> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     perf::parse_duration,
 };
 
@@ -35,21 +35,18 @@ pub(crate) enum BackupCommand {
 
 pub(crate) async fn run(client: &Client, command: &BackupCommand) -> Result<String, ClientError> {
     match command {
-        BackupCommand::Start { limit, hold: None } => {
+        BackupCommand::Start { limit, hold } => {
             let seconds = limit.as_secs().to_string();
-            client.post("/_admin/v1/backup/start", &[("seconds", &seconds)]).await
-        }
-        BackupCommand::Start { limit, hold: Some(hold) } => {
-            let seconds = limit.as_secs().to_string();
+            let limit = ("seconds", seconds.as_str());
+            let Some(hold) = hold else { return client.call(routes::BACKUP_START, &[limit]).await };
             let hold = hold.as_secs().to_string();
-            let query = [("seconds", seconds.as_str()), ("hold-seconds", hold.as_str())];
-            client.post("/_admin/v1/backup/hold", &query).await
+            client.call(routes::BACKUP_HOLD, &[limit, ("hold-seconds", &hold)]).await
         }
         BackupCommand::Finish { resume_replication: false } => {
-            client.post("/_admin/v1/backup/finish", &[]).await
+            client.call(routes::BACKUP_FINISH, &[]).await
         }
         BackupCommand::Finish { resume_replication: true } => {
-            client.post("/_admin/v1/backup/resume-replication", &[]).await
+            client.call(routes::RESUME_REPLICATION, &[]).await
         }
     }
 }

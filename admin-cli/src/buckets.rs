@@ -5,14 +5,12 @@ use comfy_table::Cell;
 use holdfast_types::{amount::parse_bytes, view::BucketUsageView};
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     tables::{bytes, number, print, table},
 };
 
 /// The name of the setting with which a bucket drops the leading slash of keys.
 pub(crate) const LEADING_SLASH: &str = "leading-slash";
-
-const LEADING_SLASH_PATH: &str = "/_admin/v1/leading-slash";
 
 #[derive(Subcommand)]
 pub(crate) enum BucketSubcommand {
@@ -89,26 +87,21 @@ pub(crate) async fn run(
         }
         BucketSubcommand::Usage { bucket } => {
             let query: Vec<_> = bucket.iter().map(|bucket| ("bucket", bucket.as_str())).collect();
-            let answer = client.get("/_admin/v1/usage", &query).await?;
-            let buckets: Vec<BucketUsageView> = serde_json::from_slice(&answer)?;
+            let buckets = client.call(routes::USAGE, &query).await?;
             return print(json, &buckets, || usage_table(&buckets));
         }
         BucketSubcommand::LeadingSlash { bucket, mode: Some(mode) } => {
-            return client.post(LEADING_SLASH_PATH, &[("bucket", bucket), ("mode", mode)]).await;
+            let query = [("bucket", bucket.as_str()), ("mode", mode)];
+            return client.call(routes::LEADING_SLASH_SET, &query).await;
         }
         BucketSubcommand::LeadingSlash { bucket, mode: None } => {
-            let mode = leading_slash(client, bucket).await?;
+            let mode = client.call(routes::LEADING_SLASH, &[("bucket", bucket)]).await?;
             return print(json, &mode, || mode.clone());
         }
         BucketSubcommand::Quota(QuotaCommand::Set { bucket, size }) => (bucket, *size),
         BucketSubcommand::Quota(QuotaCommand::Clear { bucket }) => (bucket, 0),
     };
-    client.post("/_admin/v1/quota", &[("bucket", bucket), ("bytes", &size.to_string())]).await
-}
-
-/// A bucket's leading-slash setting: `drop` or `keep`.
-pub(crate) async fn leading_slash(client: &Client, bucket: &str) -> Result<String, ClientError> {
-    Ok(serde_json::from_slice(&client.get(LEADING_SLASH_PATH, &[("bucket", bucket)]).await?)?)
+    client.call(routes::QUOTA, &[("bucket", bucket), ("bytes", &size.to_string())]).await
 }
 
 fn usage_table(buckets: &[BucketUsageView]) -> String {

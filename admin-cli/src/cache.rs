@@ -7,19 +7,17 @@ use std::{
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use comfy_table::Cell;
+use holdfast_admin_api::{AcceptedWarm, matches_machine};
 use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmProgress, WarmState};
 use holdfast_preflight::text::printable;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     hub,
     progress_bar::ProgressBar,
     tables::{bytes, number, print, table},
 };
-
-const VIEW: &str = "/_admin/v1/cache";
 
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 
@@ -72,14 +70,6 @@ pub(crate) struct WarmArgs {
     only_with_cache: bool,
 }
 
-#[derive(Deserialize)]
-struct AcceptedWarm {
-    target: String,
-    older_gateways: Vec<String>,
-    #[serde(default)]
-    notes: Vec<String>,
-}
-
 pub(crate) async fn run(
     client: &Client,
     command: &CacheCommand,
@@ -88,7 +78,7 @@ pub(crate) async fn run(
     match command {
         CacheCommand::Warm(args) => warm(client, args, json).await,
         CacheCommand::Status => {
-            let view: CacheView = client.view(VIEW).await?;
+            let view = client.call(routes::CACHE, &[]).await?;
             print(json, &view, || status(&view))
         }
         CacheCommand::Forget { target, gateway } => {
@@ -100,7 +90,7 @@ pub(crate) async fn run(
                 target.insert(end, '/');
             }
             let query = gateway.as_deref().map_or(("target", &*target), |name| ("gateway", name));
-            client.post("/_admin/v1/cache/forget", &[query]).await
+            client.call(routes::CACHE_FORGET, &[query]).await
         }
     }
 }
@@ -113,16 +103,9 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
         }
         None => hub::locate_revision(client, &args.target).await?,
     };
-    query.push(("pin", args.pin.to_string()));
-    let mut path = "/_admin/v1/cache/warm";
-    if !args.on.is_empty() {
-        path = "/_admin/v1/cache/warm-on";
-        query.push(("machines", args.on.join(",")));
-    }
+    query.extend([("pin", args.pin.to_string()), ("machines", args.on.join(","))]);
     let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let accepted = client.post(path, &query).await?;
-    let AcceptedWarm { target, older_gateways: mut problems, mut notes } =
-        serde_json::from_str(&accepted)?;
+    let AcceptedWarm { target, mut notes } = client.call(routes::CACHE_WARM, &query).await?;
     if args.no_wait {
         let text = format!("requested {target}; `adminctl cache status` shows the progress");
         let view = json!({ "target": target, "notes": notes });
@@ -130,14 +113,14 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     }
     let (gateways, unreachable) = wait(client, &target, args.only_with_cache).await?;
     notes.extend(BTreeSet::from_iter(gateways.iter().flat_map(|(_, it)| it.notes.clone())));
-    problems.extend(unreachable.iter().map(|name| {
+    let mut problems = Vec::from_iter(unreachable.iter().map(|name| {
         format!(
             "machine {name} is unreachable, and is filled if it returns; if it is gone, run \
              `adminctl cache forget --machine {name}`"
         )
     }));
     let names = || gateways.iter().map(|(name, _)| name).chain(&unreachable);
-    let unmatched = args.on.iter().filter(|it| !names().any(|name| is_match(it, name)));
+    let unmatched = args.on.iter().filter(|it| !names().any(|name| matches_machine(it, name)));
     problems.extend(unmatched.map(|pattern| format!("no machine matches {pattern}")));
     notes.retain(|note| !problems.contains(note));
     let failed = gateways.iter().filter(|(_, it)| it.state != WarmState::Ready);
@@ -166,12 +149,6 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
     if is_ready { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
 }
 
-/// Whether a pattern of `--on` selects a machine, by the rule that the nodes apply.
-fn is_match(pattern: &str, machine: &str) -> bool {
-    let host = machine.rsplit_once(':').map_or(machine, |(host, _)| host);
-    glob::Pattern::new(pattern).is_ok_and(|it| it.matches(machine) || it.matches(host))
-}
-
 fn with_notes(text: String, notes: &[String]) -> String {
     notes.iter().fold(text, |text, note| format!("{text}\nnote: {}", printable(note)))
 }
@@ -187,7 +164,7 @@ async fn wait(
     let mut answered_at = Instant::now();
     loop {
         tokio::time::sleep(POLL_PAUSE).await;
-        let mut view: CacheView = match client.view(VIEW).await {
+        let mut view = match client.call(routes::CACHE, &[]).await {
             Ok(view) => view,
             Err(error) if is_denied(&error) || answered_at.elapsed() > FAILING_MAX => {
                 return Err(error);

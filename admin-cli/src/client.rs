@@ -7,11 +7,14 @@
 pub(crate) mod transport;
 
 use std::{
+    marker::PhantomData,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use bytes::Bytes;
+pub(crate) use holdfast_admin_api::{ApiRoute, AsJson, JsonLines, routes};
+use holdfast_admin_api::{BodyFormat, RequestFormat};
 use holdfast_remote::{
     HttpClient, HttpResponse,
     s3::{CallError, ErrorDocument, PooledClient, S3Endpoint, ServerRole},
@@ -21,7 +24,6 @@ use holdfast_tls::TlsError;
 use holdfast_types::{ErrorCause, view::TicketView};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
 
 use self::transport::{AdminHost, open_transport};
 
@@ -34,12 +36,12 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The region in signatures. Holdfast accepts any region.
 pub(crate) const REGION: &str = "us-east-1";
 
-/// The route that issues a ticket.
-const TICKET_PATH: &str = "/_admin/v1/ticket";
-
 /// The most attempts at a request with a ticket. A load balancer may route the request to another
 /// node than the one that issued the ticket, and that node refuses it.
 const TICKETS_MAX: usize = 16;
+
+/// The names and values of a request's parameters.
+type QueryPairs<'a> = &'a [(&'a str, &'a str)];
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -272,74 +274,66 @@ impl Client {
         Ok(client.with_session_token(self.signer.session_token.clone()))
     }
 
-    /// Sends a GET request, and returns the body of a successful response.
+    /// Sends a GET request for a path outside the admin API, and returns the response's body.
     pub(crate) async fn get(
         &self,
         path: &str,
-        query: &[(&str, &str)],
+        query: QueryPairs<'_>,
     ) -> Result<Bytes, ClientError> {
-        let asking = self.exchange(Method::GET, path, query, Bytes::new());
-        let (status, body) = self.within_timeout(asking).await?;
-        if status == StatusCode::OK { Ok(body) } else { Err(refusal(status, &body)) }
+        self.within_timeout(self.exchange(Method::GET, path, query, Bytes::new())).await
     }
 
     /// Sends a PUT request of the S3 API, without a body.
     pub(crate) async fn put(&self, path: &str) -> Result<(), ClientError> {
-        let asking = self.exchange(Method::PUT, path, &[], Bytes::new());
-        let (status, body) = self.within_timeout(asking).await?;
-        if status == StatusCode::OK { Ok(()) } else { Err(refusal(status, &body)) }
+        self.within_timeout(self.exchange(Method::PUT, path, &[], Bytes::new())).await.map(drop)
     }
 
-    /// Sends a GET request, and parses the response as JSON.
-    pub(crate) async fn view<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        Ok(serde_json::from_slice(&self.get(path, &[]).await?)?)
-    }
-
-    /// Sends a GET request whose response is an endless stream, and returns that stream. The time
-    /// limit does not apply to reading it.
-    pub(crate) async fn follow(
+    /// Calls a route whose request has no body, and parses the response.
+    pub(crate) async fn call<R: BodyFormat>(
         &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> Result<Incoming, ClientError> {
-        let asking = async {
-            let answer = self.send(Method::GET, path, query, Bytes::new()).await?;
-            if answer.status == StatusCode::OK {
-                return Ok(answer.body);
-            }
-            let (status, body) = self.whole(answer).await?;
-            Err(refusal(status, &body))
+        route: &ApiRoute<R>,
+        query: QueryPairs<'_>,
+    ) -> Result<R::Value, ClientError> {
+        self.fetch(route, query, &()).await?.parse()
+    }
+
+    /// Calls a route with this body, and returns the response as the node sent it.
+    pub(crate) async fn fetch<R, Q: RequestFormat>(
+        &self,
+        route: &ApiRoute<R, Q>,
+        query: QueryPairs<'_>,
+        body: &Q::Value,
+    ) -> Result<NodeResponse<R>, ClientError> {
+        let bytes = match route.address() {
+            (Method::GET, path) => self.get(&path, query).await?,
+            (_, path) => self.post(&path, query, Q::encode(body)).await?,
         };
-        self.within_timeout(asking).await
+        Ok(NodeResponse { bytes, format: PhantomData })
     }
 
-    /// Sends a POST request with a ticket and no body, and returns the response as text.
-    pub(crate) async fn post(
+    /// Calls a route whose response is an endless stream, and returns that stream. The time limit
+    /// does not apply to reading it.
+    pub(crate) async fn follow<T>(
         &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> Result<String, ClientError> {
-        let answer = self.post_with_body(path, query, Bytes::new()).await?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        route: &ApiRoute<JsonLines<T>>,
+        query: QueryPairs<'_>,
+    ) -> Result<Incoming, ClientError> {
+        let (method, path) = route.address();
+        Ok(self.within_timeout(self.send(method, &path, query, Bytes::new())).await?.body)
     }
 
-    /// Sends a POST request with a ticket and a body, and returns the body of the response. It
-    /// retries with a new ticket if the node reports a stale one.
-    pub(crate) async fn post_with_body(
+    /// Sends a POST request with a ticket. It retries with a new ticket if the node reports a stale
+    /// one.
+    async fn post(
         &self,
         path: &str,
-        query: &[(&str, &str)],
+        query: QueryPairs<'_>,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
         for _ in 0..TICKETS_MAX {
-            let sending = self.with_ticket(path, query, body.clone());
-            let (status, answer) = self.within_timeout(sending).await?;
-            if status == StatusCode::OK {
-                return Ok(answer);
-            }
-            match refusal(status, &answer) {
-                ClientError::Refused { code, .. } if code == "StaleTicket" => {}
-                refused => return Err(refused),
+            match self.within_timeout(self.with_ticket(path, query, body.clone())).await {
+                Err(ClientError::Refused { code, .. }) if code == "StaleTicket" => {}
+                outcome => return outcome,
             }
         }
         Err(self.unreachable(
@@ -352,15 +346,12 @@ impl Client {
     async fn with_ticket(
         &self,
         path: &str,
-        query: &[(&str, &str)],
+        query: QueryPairs<'_>,
         body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        let asked = self.exchange(Method::GET, TICKET_PATH, &[], Bytes::new());
-        let (status, answer) = asked.await?;
-        if status != StatusCode::OK {
-            return Ok((status, answer));
-        }
-        let ticket = ticket_in(&answer)?;
+    ) -> Result<Bytes, ClientError> {
+        let (method, issuer) = routes::TICKET.address();
+        let issued = self.exchange(method, &issuer, &[], Bytes::new()).await?;
+        let ticket = serde_json::from_slice::<TicketView>(&issued)?.ticket;
         let mut query: Vec<_> = query.iter().copied().chain([("ticket", &*ticket)]).collect();
         query.sort_unstable();
         self.exchange(Method::POST, path, &query, body).await
@@ -382,24 +373,19 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        query: &[(&str, &str)],
+        query: QueryPairs<'_>,
         body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        self.whole(self.send(method, path, query, body).await?).await
+    ) -> Result<Bytes, ClientError> {
+        let response = self.send(method, path, query, body).await?;
+        response.bytes(RESPONSE_BYTES_MAX).await.map_err(|error| self.unreachable(error))
     }
 
-    async fn whole(&self, answer: HttpResponse) -> Result<(StatusCode, Bytes), ClientError> {
-        let status = answer.status;
-        let body = answer.bytes(RESPONSE_BYTES_MAX).await;
-        let body = body.map_err(|error| self.unreachable(error))?;
-        Ok((status, body))
-    }
-
+    /// Sends a request, and returns the response if it has status 200.
     async fn send(
         &self,
         method: Method,
         path: &str,
-        query: &[(&str, &str)],
+        query: QueryPairs<'_>,
         body: Bytes,
     ) -> Result<HttpResponse, ClientError> {
         let request = self
@@ -411,19 +397,39 @@ impl Client {
             Method::GET => self.http.send(request).await,
             _ => self.http.send_once(request).await,
         };
-        response.map_err(|error| self.unreachable(error))
+        let response = response.map_err(|error| self.unreachable(error))?;
+        let status = response.status;
+        if status == StatusCode::OK {
+            return Ok(response);
+        }
+        let body = response.bytes(RESPONSE_BYTES_MAX).await;
+        Err(refusal(status, &body.map_err(|error| self.unreachable(error))?))
     }
 }
 
-/// Parses a response with one JSON document on each line. A node that could not report has a
-/// document with the fields `node` and `error`.
-pub(crate) fn documents<T: DeserializeOwned>(answer: &[u8]) -> Result<Vec<T>, ClientError> {
-    let lines = answer.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    lines.map(|line| Ok(serde_json::from_slice(line)?)).collect()
+/// The body of a successful response, which should have the format `R`.
+pub(crate) struct NodeResponse<R> {
+    pub(crate) bytes: Bytes,
+    format: PhantomData<fn() -> R>,
 }
 
-fn ticket_in(body: &[u8]) -> Result<String, ClientError> {
-    Ok(serde_json::from_slice::<TicketView>(body)?.ticket)
+impl<R: BodyFormat> NodeResponse<R> {
+    pub(crate) fn parse(&self) -> Result<R::Value, ClientError> {
+        Ok(R::decode(&self.bytes)?)
+    }
+
+    /// Formats the response as text or as JSON. The JSON has exactly the fields that the node sent,
+    /// whatever its version.
+    pub(crate) fn show(
+        &self,
+        json: bool,
+        text: impl FnOnce(&R::Value) -> String,
+    ) -> Result<String, ClientError> {
+        if json {
+            return Ok(format!("{:#}", serde_json::from_slice::<serde_json::Value>(&self.bytes)?));
+        }
+        Ok(text(&self.parse()?))
+    }
 }
 
 fn refusal(status: StatusCode, body: &[u8]) -> ClientError {
@@ -433,6 +439,8 @@ fn refusal(status: StatusCode, body: &[u8]) -> ClientError {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_types::view::ClusterView;
+
     use super::*;
 
     #[test]
@@ -452,6 +460,15 @@ mod tests {
         ] {
             assert!(client(bad).is_err(), "{bad}");
         }
+    }
+
+    /// Goal: JSON keeps fields that this version does not know, and tables ignore them.
+    #[test]
+    fn unknown_fields_pass() {
+        let bytes = Bytes::from_static(br#"{"cluster":"c","weather":"fine","drives":[]}"#);
+        let response = NodeResponse::<AsJson<ClusterView>> { bytes, format: PhantomData };
+        assert!(response.show(true, |_| unreachable!()).unwrap().contains("weather"));
+        assert_eq!(response.show(false, |view| view.cluster.clone()).unwrap(), "c");
     }
 
     #[test]

@@ -7,9 +7,8 @@ use comfy_table::Cell;
 use holdfast_types::view::EventTargetView;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     losses::{LossList, LossOptions, LossPrompt},
-    shown,
     tables::{number, table},
     users::input,
 };
@@ -64,34 +63,31 @@ pub(crate) async fn run(
     command: &EventsCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let (path, target) = match command {
+    let (route, target) = match command {
         EventsCommand::Status => {
-            let view = client.get("/_admin/v1/events", &[]).await?;
-            return shown::<Vec<EventTargetView>>(&view, json, |targets| status(targets));
+            return client.fetch(routes::EVENTS, &[], &()).await?.show(json, |all| status(all));
         }
         EventsCommand::Set { target, settings, from_file } => {
             let mut settings: BTreeMap<String, String> = settings.iter().cloned().collect();
             for (key, file) in from_file {
                 settings.insert(key.clone(), input::text(Path::new(file))?.trim().to_owned());
             }
-            let body = serde_json::to_vec(&settings)?.into();
-            let path = "/minio/admin/holdfast/v1/events/set";
-            let done = client.post_with_body(path, &[("target", target)], body).await?;
-            return Ok(String::from_utf8_lossy(&done).into_owned());
+            let query = [("target", target.as_str())];
+            return client.fetch(routes::EVENTS_SET, &query, &settings).await?.parse();
         }
-        EventsCommand::Test { target } => ("/_admin/v1/events/test", target),
-        EventsCommand::Remove { target } => ("/_admin/v1/events/remove", target),
+        EventsCommand::Test { target } => (routes::EVENTS_TEST, target),
+        EventsCommand::Remove { target } => (routes::EVENTS_REMOVE, target),
         EventsCommand::Drop { target, options } => {
             check_known(client, target).await?;
             let query = [("target", target.as_str())];
             let mut losses = LossList::new(*options, json);
-            losses.add(client, "events", &query).await?;
+            losses.add(client, routes::EVENTS_LOSSES, &query).await?;
             let effect = format!("The events that wait for {target} will never be delivered.");
-            let send = client.post("/_admin/v1/events/drop", &query);
+            let send = client.call(routes::EVENTS_DROP, &query);
             return losses.carry_out(&effect, LossPrompt::Always, send).await;
         }
     };
-    client.post(path, &[("target", target)]).await
+    client.call(route, &[("target", target)]).await
 }
 
 /// Fails if a target is not configured and no events wait for it. A caller who cannot get the list
@@ -99,7 +95,7 @@ pub(crate) async fn run(
 async fn check_known(client: &Client, target: &str) -> Result<(), ClientError> {
     // An ARN ends with the target's name, and may have any region.
     let is_named = |it: &EventTargetView| format!(":{target}").ends_with(&format!(":{}", it.name));
-    match client.view::<Vec<EventTargetView>>("/_admin/v1/events").await {
+    match client.call(routes::EVENTS, &[]).await {
         Ok(all) if !all.iter().any(is_named) => Err(ClientError::Missing("target", target.into())),
         _ => Ok(()),
     }

@@ -1,13 +1,13 @@
 //! `adminctl jobs`: lists and controls bucket jobs. Other commands use it to wait for a job.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use clap::Subcommand;
-use holdfast_types::view::{JobState, JobView};
-use serde::{Deserialize, Serialize};
+use holdfast_admin_api::{JobList, JobWithVerdict};
+use holdfast_types::view::{JobState, JobView, NextScan};
 
 use crate::{
-    client::{Client, ClientError},
+    client::{ApiRoute, AsJson, Client, ClientError, routes},
     tables::{format_timestamp, print, table},
 };
 
@@ -51,34 +51,6 @@ pub(crate) enum JobsCommand {
     },
 }
 
-#[derive(Serialize, Deserialize)]
-struct ShownJobs {
-    jobs: Vec<ShownJob>,
-    paces: BTreeMap<String, u8>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct ShownJob {
-    #[serde(flatten)]
-    job: JobView,
-    /// A summary of the job's result.
-    #[serde(default)]
-    verdict: String,
-}
-
-#[derive(Serialize, Deserialize)]
-struct ShownScans {
-    buckets: Vec<ShownScan>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct ShownScan {
-    bucket: String,
-    last_scan_micros: Option<u64>,
-    skipped_until_micros: Option<u64>,
-    reason: String,
-}
-
 pub(crate) async fn run(
     client: &Client,
     command: &JobsCommand,
@@ -86,37 +58,36 @@ pub(crate) async fn run(
 ) -> Result<String, ClientError> {
     match command {
         JobsCommand::List => {
-            let view: ShownJobs = client.view("/_admin/v1/jobs").await?;
+            let view = client.call(routes::JOBS, &[]).await?;
             print(json, &view, || list(&view))
         }
         JobsCommand::Show { id } => {
-            let shown = fetch(client, "/_admin/v1/jobs/show", id).await?;
+            let shown = client.call(routes::JOBS_SHOW, &[("id", id)]).await?;
             print(json, &shown, || describe_with(&shown.job, &shown.verdict))
         }
         JobsCommand::Lifecycle { bucket, now } => {
-            let path = "/_admin/v1/jobs/lifecycle";
             let query = [("bucket", bucket.as_deref().unwrap_or_default())];
             if *now {
-                let job: JobView = serde_json::from_str(&client.post(path, &query).await?)?;
+                let job = client.call(routes::LIFECYCLE_START, &query).await?;
                 let started =
                     || format!("started lifecycle job {}; see `adminctl jobs list`", job.id);
                 return print(json, &job, started);
             }
-            let view: ShownScans = serde_json::from_slice(&client.get(path, &query).await?)?;
+            let view = client.call(routes::LIFECYCLE_SCANS, &query).await?;
             print(json, &view, || list_scans(&view.buckets))
         }
-        JobsCommand::Cancel { id } => client.post("/_admin/v1/jobs/cancel", &[("id", id)]).await,
+        JobsCommand::Cancel { id } => client.call(routes::JOBS_CANCEL, &[("id", id)]).await,
         JobsCommand::Pace { kind, percent } => {
             let percent = percent.to_string();
-            client.post("/_admin/v1/jobs/pace", &[("kind", kind), ("percent", &percent)]).await
+            client.call(routes::JOBS_PACE, &[("kind", kind), ("percent", &percent)]).await
         }
     }
 }
 
-/// Polls `path` until all `jobs` have ended, and returns them in the same order.
+/// Polls `route` until all `jobs` have ended, and returns them in the same order.
 pub(crate) async fn wait(
     client: &Client,
-    path: &str,
+    route: &ApiRoute<AsJson<JobView>>,
     mut jobs: Vec<JobView>,
 ) -> Result<Vec<JobView>, ClientError> {
     let mut polls = 0;
@@ -131,8 +102,9 @@ pub(crate) async fn wait(
         }
         tokio::time::sleep(POLL_STEP * polls.min(SLOW_POLL)).await;
         for job in jobs.iter_mut().filter(|job| !job.has_ended()) {
-            match fetch(client, path, &job.id).await {
-                Ok(newer) => *job = newer.job,
+            let polled = client.call(route, &[("id", &job.id)]).await;
+            match polled {
+                Ok(newer) => *job = newer,
                 Err(error) if failures == FAILED_POLLS_MAX => return Err(error),
                 Err(_) => {
                     failures += 1;
@@ -145,13 +117,9 @@ pub(crate) async fn wait(
     Ok(jobs)
 }
 
-async fn fetch(client: &Client, path: &str, id: &str) -> Result<ShownJob, ClientError> {
-    Ok(serde_json::from_slice(&client.get(path, &[("id", id)]).await?)?)
-}
-
-fn list(view: &ShownJobs) -> String {
+fn list(view: &JobList) -> String {
     let mut rows = table(&["ID", "KIND", "BUCKET", "STATE", "NODE", "STARTED", "RESULT"]);
-    for ShownJob { job, verdict } in &view.jobs {
+    for JobWithVerdict { job, verdict } in &view.jobs {
         let is_paused = !job.has_ended() && view.paces.get(&job.kind) == Some(&0);
         let state = if is_paused { "paused" } else { state_name(job.state) };
         let started = format_timestamp(job.started_micros / 1_000_000);
@@ -164,7 +132,7 @@ fn list(view: &ShownJobs) -> String {
     format!("{jobs}\npace: {}", paces.join(", "))
 }
 
-fn list_scans(scans: &[ShownScan]) -> String {
+fn list_scans(scans: &[NextScan]) -> String {
     if scans.is_empty() {
         return "no lifecycle rules".to_owned();
     }
@@ -174,7 +142,7 @@ fn list_scans(scans: &[ShownScan]) -> String {
     let mut rows = table(&["BUCKET", "LAST SCAN", "SKIPPED UNTIL", "REASON"]);
     for scan in scans {
         let last = time(scan.last_scan_micros, "-");
-        let until = time(scan.skipped_until_micros, "-");
+        let until = time(scan.micros, "-");
         rows.add_row([&scan.bucket, &last, &until, &scan.reason]);
     }
     format!("{rows}\nto scan a bucket now, run `adminctl jobs lifecycle BUCKET --now`")

@@ -12,7 +12,7 @@ use comfy_table::Cell;
 use holdfast_types::view::{JobState, KmsView, NodeKmsView, RewrapView};
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     jobs,
     kms_removal::{self, RemoveOptions, ResetOptions},
     tables::{format_timestamp, number, print, table},
@@ -69,29 +69,23 @@ pub(crate) async fn run(
 ) -> Result<(String, bool), ClientError> {
     let text = match command {
         KmsCommand::Status => {
-            let view: KmsView = client.view("/_admin/v1/kms").await?;
+            let view = client.call(routes::KMS, &[]).await?;
             let is_usable = view.keys.iter().all(|key| key.error.is_empty())
                 && view.nodes.iter().all(NodeKmsView::can_use_keys);
             return Ok((print(json, &view, || status(&view))?, is_usable));
         }
         KmsCommand::Remove(options) => kms_removal::remove(client, options, json).await?,
-        KmsCommand::Restore { name } => {
-            client.post("/_admin/v1/kms/restore", &[("name", name)]).await?
-        }
+        KmsCommand::Restore { name } => client.call(routes::KMS_RESTORE, &[("name", name)]).await?,
         KmsCommand::Reset(options) => kms_removal::reset(client, options, json).await?,
-        KmsCommand::Create { name } => {
-            client.post("/_admin/v1/kms/create", &[("name", name)]).await?
-        }
-        KmsCommand::Rotate { name } => {
-            client.post("/_admin/v1/kms/rotate", &[("name", name)]).await?
-        }
-        KmsCommand::Rewrap { bucket: None } => client.post("/_admin/v1/kms/rewrap", &[]).await?,
+        KmsCommand::Create { name } => client.call(routes::KMS_CREATE, &[("name", name)]).await?,
+        KmsCommand::Rotate { name } => client.call(routes::KMS_ROTATE, &[("name", name)]).await?,
+        KmsCommand::Rewrap { bucket: None } => client.call(routes::KMS_REWRAP, &[]).await?,
         KmsCommand::Rewrap { bucket: Some(bucket) } => {
             let total = rewrap_bucket(client, bucket).await?;
             return Ok((print(json, &total, || rewrapped(&total))?, total.failed == 0));
         }
         KmsCommand::Export { file } => {
-            save(file, &client.get("/_admin/v1/kms/export", &[]).await?)?;
+            save(file, &client.call(routes::KMS_EXPORT, &[]).await?)?;
             format!("saved the key ring to {}; it is useless without its root key", file.display())
         }
         KmsCommand::Import { file } => {
@@ -99,9 +93,7 @@ pub(crate) async fn run(
                 ClientError::InvalidArguments(format!("cannot read {}: {error}", file.display()))
             };
             let ring = fs::read(file).map_err(unreadable)?;
-            let done =
-                client.post_with_body("/minio/admin/holdfast/v1/kms/import", &[], ring.into());
-            String::from_utf8_lossy(&done.await?).into_owned()
+            client.fetch(routes::KMS_IMPORT, &[], &ring.into()).await?.parse()?
         }
     };
     Ok((text, true))
@@ -109,9 +101,8 @@ pub(crate) async fn run(
 
 /// Starts a rewrap job, and waits for its end.
 async fn rewrap_bucket(client: &Client, bucket: &str) -> Result<RewrapView, ClientError> {
-    let path = "/_admin/v1/kms/rewrap-bucket";
-    let started = serde_json::from_str(&client.post(path, &[("bucket", bucket)]).await?)?;
-    let job = jobs::wait(client, path, vec![started]).await?.remove(0);
+    let started = client.call(routes::KMS_REWRAP_BUCKET, &[("bucket", bucket)]).await?;
+    let job = jobs::wait(client, routes::KMS_REWRAP_JOB, vec![started]).await?.remove(0);
     if job.state != JobState::Done {
         return Err(ClientError::PartlyDone(jobs::describe(&job)));
     }

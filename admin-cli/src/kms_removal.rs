@@ -6,7 +6,7 @@ use comfy_table::Cell;
 use holdfast_types::view::KeyUsageView;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     losses::{LossList, LossOptions, LossPrompt},
     tables::{number, table},
 };
@@ -36,9 +36,8 @@ pub(crate) async fn remove(
     options: &RemoveOptions,
     json: bool,
 ) -> Result<String, ClientError> {
-    const PATH: &str = "/_admin/v1/kms/remove";
     let name = options.name.as_str();
-    let effect = client.post(PATH, &[("name", name)]).await?;
+    let effect = client.call(routes::KMS_REMOVE, &[("name", name)]).await?;
     let obstacle = match find_usage(client, name).await {
         Ok(buckets) if buckets.is_empty() => {
             eprintln!("No object, upload or bucket default uses it.");
@@ -55,13 +54,13 @@ pub(crate) async fn remove(
     };
     let mut losses = LossList::new(options.losses, json);
     if obstacle.is_some() {
-        losses.add(client, "kms", &[("name", name)]).await?;
+        losses.add(client, routes::KMS_LOSSES, &[("name", name)]).await?;
     }
     if let Some(obstacle) = obstacle.filter(|_| !options.force && !options.losses.dry_run) {
         return Err(ClientError::KeyInUse(obstacle));
     }
     let query = [("name", name), ("confirm", "true")];
-    losses.carry_out(&effect, LossPrompt::Always, client.post(PATH, &query)).await
+    losses.carry_out(&effect, LossPrompt::Always, client.call(routes::KMS_REMOVE, &query)).await
 }
 
 pub(crate) async fn reset(
@@ -69,13 +68,12 @@ pub(crate) async fn reset(
     options: &ResetOptions,
     json: bool,
 ) -> Result<String, ClientError> {
-    const PATH: &str = "/_admin/v1/kms/reset";
     let parameter = ("ignore-offline", if options.ignore_offline { "true" } else { "false" });
-    let effect = client.post(PATH, &[parameter]).await?;
+    let effect = client.call(routes::KMS_RESET, &[parameter]).await?;
     let mut losses = LossList::new(options.losses, json);
-    losses.add(client, "kms", &[]).await?;
+    losses.add(client, routes::KMS_LOSSES, &[]).await?;
     let query = [parameter, ("confirm", "true")];
-    losses.carry_out(&effect, LossPrompt::Always, client.post(PATH, &query)).await
+    losses.carry_out(&effect, LossPrompt::Always, client.call(routes::KMS_RESET, &query)).await
 }
 
 /// Lists all buckets page by page, and returns the total usage of the KMS key for each bucket that
@@ -86,8 +84,7 @@ async fn find_usage(client: &Client, name: &str) -> Result<Vec<KeyUsageView>, Cl
     loop {
         let mut query = vec![("name", name)];
         query.extend(next.iter().map(|(parameter, value)| (parameter.as_str(), value.as_str())));
-        let page = client.get("/_admin/v1/kms/usage", &query).await?;
-        let mut page: KeyUsageView = serde_json::from_slice(&page)?;
+        let mut page = client.call(routes::KMS_USAGE, &query).await?;
         next = std::mem::take(&mut page.next);
         if let Some(sum) = buckets.last_mut().filter(|sum| sum.bucket == page.bucket) {
             if sum.versions == 0 {

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use holdfast_types::{ClusterLevel, view::LevelView};
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     confirm::is_confirmed,
     tables::print,
 };
@@ -30,7 +30,7 @@ pub(crate) async fn run(
     command: &LevelCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let reported: LevelView = client.view("/_admin/v1/level").await?;
+    let reported = client.call(routes::LEVEL, &[]).await?;
     let view = with_older_node(&reported);
     match command {
         LevelCommand::Show => print(json, &reported, || describe(&view)),
@@ -49,7 +49,7 @@ pub(crate) async fn run(
             if !yes && !is_confirmed() {
                 return Err(ClientError::NotConfirmed);
             }
-            client.post("/_admin/v1/level/raise", &[("to", &view.newest.to_string())]).await
+            client.call(routes::LEVEL_RAISE, &[("to", &view.newest.to_string())]).await
         }
     }
 }

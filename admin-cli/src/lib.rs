@@ -99,15 +99,11 @@ use std::{
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, parser::ValueSource};
 pub use client::transport::AdminHost;
-use client::{Client, ClientError};
+use client::{Client, ClientError, routes};
 use holdfast_preflight::text::printable;
-use holdfast_types::{
-    amount::parse_bytes,
-    view::{ClusterView, DriveView, ObjectView},
-};
+use holdfast_types::amount::parse_bytes;
 use losses::LossOptions;
 use metrics::MetricsCommand;
-use serde::{Serialize, de::DeserializeOwned};
 
 /// Inspect and manage a Holdfast cluster.
 ///
@@ -625,17 +621,14 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             members::clear_faults(client, &node, path.as_deref()).await
         }
         AdminCommand::Cluster(ClusterCommand::Info) => {
-            let view = client.get("/_admin/v1/cluster", &[]).await?;
-            shown::<ClusterView>(&view, json, tables::cluster)
+            client.fetch(routes::CLUSTER, &[], &()).await?.show(json, tables::cluster)
         }
         AdminCommand::Drive(DriveCommand::List) => {
-            let view = client.get("/_admin/v1/drives", &[]).await?;
-            shown::<Vec<DriveView>>(&view, json, |drives| tables::drives(drives))
+            client.fetch(routes::DRIVES, &[], &()).await?.show(json, |all| tables::drives(all))
         }
         AdminCommand::Object(ObjectCommand::Locate { bucket, key }) => {
             let query = [("bucket", bucket.as_str()), ("key", key.as_str())];
-            let view = client.get("/_admin/v1/object", &query).await?;
-            shown::<ObjectView>(&view, json, tables::object)
+            client.fetch(routes::OBJECT, &query, &()).await?.show(json, tables::object)
         }
         AdminCommand::Metrics(_) => metrics::show(client).await,
         AdminCommand::Drive(DriveCommand::Prepare(_))
@@ -644,20 +637,6 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             unreachable!("it was carried out without a node")
         }
     }
-}
-
-/// Formats a node's response as a table or as JSON. The JSON keeps all fields that the node sent,
-/// so that scripts also get those that this version of adminctl does not know.
-fn shown<T: DeserializeOwned + Serialize>(
-    answer: &[u8],
-    json: bool,
-    table: impl FnOnce(&T) -> String,
-) -> Result<String, ClientError> {
-    if json {
-        let value: serde_json::Value = serde_json::from_slice(answer)?;
-        return Ok(serde_json::to_string_pretty(&value)?);
-    }
-    Ok(table(&serde_json::from_slice(answer)?))
 }
 
 #[cfg(test)]
@@ -686,15 +665,5 @@ mod tests {
         let message: serde_json::Value =
             serde_json::from_str(&as_json("done \"x\"".to_owned())).unwrap();
         assert_eq!(message["message"], "done \"x\"");
-    }
-
-    /// Goal: JSON keeps fields that this version does not know, and tables ignore them.
-    #[test]
-    fn unknown_fields_pass() {
-        let answer = br#"{"cluster":"c","weather":"fine","drives":[]}"#;
-        let json = shown::<ClusterView>(answer, true, tables::cluster).unwrap();
-        assert!(json.contains("weather"));
-        let table = shown::<ClusterView>(answer, false, tables::cluster).unwrap();
-        assert!(table.contains("cluster c"), "{table}");
     }
 }

@@ -11,7 +11,7 @@ use holdfast_types::view::{LossKind, LossPage, LossView};
 use serde_json::{Value, json};
 
 use crate::{
-    client::{Client, ClientError},
+    client::{ApiRoute, AsJson, Client, ClientError, routes},
     confirm::is_confirmed,
 };
 
@@ -76,17 +76,17 @@ impl LossList {
         }
     }
 
-    /// Adds the keys from all pages of the route `/_admin/v1/{subject}/losses`.
+    /// Adds the keys from all pages of `route`.
     pub(crate) async fn add(
         &mut self,
         client: &Client,
-        subject: &str,
+        route: &ApiRoute<AsJson<LossPage>>,
         query: &[(&str, &str)],
     ) -> Result<(), ClientError> {
         if self.options.no_list {
             return self.add_unnamed("the keys are not listed, because of --no-list");
         }
-        match self.add_pages(client, &format!("/_admin/v1/{subject}/losses"), query).await {
+        match self.add_pages(client, route, query).await {
             Err(error)
                 if !matches!(error, ClientError::Output(_) | ClientError::Interrupted(_)) =>
             {
@@ -106,7 +106,8 @@ impl LossList {
         drives: &str,
     ) -> Result<(), ClientError> {
         let set = set.to_string();
-        self.add(client, "set", &[("set", &set), ("scope", scope), ("drives", drives)]).await
+        let query = [("set", &*set), ("scope", scope), ("drives", drives)];
+        self.add(client, routes::SET_LOSSES, &query).await
     }
 
     /// Notes keys that could not be read. The pages of a `losses` route list such keys only once
@@ -182,14 +183,14 @@ impl LossList {
     async fn add_pages(
         &mut self,
         client: &Client,
-        path: &str,
+        route: &ApiRoute<AsJson<LossPage>>,
         query: &[(&str, &str)],
     ) -> Result<(), ClientError> {
         let client = client.at(client.endpoint())?.with_timeout(PAGE_TIME);
         let mut next = Some(String::new());
         while let Some(marker) = next {
             let query = [query, &[("marker", marker.as_str())]].concat();
-            let mut page: LossPage = serde_json::from_slice(&client.get(path, &query).await?)?;
+            let mut page = client.call(route, &query).await?;
             // All parts of a multipart upload are listed under the same name, so show it once.
             page.keys.dedup();
             page.keys.into_iter().try_for_each(|loss| self.add_key(loss))?;

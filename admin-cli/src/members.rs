@@ -11,7 +11,7 @@ use holdfast_types::{
 
 use crate::{
     DriveCommand, HealCommand, SetCommand,
-    client::{Client, ClientError},
+    client::{ApiRoute, Client, ClientError, routes},
     losses::{LossList, LossPrompt},
     quorum_warning::confirm_removal,
     redundancy,
@@ -28,21 +28,21 @@ pub(crate) async fn drive(
     command: &DriveCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let (wanted, action) = match command {
+    let (wanted, route) = match command {
         DriveCommand::Show { drive } => (drive, None),
-        DriveCommand::Offline { drive, .. } => (drive, Some("offline")),
-        DriveCommand::Online { drive } => (drive, Some("online")),
-        DriveCommand::Replace { drive, .. } => (drive, Some("replace")),
+        DriveCommand::Offline { drive, .. } => (drive, Some(routes::DRIVE_OFFLINE)),
+        DriveCommand::Online { drive } => (drive, Some(routes::DRIVE_ONLINE)),
+        DriveCommand::Replace { drive, .. } => (drive, Some(routes::DRIVE_REPLACE)),
         DriveCommand::List | DriveCommand::Prepare(_) | DriveCommand::Accept(_) => {
             return Err(ClientError::Unknown("no drive was specified".to_owned()));
         }
     };
-    let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let view = client.call(routes::CLUSTER, &[]).await?;
     let drives = find(&view.drives, wanted)?;
-    let Some(action) = action else { return show_drives(&drives, json) };
+    let Some(route) = route else { return show_drives(&drives, json) };
     let mut replies = Vec::new();
     for found in drives {
-        replies.push(run_on_drive(client, command, action, (&view, found), json).await?);
+        replies.push(run_on_drive(client, command, route, (&view, found), json).await?);
     }
     Ok(replies.join("\n"))
 }
@@ -61,13 +61,12 @@ fn show_drives(found: &[&DriveView], json: bool) -> Result<String, ClientError> 
 async fn run_on_drive(
     client: &Client,
     command: &DriveCommand,
-    action: &str,
+    route: &ApiRoute,
     (view, found): (&ClusterView, &DriveView),
     json: bool,
 ) -> Result<String, ClientError> {
     let query = [("drive", found.drive.as_str())];
-    let path = format!("/_admin/v1/drive/{action}");
-    let send = async { client.at(&found.node)?.post(&path, &query).await };
+    let send = async { client.at(&found.node)?.call(route, &query).await };
     match command {
         DriveCommand::Offline { yes, .. } => confirm_removal(view, found, *yes)?,
         DriveCommand::Replace { options, .. } => {
@@ -98,17 +97,16 @@ pub(crate) async fn clear_faults(
     node: &str,
     path: Option<&str>,
 ) -> Result<String, ClientError> {
-    const ROUTE: &str = "/_admin/v1/drive/clear-faults";
-    let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let view = client.call(routes::CLUSTER, &[]).await?;
     let query = Vec::from_iter(path.map(|path| ("path", path)));
     // The URL of a single node may be valid only on its own machine.
     if view.nodes.len() == 1 {
         if !is_named(client.endpoint(), node.trim_end_matches('/')) {
             find_node(&view, node)?;
         }
-        return client.post(ROUTE, &query).await;
+        return client.call(routes::DRIVE_CLEAR_FAULTS, &query).await;
     }
-    client.at(&find_node(&view, node)?)?.post(ROUTE, &query).await
+    client.at(&find_node(&view, node)?)?.call(routes::DRIVE_CLEAR_FAULTS, &query).await
 }
 
 /// Runs an `adminctl set` command.
@@ -119,11 +117,11 @@ pub(crate) async fn set(
 ) -> Result<String, ClientError> {
     match command {
         SetCommand::List => {
-            let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+            let view = client.call(routes::CLUSTER, &[]).await?;
             print(json, &view.sets, || tables::sets(&view.sets))
         }
         SetCommand::Show { set } => {
-            let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+            let view = client.call(routes::CLUSTER, &[]).await?;
             let sets: Vec<_> = view.sets.into_iter().filter(|found| found.set == set).collect();
             if sets.is_empty() {
                 return Err(ClientError::Unknown(format!("there is no set {set}")));
@@ -137,7 +135,7 @@ pub(crate) async fn set(
             losses.add_set(client, set, "short", "").await?;
             let query = [("dead", &*dead.join(",")), ("set", &*set.to_string())];
             let effect = "Versions with too few shards on the other drives are lost for good.";
-            let send = client.post("/_admin/v1/set/recover", &query);
+            let send = client.call(routes::SET_RECOVER, &query);
             losses.carry_out(effect, LossPrompt::Always, send).await
         }
     }
@@ -149,10 +147,10 @@ pub(crate) async fn heal(
     command: &HealCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let view = client.call(routes::CLUSTER, &[]).await?;
     let nodes = view.nodes.iter().map(|node| node.node.as_str());
     let rate;
-    let (path, query) = match command {
+    let (route, query) = match command {
         HealCommand::Status => {
             let mut all = Vec::new();
             for node in nodes {
@@ -161,20 +159,17 @@ pub(crate) async fn heal(
             let text = || format!("{}\n{}", redundancy::details(&view.sets), tables::heal(&all));
             return print(json, &all, text);
         }
-        HealCommand::Start => ("/_admin/v1/heal/start", Vec::new()),
-        HealCommand::Pause => ("/_admin/v1/heal/pause", Vec::new()),
-        HealCommand::Resume => ("/_admin/v1/heal/resume", Vec::new()),
+        HealCommand::Start => (routes::HEAL_START, Vec::new()),
+        HealCommand::Pause => (routes::HEAL_PAUSE, Vec::new()),
+        HealCommand::Resume => (routes::HEAL_RESUME, Vec::new()),
         HealCommand::Rate { bytes } => {
             rate = bytes.to_string();
-            ("/_admin/v1/heal/rate", vec![("bytes", rate.as_str())])
+            (routes::HEAL_RATE, vec![("bytes", rate.as_str())])
         }
     };
     let (mut lines, mut took) = (Vec::new(), 0_usize);
     for node in nodes {
-        let done = match client.at(node) {
-            Ok(there) => there.post(path, &query).await,
-            Err(error) => Err(error),
-        };
+        let done = async { client.at(node)?.call(route, &query).await }.await;
         took += usize::from(done.is_ok());
         lines.push(format!("{node}: {}", done.unwrap_or_else(|error| error.to_string())));
     }
@@ -188,14 +183,9 @@ pub(crate) async fn heal(
 
 /// Requests a node's healing status. A failure is returned in the view's `error`.
 async fn status(client: &Client, node: &str) -> HealView {
-    let asked =
-        async { client.at(node)?.with_timeout(NODE_TIME).get("/_admin/v1/heal", &[]).await };
-    let view = match asked.await {
-        Ok(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
-    };
-    let silent = |error| HealView { error, ..HealView::default() };
-    HealView { node: node.to_owned(), ..view.unwrap_or_else(silent) }
+    let asked = async { client.at(node)?.with_timeout(NODE_TIME).call(routes::HEAL, &[]).await };
+    let silent = |error: ClientError| HealView { error: error.to_string(), ..HealView::default() };
+    HealView { node: node.to_owned(), ..asked.await.unwrap_or_else(silent) }
 }
 
 /// Finds a drive by its ID, by its URL, or by a path that no other drive has. A directory from the

@@ -9,7 +9,7 @@ use holdfast_preflight::{CheckVerdict, NodeFacts, NodeLink, Report, judge_nodes,
 use holdfast_types::node_url::{authority_of, is_named};
 
 use crate::{
-    client::{Client, ClientError, documents},
+    client::{Client, ClientError, routes},
     perf,
 };
 
@@ -40,8 +40,7 @@ pub(crate) async fn run(
 pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, ClientError> {
     let wanted = expand(names)?;
     let client = reachable(client, &wanted).await?.with_timeout(TIMEOUT);
-    let answers: Vec<serde_json::Value> =
-        documents(&client.get("/_admin/v1/nodes/machine", &[]).await?)?;
+    let answers = client.call(routes::NODES_MACHINE, &[]).await?;
     let is_wanted = |url: &str| wanted.is_empty() || wanted.iter().any(|name| is_named(url, name));
     let (mut nodes, mut silent): (Vec<NodeFacts>, Vec<(String, String)>) = Default::default();
     let mut known = Vec::new();

@@ -20,7 +20,7 @@ use holdfast_types::{
 use serde::de::DeserializeOwned;
 
 use crate::{
-    client::{Client, ClientError, documents},
+    client::{ApiRoute, Client, ClientError, JsonLines, routes},
     tables::{number, print, table},
 };
 
@@ -88,7 +88,7 @@ pub(crate) async fn run(
     let client = client.with_timeout(TIMEOUT);
     match test {
         Perf::Drive(DriveTest { size, duration }) => {
-            let mut drives: Vec<DriveSpeedView> = order(&client, "drive", *size, *duration).await?;
+            let mut drives = order(&client, routes::PERF_DRIVE, *size, *duration).await?;
             drives.sort_by(|one, other| (&one.node, &one.path).cmp(&(&other.node, &other.path)));
             let is_good = drives.iter().all(|drive| drive.error.is_empty());
             Ok((print(json, &drives, || drive_rows(&drives))?, is_good))
@@ -99,8 +99,7 @@ pub(crate) async fn run(
             Ok((print(json, &links, || matrix(&links))?, is_good))
         }
         Perf::Object(ObjectTest { size, duration }) => {
-            let mut nodes: Vec<ObjectSpeedView> =
-                order(&client, "object", *size, *duration).await?;
+            let mut nodes = order(&client, routes::PERF_OBJECT, *size, *duration).await?;
             nodes.sort_by(|one, other| one.node.cmp(&other.node));
             let is_good = nodes.iter().all(|node| node.error.is_empty());
             Ok((print(json, &nodes, || object_rows(&nodes))?, is_good))
@@ -115,7 +114,7 @@ pub(crate) async fn links(
     size: u64,
     duration: Duration,
 ) -> Result<Vec<NodeLink>, ClientError> {
-    let answer: Vec<serde_json::Value> = order(client, "net", size, duration).await?;
+    let answer = order(client, routes::PERF_NET, size, duration).await?;
     let (ways, silent): (Vec<_>, Vec<_>) =
         answer.into_iter().partition(|one| one["to"].is_string());
     let ways = ways.into_iter().map(serde_json::from_value).collect::<Result<Vec<_>, _>>();
@@ -139,14 +138,12 @@ pub(crate) async fn links(
 
 async fn order<T: DeserializeOwned>(
     client: &Client,
-    what: &str,
+    route: &ApiRoute<JsonLines<T>>,
     size: u64,
     duration: Duration,
 ) -> Result<Vec<T>, ClientError> {
     let (bytes, millis) = (size.to_string(), duration.as_millis().to_string());
-    let path = format!("/_admin/v1/perf/{what}");
-    let answer = client.post(&path, &[("bytes", &bytes), ("millis", &millis)]).await?;
-    documents(answer.as_bytes())
+    client.call(route, &[("bytes", &bytes), ("millis", &millis)]).await
 }
 
 /// Formats bytes per second, such as `2.1 GiB/s`.

@@ -5,11 +5,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use comfy_table::Cell;
-use holdfast_types::view::{ClusterView, QuarantineRow, QuarantineView};
+use holdfast_types::view::{QuarantineRow, QuarantineView};
 
 use crate::{
     QuarantineCommand,
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     tables::{format_timestamp, number, print, table},
 };
 
@@ -39,7 +39,7 @@ pub(crate) async fn quarantine(
                 for row in &view.entries {
                     let query = [("register", row.register.as_str())];
                     let there = client.at(&view.node)?;
-                    let done = there.post("/_admin/v1/quarantine/restore", &query).await;
+                    let done = there.call(routes::QUARANTINE_RESTORE, &query).await;
                     is_done &= done.is_ok();
                     let done = done.unwrap_or_else(|error| error.to_string());
                     lines.push(format!("{}: {}: {done}", view.node, name(row)));
@@ -66,19 +66,19 @@ pub(crate) async fn quarantine(
 
 /// Requests the list of every node. A failure is returned in that node's `error`.
 async fn ask(client: &Client) -> Result<Vec<QuarantineView>, ClientError> {
-    let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let cluster = client.call(routes::CLUSTER, &[]).await?;
     let mut views = Vec::new();
     for node in &cluster.nodes {
-        let view = list_of(client, &node.node).await.map_err(|error| error.to_string());
-        let silent = |error| QuarantineView { error, ..QuarantineView::default() };
-        let view = view.unwrap_or_else(silent);
+        let silent =
+            |why: ClientError| QuarantineView { error: why.to_string(), ..Default::default() };
+        let view = list_of(client, &node.node).await.unwrap_or_else(silent);
         views.push(QuarantineView { node: node.node.clone(), ..view });
     }
     Ok(views)
 }
 
 async fn list_of(client: &Client, node: &str) -> Result<QuarantineView, ClientError> {
-    client.at(node)?.with_timeout(RECORD_TIME).view("/_admin/v1/quarantine").await
+    client.at(node)?.with_timeout(RECORD_TIME).call(routes::QUARANTINE, &[]).await
 }
 
 /// The entries for one key, grouped by node. Fails if there are none.

@@ -6,8 +6,7 @@ use holdfast_types::view::{ScrubPassView, ScrubRow, ScrubView};
 
 use crate::{
     ScrubCommand,
-    client::{Client, ClientError},
-    shown,
+    client::{Client, ClientError, routes},
     tables::{bytes, format_timestamp, number, table},
 };
 
@@ -17,21 +16,17 @@ pub(crate) async fn scrub(
     command: &ScrubCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let rate;
-    let (path, query) = match command {
+    let report = match command {
         ScrubCommand::Status => {
-            let view = client.get("/_admin/v1/scrub", &[]).await?;
-            return shown::<ScrubView>(&view, json, rows);
+            return client.fetch(routes::SCRUB, &[], &()).await?.show(json, rows);
         }
-        ScrubCommand::Start => ("/_admin/v1/scrub/start", Vec::new()),
-        ScrubCommand::Pause => ("/_admin/v1/scrub/pause", Vec::new()),
-        ScrubCommand::Resume => ("/_admin/v1/scrub/resume", Vec::new()),
+        ScrubCommand::Start => client.call(routes::SCRUB_START, &[]).await?,
+        ScrubCommand::Pause => client.call(routes::SCRUB_PAUSE, &[]).await?,
+        ScrubCommand::Resume => client.call(routes::SCRUB_RESUME, &[]).await?,
         ScrubCommand::Rate { bytes } => {
-            rate = bytes.to_string();
-            ("/_admin/v1/scrub/rate", vec![("bytes", rate.as_str())])
+            client.call(routes::SCRUB_RATE, &[("bytes", &bytes.to_string())]).await?
         }
     };
-    let report = client.post(path, &query).await?;
     // Each line after the first names a drive that did not get the command.
     if report.lines().count() > 1 { Err(ClientError::PartlyDone(report)) } else { Ok(report) }
 }

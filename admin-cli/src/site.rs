@@ -11,13 +11,11 @@ use holdfast_types::{
 };
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     losses::{LossList, LossOptions, LossPrompt},
     replicate::add::destination_keys,
     tables::print,
 };
-
-const STATUS_PATH: &str = "/_admin/v1/site";
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
@@ -95,7 +93,7 @@ pub(crate) async fn run(
     command: &SiteCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let before: SiteStatusView = client.view(STATUS_PATH).await?;
+    let before = client.call(routes::SITE, &[]).await?;
     let client = &client.at(client.endpoint())?.with_timeout(COMMAND_TIMEOUT);
     if matches!(command, SiteCommand::Promote { .. }) {
         for note in &before.site.notes {
@@ -106,13 +104,13 @@ pub(crate) async fn run(
         SiteCommand::Status => before,
         SiteCommand::Add(args) => add(client, args).await?,
         SiteCommand::Switch { cancel: true } => {
-            post(client, "switch", &[("cancel", "true")]).await?
+            client.call(routes::SITE_SWITCH, &[("cancel", "true")]).await?
         }
         SiteCommand::Switch { cancel: false } => {
             if before.site.role == ClusterRole::Standby {
                 eprintln!("This cluster is the standby already. To switch back, use the primary.");
             }
-            let view = post(client, "switch", &[]).await?;
+            let view = client.call(routes::SITE_SWITCH, &[]).await?;
             for destination in &view.site.stopped_destinations {
                 eprintln!("warning: the {destination} stops while this cluster is the standby");
             }
@@ -149,11 +147,11 @@ async fn promote(
     let mut losses = LossList::new(LossOptions::confirmed(dry_run), json);
     losses.add_unnamed(&describe_unreceived(before))?;
     if matches!(before.role, ClusterRole::Demoted | ClusterRole::Primary) {
-        losses.add(client, "site", &[("promote", "true")]).await?;
+        losses.add(client, routes::SITE_LOSSES, &[("promote", "true")]).await?;
     }
     let effect = "This cluster becomes the primary, without the changes that it has not received.";
     let send = async {
-        let view = post(client, "promote", &[]).await?;
+        let view = client.call(routes::SITE_PROMOTE, &[]).await?;
         if before.role == ClusterRole::Demoted {
             eprintln!("Run `adminctl site rejoin` at the other site to make it the standby.");
         } else if before.role != ClusterRole::Primary && view.site.promoted_from_micros.is_none() {
@@ -168,12 +166,12 @@ async fn promote(
 
 async fn rejoin(client: &Client, options: LossOptions, json: bool) -> Result<String, ClientError> {
     let mut losses = LossList::new(options, json);
-    losses.add(client, "site", &[("rejoin", "true")]).await?;
+    losses.add(client, routes::SITE_LOSSES, &[("rejoin", "true")]).await?;
     losses
         .add_unnamed("deletes that left no delete marker, which look like the primary's writes")?;
     let effect = "Unsent writes are moved to a rescue bucket, and unsent deletes are undone.";
     let send = async {
-        let view = wait_until_standby(client, post(client, "rejoin", &[]).await?).await?;
+        let view = wait_until_standby(client, client.call(routes::SITE_REJOIN, &[]).await?).await?;
         print(json, &view, || describe(&view))
     };
     losses.carry_out(effect, LossPrompt::IfListed, send).await
@@ -188,11 +186,11 @@ async fn remove(
     let mut losses = LossList::new(options, json);
     match before.role {
         ClusterRole::Standby => losses.add_unnamed(&describe_unreceived(before))?,
-        _ => losses.add(client, "site", &[]).await?,
+        _ => losses.add(client, routes::SITE_LOSSES, &[]).await?,
     }
     let effect = "Replication stops, and this cluster accepts writes on its own.";
     let send = async {
-        let view = post(client, "remove", &[]).await?;
+        let view = client.call(routes::SITE_REMOVE, &[]).await?;
         print(json, &view, || describe(&view))
     };
     losses.carry_out(effect, LossPrompt::Always, send).await
@@ -215,26 +213,16 @@ async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteStatusView, C
     if args.urls.iter().chain(&own_endpoints).any(|url| url.starts_with("http://")) {
         eprintln!("warning: with http://, objects and the link key travel unencrypted");
     }
-    let body = serde_json::to_vec(&NewStandby {
+    let standby = NewStandby {
         endpoints: args.urls.clone(),
         own_endpoints,
         access_key,
         secret_key,
         bandwidth: args.bandwidth.unwrap_or_default(),
         exclude_sse_c: args.exclude_sse_c,
-    })?;
+    };
     let query = args.give_up_other.then_some(("give-up-other", "true"));
-    let path = "/minio/admin/holdfast/v1/site/add";
-    let view = client.post_with_body(path, query.as_slice(), body.into()).await?;
-    Ok(serde_json::from_slice(&view)?)
-}
-
-async fn post(
-    client: &Client,
-    name: &str,
-    query: &[(&str, &str)],
-) -> Result<SiteStatusView, ClientError> {
-    Ok(serde_json::from_str(&client.post(&format!("{STATUS_PATH}/{name}"), query).await?)?)
+    client.fetch(routes::SITE_ADD, query.as_slice(), &standby).await?.parse()
 }
 
 /// Waits until a switch or a rejoin has made this cluster the standby. The cluster continues the
@@ -257,7 +245,7 @@ async fn wait_until_standby(
             return Err(ClientError::PartlyDone(message));
         }
         tokio::time::sleep(POLL_EVERY).await;
-        view = client.view(STATUS_PATH).await?;
+        view = client.call(routes::SITE, &[]).await?;
     }
     if view.site.role == Standby {
         return Ok(view);
@@ -269,7 +257,7 @@ async fn wait_until_standby(
 /// Prints a warning if the other site has not yet confirmed a change that revokes access. Prints
 /// nothing if the caller may not read the site's status.
 pub(crate) async fn warn_of_revocations(client: &Client) {
-    let view = client.view::<SiteStatusView>(STATUS_PATH).await.unwrap_or_default();
+    let view = client.call(routes::SITE, &[]).await.unwrap_or_default();
     if let Some(problem) = find_unconfirmed_revocations(&view) {
         eprintln!("warning: {}", problem.what);
     }

@@ -1,28 +1,24 @@
 //! `adminctl cluster sizes`: the limits and buffer sizes of each node.
 
 use comfy_table::Cell;
-use holdfast_types::view::{ClusterView, SizesView};
+use holdfast_types::view::SizesView;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     members::NODE_TIME,
     tables::{bytes, number, print, table},
 };
 
 /// Requests the sizes from every node.
 pub(crate) async fn sizes(client: &Client, json: bool) -> Result<String, ClientError> {
-    let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
+    let cluster = client.call(routes::CLUSTER, &[]).await?;
     let mut views = Vec::new();
     for node in cluster.nodes {
-        let asked = async {
-            client.at(&node.node)?.with_timeout(NODE_TIME).get("/_admin/v1/sizes", &[]).await
-        };
-        let view = match asked.await {
-            Ok(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
-        let silent = |error| SizesView { error, ..SizesView::default() };
-        views.push(SizesView { node: node.node, ..view.unwrap_or_else(silent) });
+        let asked =
+            async { client.at(&node.node)?.with_timeout(NODE_TIME).call(routes::SIZES, &[]).await };
+        let silent = |why: ClientError| SizesView { error: why.to_string(), ..Default::default() };
+        let view = asked.await.unwrap_or_else(silent);
+        views.push(SizesView { node: node.node, ..view });
     }
     print(json, &views, || rows(&views))
 }

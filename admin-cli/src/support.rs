@@ -12,6 +12,7 @@ use std::{
 
 use clap::Subcommand;
 use flate2::{Compression, write::GzEncoder};
+use holdfast_admin_api::BodyFormat as _;
 use holdfast_types::{
     amount::show_bytes,
     node_url::authority_of,
@@ -21,7 +22,7 @@ use serde_json::Value;
 use time::{OffsetDateTime, macros::format_description};
 
 use crate::{
-    client::{Client, ClientError, documents},
+    client::{ApiRoute, Client, ClientError, JsonLines, routes},
     nodes,
     status::{self, StatusArgs},
 };
@@ -97,24 +98,24 @@ pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, Cl
 async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
     // Only this request must succeed. Later failures are listed in errors.txt, except those of the
     // requests for metrics.
-    let cluster = client.get("/_admin/v1/cluster", &[]).await?;
+    let cluster = client.fetch(routes::CLUSTER, &[], &()).await?;
     // The reports of all nodes arrive in one response, so a node with a hung disk delays them all.
     let client = &client.at(client.endpoint())?.with_timeout(nodes::TIMEOUT);
     let mut all = Gathered { client, entries: Vec::new(), errors: Vec::new() };
     all.add("README.txt", ABOUT.to_owned());
-    all.add("cluster.json", pretty(&cluster));
-    all.try_add("scrub.json", client.get("/_admin/v1/scrub", &[]).await.map(|text| pretty(&text)));
+    all.add("cluster.json", pretty(&cluster.bytes));
+    let scrub = client.fetch(routes::SCRUB, &[], &()).await;
+    all.try_add("scrub.json", scrub.map(|it| pretty(&it.bytes)));
     let status = status::run(client, &StatusArgs::default(), false).await;
     all.try_add("status.txt", status.map(|(text, _)| text));
     let client_again = client.at(client.endpoint())?;
     let report = nodes::report(client_again, &[]).await;
     all.try_add("preflight.txt", report.map(|report| report.text()));
-    for (path, name) in [("nodes", "state.json"), ("nodes/machine", "machine.json")] {
-        all.each_node(path, name).await;
-    }
+    all.each_node(routes::NODES, "state.json").await;
+    all.each_node(routes::NODES_MACHINE, "machine.json").await;
     all.requests().await;
     all.logs().await;
-    all.metrics(&cluster).await;
+    all.metrics(cluster.parse().unwrap_or_default()).await;
     if !all.errors.is_empty() {
         let errors = all.errors.join("\n");
         all.add(ERRORS_FILE, errors);
@@ -142,9 +143,10 @@ impl Gathered<'_> {
     }
 
     /// Requests a route that returns documents from all nodes. Failures are added to `errors`.
-    async fn ask(&mut self, path: &str) -> Vec<Value> {
-        let answer = self.client.get(&format!("/_admin/v1/{path}"), &[]).await;
-        let found: Result<Vec<Value>, _> = answer.and_then(|answer| documents(&answer));
+    async fn ask<T>(&mut self, route: &ApiRoute<JsonLines<T>>) -> Vec<Value> {
+        let path = route.name;
+        let found = self.client.fetch(route, &[], &()).await;
+        let found = found.and_then(|it| Ok(JsonLines::<Value>::decode(&it.bytes)?));
         let found = found.unwrap_or_else(|error| {
             self.errors.push(format!("{path}: {error}"));
             Vec::new()
@@ -158,8 +160,8 @@ impl Gathered<'_> {
         found
     }
 
-    async fn each_node(&mut self, path: &str, name: &str) {
-        for document in self.ask(path).await {
+    async fn each_node<T>(&mut self, route: &ApiRoute<JsonLines<T>>, name: &str) {
+        for document in self.ask(route).await {
             let node = directory(&document);
             self.add(&format!("{node}/{name}"), format!("{document:#}"));
         }
@@ -167,7 +169,7 @@ impl Gathered<'_> {
 
     async fn requests(&mut self) {
         let mut of_node: std::collections::BTreeMap<String, Vec<Value>> = Default::default();
-        for request in self.ask("nodes/requests").await {
+        for request in self.ask(routes::NODES_REQUESTS).await {
             of_node.entry(directory(&request)).or_default().push(request);
         }
         for (node, requests) in of_node {
@@ -177,8 +179,7 @@ impl Gathered<'_> {
 
     /// Adds each node's Prometheus metrics. A node is skipped without an error if it does not
     /// respond, its metrics are disabled, or this user may not read them.
-    async fn metrics(&mut self, cluster: &[u8]) {
-        let cluster: ClusterView = serde_json::from_slice(cluster).unwrap_or_default();
+    async fn metrics(&mut self, cluster: ClusterView) {
         for node in cluster.nodes.into_iter().filter(|node| node.answers) {
             let Ok(there) = self.client.at(&node.node) else { continue };
             let there = there.with_timeout(METRICS_TIME);
@@ -194,7 +195,7 @@ impl Gathered<'_> {
     }
 
     async fn logs(&mut self) {
-        for document in self.ask("nodes/log").await {
+        for document in self.ask(routes::NODES_LOG).await {
             let node = directory(&document);
             let log: LogView = serde_json::from_value(document).unwrap_or_default();
             self.add(&format!("{node}/log.txt"), log.lines.join("\n"));

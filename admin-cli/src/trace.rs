@@ -15,15 +15,13 @@ use time::{OffsetDateTime, macros::format_description};
 use tokio::{io::Interest, net::unix::pipe};
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     perf::parse_duration,
     tables::time,
     trace::operations::OperationsParser,
 };
 
 mod operations;
-
-const PATH: &str = "/_admin/v1/requests";
 
 /// The connection counts as lost after this long without data. A running node sends at least an
 /// empty line every five seconds.
@@ -91,7 +89,7 @@ pub(crate) async fn run(
 ) -> Result<Infallible, ClientError> {
     let filter = serde_json::to_string(&asked.filter()).expect("the filter serializes to JSON");
     let query = [("filter", filter.as_str())];
-    let feed = client.follow(PATH, &query).await?;
+    let feed = client.follow(routes::REQUESTS, &query).await?;
     tokio::select! {
         ended = print_all(client, &query, feed, json) => ended,
         () = wait_for_closed_stdout() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
@@ -142,7 +140,7 @@ async fn print_lines(feed: &mut Incoming, json: bool) -> Result<String, ClientEr
 async fn reconnect(client: &Client, query: &[(&str, &str)]) -> Result<Incoming, ClientError> {
     loop {
         tokio::time::sleep(AGAIN).await;
-        match client.follow(PATH, query).await {
+        match client.follow(routes::REQUESTS, query).await {
             Err(ClientError::Unreachable { .. }) => {}
             // The node is starting or overloaded.
             Err(ClientError::Refused { code, .. })

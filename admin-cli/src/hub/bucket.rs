@@ -39,9 +39,9 @@ impl HubBucket {
         // A node returns one of these error codes if its hub is off. An older node reads `_hub` as
         // a bucket name.
         let when_off = ["404", "InvalidBucketName", "NoSuchBucket"];
-        let view = match client.view::<Value>("/_hub/api/holdfast").await {
+        let view = match client.get("/_hub/api/holdfast", &[]).await {
             Err(ClientError::Refused { code, .. }) if when_off.contains(&&*code) => Value::Null,
-            view => view?,
+            view => serde_json::from_slice(&view?)?,
         };
         let name = view["bucket"].as_str().ok_or_else(|| {
             ClientError::Hub(format!(

@@ -42,7 +42,7 @@ use self::{
     publish::{CommitDraft, Publication},
 };
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     tables,
 };
 
@@ -77,11 +77,11 @@ pub(crate) async fn run(
         HubCommand::Pull(args) => return pull::run(client, &bucket, args, json).await,
         HubCommand::Status => return pull::status(client, json).await,
         HubCommand::Limit { size } => {
-            return client.post("/_admin/v1/hub/limit", &[("bytes", &size.to_string())]).await;
+            return client.call(routes::HUB_LIMIT, &[("bytes", &size.to_string())]).await;
         }
         HubCommand::Disallow { repository } => {
             let query = [("repository", &*repository.url_path())];
-            return client.post("/_admin/v1/hub/disallow", &query).await;
+            return client.call(routes::HUB_DISALLOW, &query).await;
         }
         HubCommand::Prune(args) => return prune::run(client, &bucket, args, json).await,
         HubCommand::Remove(args) => return manage::remove(&bucket, args).await,

@@ -1,13 +1,13 @@
 //! `adminctl hub prune`: plans the deletions in every repository, asks once, and then deletes.
 
 use comfy_table::Cell;
-use holdfast_hub_format::{CommitUses, PruneRules, RemovalReport, Repository, plan_prune, prune};
+use holdfast_hub_format::{PruneRules, RemovalReport, Repository, plan_prune, prune};
 use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use super::{bucket::HubBucket, commands::HubPruneArgs, failure, note, now_seconds};
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     confirm::is_confirmed,
     tables::{self, bytes, number},
 };
@@ -83,8 +83,7 @@ async fn read_rules(
     repository: &Repository,
     args: &HubPruneArgs,
 ) -> Result<PruneRules, CallError> {
-    let reply = client.get("/_admin/v1/hub/uses", &[("repository", &repository.url_path())]).await;
-    let uses = reply.and_then(|json| Ok(serde_json::from_slice::<CommitUses>(&json)?));
+    let uses = client.call(routes::HUB_USES, &[("repository", &repository.url_path())]).await;
     let unknown = |why| CallError::Invalid(format!("the use of its commits is unknown: {why}"));
     let uses = uses.map_err(unknown)?;
     let age_seconds = args.older_than.as_secs();

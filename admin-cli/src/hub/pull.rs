@@ -9,13 +9,11 @@ use serde::Serialize;
 
 use super::{bucket::HubBucket, commands::HubPullArgs};
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     progress_bar::ProgressBar,
     tables::{self, bytes, number},
 };
 
-const STATUS: &str = "/_admin/v1/hub";
-const PULL: &str = "/minio/admin/holdfast/v1/hub/pull";
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Polls may fail for this long, for example while the node restarts.
@@ -85,14 +83,13 @@ async fn wait(client: &Client, request: &PullRequest) -> Result<PullView, Client
 }
 
 async fn start(client: &Client, request: &PullRequest) -> Result<PullView, ClientError> {
-    let body = serde_json::to_vec(request)?.into();
-    Ok(serde_json::from_slice(&client.post_with_body(PULL, &[], body).await?)?)
+    client.fetch(routes::HUB_PULL, &[], request).await?.parse()
 }
 
 /// Returns the state of the pull. If no node knows the pull, the node that ran it has stopped, so
 /// the pull is started again.
 async fn poll(client: &Client, request: &PullRequest) -> Result<PullView, ClientError> {
-    let status: HubStatus = client.view(STATUS).await?;
+    let status = client.call(routes::HUB, &[]).await?;
     match status.pulls.into_iter().find(|pull| pull.id == request.id) {
         Some(view) => Ok(view),
         None => start(client, request).await,
@@ -116,7 +113,7 @@ impl PulledRevision {
 }
 
 pub(super) async fn status(client: &Client, json: bool) -> Result<String, ClientError> {
-    let status: HubStatus = client.view(STATUS).await?;
+    let status = client.call(routes::HUB, &[]).await?;
     tables::print(json, &status, || describe_status(&status))
 }
 

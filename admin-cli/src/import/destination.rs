@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use holdfast_admin_api::routes;
 use holdfast_remote::s3::{
     CallBody, CallError, ListedPage, ListingCursor, MultipartUpload, PageMarker, PagedLister,
     PooledClient, S3Call, XmlElement, retrying,
@@ -202,7 +203,8 @@ impl PagedLister for DestinationBucket<'_> {
         prefix: &str,
         marker: PageMarker,
     ) -> Result<ListedPage<ImportedVersion>, CallError> {
-        let call = S3Call::new(Method::GET, "/_admin/v1/import/versions")
+        let (method, path) = routes::IMPORT_VERSIONS.address();
+        let call = S3Call::new(method, &path)
             .query("bucket", self.name)
             .optional("prefix", prefix)
             .optional("key-marker", &marker.0)

@@ -74,7 +74,7 @@ use holdfast_remote::s3::{
     CallError, ListingCursor, PageMarker, PagedLister as _, PooledClient, ServerRole,
 };
 use holdfast_sigv4::sign::Credentials;
-use holdfast_types::view::{BucketUsageView, ImportMarkView, ImportSourceIdentity};
+use holdfast_types::view::{ImportMarkView, ImportSourceIdentity};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 pub(crate) use self::commands::ImportCommand;
@@ -82,7 +82,7 @@ use self::{
     commands::ImportArgs,
     destination::DestinationBucket,
     drives::{DRIVES_SCHEME, open_drives, unreadable},
-    finished::{RecordedImport, is_cut_over, read_fingerprint},
+    finished::{check_finished, is_cut_over, read_fingerprint},
     key_file::{KeyLine, read_key_file},
     keys::KeysPass,
     objects::{CompareDepth, PassOptions},
@@ -98,9 +98,9 @@ use self::{
     users::UsersPass,
 };
 use crate::{
-    buckets::{LEADING_SLASH, leading_slash},
+    buckets::LEADING_SLASH,
     client::{
-        Client, ClientError,
+        Client, ClientError, routes,
         transport::{AdminHost, open_transport},
     },
 };
@@ -353,10 +353,6 @@ impl ImportJob<'_> {
         Ok(ImportSource::connect(http, &user).await?)
     }
 
-    async fn records(&self) -> Result<Vec<RecordedImport>, ClientError> {
-        self.admin.view("/_admin/v1/import").await
-    }
-
     /// Whether a mark belongs to this command's source. A MinIO server and its drives count as one
     /// source, so that each can continue the other's import.
     fn is_own(&self, mark: &ImportMarkView) -> bool {
@@ -368,14 +364,13 @@ impl ImportJob<'_> {
 
     /// The marks of the buckets that come from this source.
     async fn own_marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
-        let marks = self.records().await?.into_iter().map(|record| record.mark);
+        let marks = self.admin.call(routes::IMPORTS, &[]).await?.into_iter();
         Ok(marks.filter(|mark| self.is_own(mark)).collect())
     }
 
     /// The buckets that this pass handles. `run` creates and marks them.
     async fn open_buckets(&self, source: &ImportSource) -> Result<Vec<String>, ClientError> {
-        let records = self.records().await?;
-        let marks: Vec<_> = records.iter().map(|record| &record.mark).collect();
+        let marks = self.admin.call(routes::IMPORTS, &[]).await?;
         let mut named = self.args.buckets.clone();
         if named.is_empty() {
             let message = "the source returned AccessDenied for the list of its buckets; allow \
@@ -396,17 +391,15 @@ impl ImportJob<'_> {
         let mut open = Vec::new();
         for bucket in named {
             let subject = FindingSubject::bucket(&bucket);
-            match records.iter().find(|record| record.mark.bucket == bucket) {
-                Some(RecordedImport { mark, .. }) if !self.is_own(mark) => {
-                    match self.take_over(source, mark).await {
-                        Ok(()) => open.push(bucket),
-                        Err(error) => self.report.problem(subject, &error.to_string()),
-                    }
+            match marks.iter().find(|mark| mark.bucket == bucket) {
+                Some(mark) if !self.is_own(mark) => match self.take_over(source, mark).await {
+                    Ok(()) => open.push(bucket),
+                    Err(error) => self.report.problem(subject, &error.to_string()),
+                },
+                Some(mark) if mark.is_finished && skips_finished => {
+                    check_finished(mark, self.drives.as_ref(), &self.report).await;
                 }
-                Some(record) if record.mark.is_finished && skips_finished => {
-                    record.check(self.drives.as_ref(), &self.report).await;
-                }
-                Some(record) => match self.resume(source, &record.mark).await {
+                Some(mark) => match self.resume(source, mark).await {
                     Ok(()) => open.push(bucket),
                     Err(error) => self.report.problem(subject, &error.to_string()),
                 },
@@ -514,7 +507,9 @@ impl ImportJob<'_> {
         let origin = source.is_minio.then_some(("origin", "minio"));
         let options = Vec::from_iter(slash.into_iter().chain(origin));
         self.mark(name, &self.url, &source.catalog.identity(name), &options).await?;
-        if drops && !leading_slash(&self.admin, name).await.is_ok_and(|mode| mode == "drop") {
+        let query = [("bucket", name)];
+        let mode = self.admin.call(routes::LEADING_SLASH, &query);
+        if drops && !mode.await.is_ok_and(|it| it == "drop") {
             let message = format!(
                 "it may keep the leading slash of keys, which the source drops; run `adminctl \
                  bucket leading-slash {name} drop`"
@@ -534,7 +529,7 @@ impl ImportJob<'_> {
         let identity = serde_json::to_string(identity)?;
         let mut query = vec![("bucket", bucket), ("source", url), ("identity", &identity)];
         query.extend(options);
-        self.admin.post("/_admin/v1/import/start", &query).await.map(drop)
+        self.admin.call(routes::IMPORT_START, &query).await.map(drop)
     }
 
     /// Imports or compares the users. They are kept equal to the source's until the cut-over.
@@ -628,7 +623,7 @@ impl ImportJob<'_> {
                 }
             }
         } else if self.report.mode != PassMode::Plan && self.args.prefix.is_none() {
-            let all: Vec<BucketUsageView> = self.admin.view("/_admin/v1/usage").await.ok()?;
+            let all = self.admin.call(routes::USAGE, &[]).await.ok()?;
             for usage in all.iter().filter(|usage| buckets.contains(&usage.bucket)) {
                 size.versions += usage.versions + usage.delete_markers;
                 size.bytes += usage.bytes;
@@ -666,7 +661,7 @@ impl ImportJob<'_> {
             let mut query = vec![("bucket", mark.bucket.as_str())];
             query.extend((!ends_users).then_some(("users", "pending")));
             query.extend(fingerprints.get(&mark.bucket).map(|it| ("fingerprint", it.as_str())));
-            self.admin.post("/_admin/v1/import/finish", &query).await?;
+            self.admin.call(routes::IMPORT_FINISH, &query).await?;
             self.report.note_finished(&mark.bucket);
         }
         Ok(())

@@ -1,36 +1,26 @@
 //! Checks for the KMS keys and notification targets that an operator must create at the
 //! destination, because an import cannot read them from the source.
 
-use holdfast_types::view::KmsView;
-use serde::Deserialize;
+use holdfast_types::view::{EventTargetView, KmsView};
 
-use crate::client::Client;
+use crate::client::{Client, routes};
 
 /// The ID of the root key of a single node that has no secret.
 const UNPROTECTED: &str = "unprotected";
-
-/// A notification target of the destination.
-#[derive(Deserialize)]
-struct ListedTarget {
-    /// The target's name, in the form `ID:KIND`.
-    name: String,
-    /// Where it is configured; empty if it was removed and still has waiting events.
-    source: String,
-}
 
 /// The destination's KMS keys and notification targets. A list is `None` if the importing user may
 /// not read it. A missing entry is then noticed only by the write that needs it.
 pub(super) struct ImportPrerequisites {
     kms: Option<KmsView>,
-    targets: Option<Vec<ListedTarget>>,
+    targets: Option<Vec<EventTargetView>>,
     /// The key that replaces all KMS keys of the source.
     pub(super) kms_key: Option<String>,
 }
 
 impl ImportPrerequisites {
     pub(super) async fn read(destination: &Client, kms_key: Option<String>) -> Self {
-        let kms = destination.view("/_admin/v1/kms").await.ok();
-        let targets = destination.view("/_admin/v1/events").await.ok();
+        let kms = destination.call(routes::KMS, &[]).await.ok();
+        let targets = destination.call(routes::EVENTS, &[]).await.ok();
         Self { kms, targets, kms_key }
     }
 
@@ -62,7 +52,7 @@ impl ImportPrerequisites {
     }
 
     pub(super) fn lacks_target(&self, target: &str) -> bool {
-        let is_it = |listed: &ListedTarget| listed.name == target && !listed.source.is_empty();
+        let is_it = |listed: &EventTargetView| listed.name == target && !listed.source.is_empty();
         self.targets.as_ref().is_some_and(|targets| !targets.iter().any(is_it))
     }
 }

@@ -3,12 +3,12 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use holdfast_admin_api::routes;
 use holdfast_remote::s3::{CallError, S3Call};
 use holdfast_types::{
     limits::{CLOCK_SKEW_MICROS_MAX, KEY_BYTES_MAX, USER_METADATA_BYTES_MAX},
     view::VersionDetails,
 };
-use http::Method;
 
 use super::{
     destination::{DestinationBucket, parse_json},
@@ -30,7 +30,8 @@ pub(super) async fn check_at_destination(
     document: Bytes,
     report: &ImportReport,
 ) -> Result<(), CallError> {
-    let call = S3Call::new(Method::POST, "/minio/admin/holdfast/v1/import/check");
+    let (method, path) = routes::IMPORT_CHECK.address();
+    let call = S3Call::new(method, &path);
     let call = query.iter().fold(call, |call, (name, value)| call.query(name, *value));
     match bucket.http.fetch(&call.query("bucket", bucket.name), document).await {
         Ok(json) => {

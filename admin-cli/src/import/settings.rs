@@ -19,7 +19,10 @@ use super::{
     report::{FindingSubject, ImportReport, PassMode},
     source::SourceBucket,
 };
-use crate::{buckets::LEADING_SLASH, client::Client};
+use crate::{
+    buckets::LEADING_SLASH,
+    client::{Client, routes},
+};
 
 /// The XML settings that are imported, by their query parameter and root element.
 const DOCUMENTS: [(&str, &str); 8] = [
@@ -373,7 +376,7 @@ impl SettingsPass<'_> {
             }
             let bytes = wanted.to_string();
             let query = [("bucket", bucket), ("bytes", bytes.as_str())];
-            let set = self.admin.post("/_admin/v1/quota", &query).await;
+            let set = self.admin.call(routes::QUOTA, &query).await;
             set.map(drop).map_err(|error| CallError::Invalid(error.to_string()))
         };
         self.differs(QUOTA, change).await

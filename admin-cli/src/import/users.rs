@@ -13,10 +13,9 @@ use super::{
     server::ImportSource,
     unknown::UnknownKind,
 };
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, routes};
 
 const EXPORT_PATH: &str = "/minio/admin/v3/export-iam";
-const IMPORT_PATH: &str = "/minio/admin/holdfast/v1/users/import";
 
 /// The first MinIO version that is assumed to normalise LDAP distinguished names (DNs). MinIO began
 /// to do that in the spring of 2024, and its versions are dates.
@@ -107,9 +106,7 @@ impl UsersPass<'_> {
         query.extend(ldap_parameters(info));
         query.extend(self.prunes.then_some(("prune", "true")));
         query.extend(is_dry_run.then_some(("dry-run", "true")));
-        Ok(serde_json::from_slice(
-            &self.destination.post_with_body(IMPORT_PATH, &query, archive).await?,
-        )?)
+        self.destination.fetch(routes::USERS_IMPORT, &query, &archive).await?.parse()
     }
 
     /// After the cut-over both sides may change, so only a missing entry is a problem.

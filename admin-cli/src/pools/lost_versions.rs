@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use comfy_table::Cell;
 use holdfast_preflight::text::printable;
-use holdfast_types::moves::{LostVersion, LostVersionPage};
+use holdfast_types::moves::LostVersion;
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     tables::{bytes, number, print, table},
 };
 
@@ -16,8 +16,7 @@ pub(super) async fn list(client: &Client, json: bool) -> Result<String, ClientEr
     let mut versions = BTreeSet::new();
     let mut next = Some(String::new());
     while let Some(marker) = next {
-        let body = client.get("/_admin/v1/pool/lost-versions", &[("marker", &marker)]).await?;
-        let page: LostVersionPage = serde_json::from_slice(&body)?;
+        let page = client.call(routes::LOST_VERSIONS, &[("marker", &marker)]).await?;
         versions.extend(page.versions);
         next = page.next;
     }

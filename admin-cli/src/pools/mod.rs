@@ -9,15 +9,17 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use holdfast_types::{
     amount::parse_bytes,
-    view::{ClusterView, PoolPhase, PoolPlanView, PoolsView},
+    view::{PoolPhase, PoolPlanView},
 };
 
 use crate::{
-    client::{Client, ClientError},
+    client::{ApiRoute, AsJson, Client, ClientError, routes},
     confirm::is_confirmed,
     losses::{LossList, LossOptions, LossPrompt},
     tables::print,
 };
+
+type PlanRoute = ApiRoute<AsJson<PoolPlanView>>;
 
 /// `pool add` and `pool widen` wait at most this long for the new drives to be formatted. The
 /// cluster continues afterwards even if adminctl has exited.
@@ -155,47 +157,43 @@ pub(crate) async fn run(
     command: &PoolSubcommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let plan = async |name: &str, query: &[(&str, &str)], options: &PlanOptions| {
-        plan_and_start(client, &format!("/_admin/v1/pool/{name}"), query, options, json).await
+    let plan = async |route: &PlanRoute, query: &[(&str, &str)], options: &PlanOptions| {
+        plan_and_start(client, route, query, options, json).await
     };
     match command {
         PoolSubcommand::Plan(_) => unreachable!("it was carried out without a node"),
         PoolSubcommand::List => list(client, json).await,
         PoolSubcommand::Status => {
-            let view: PoolsView = client.view("/_admin/v1/pools").await?;
+            let view = client.call(routes::POOLS, &[]).await?;
             print(json, &view, || tables::status(&view))
         }
-        PoolSubcommand::Add { volumes, parity: None, options } => {
-            plan("add", &[("volumes", &volumes.join("\n"))], options).await
-        }
-        PoolSubcommand::Add { volumes, parity: Some(parity), options } => {
-            let query = [("volumes", &*volumes.join("\n")), ("parity", &*parity.to_string())];
-            plan("add", &query, options).await
-        }
-        PoolSubcommand::Widen { volumes, parity, options } => {
+        PoolSubcommand::Add { volumes, parity, options }
+        | PoolSubcommand::Widen { volumes, parity, options } => {
+            let is_widening = matches!(command, PoolSubcommand::Widen { .. });
+            let route = if is_widening { routes::POOL_WIDEN } else { routes::POOL_ADD };
             let volumes = volumes.join("\n");
             let parity = parity.map(|parity| parity.to_string());
             let mut query = vec![("volumes", volumes.as_str())];
             query.extend(parity.as_deref().map(|parity| ("parity", parity)));
-            plan("widen", &query, options).await
+            plan(route, &query, options).await
         }
         PoolSubcommand::Decommission { pool, options } => {
-            plan("decommission", &[("pool", pool)], options).await
+            plan(routes::POOL_DECOMMISSION, &[("pool", pool)], options).await
         }
         PoolSubcommand::Rebalance { weights, options } => {
-            plan("rebalance", &[("weights", &weights.join(","))], options).await
+            plan(routes::POOL_REBALANCE, &[("weights", &weights.join(","))], options).await
         }
-        PoolSubcommand::Cancel { pool: None, options } => plan("cancel", &[], options).await,
-        PoolSubcommand::Cancel { pool: Some(pool), options } => {
-            plan("cancel", &[("pool", pool)], options).await
+        PoolSubcommand::Cancel { pool, options } => {
+            let query = pool.as_deref().map(|pool| ("pool", pool));
+            plan(routes::POOL_CANCEL, query.as_slice(), options).await
         }
         PoolSubcommand::Abandon { pool, set, options } => {
             abandon(client, pool, *set, *options, json).await
         }
-        PoolSubcommand::Pause => client.post("/_admin/v1/pool/pause", &[]).await,
-        PoolSubcommand::Resume => client.post("/_admin/v1/pool/resume", &[]).await,
+        PoolSubcommand::Pause => client.call(routes::POOL_PAUSE, &[]).await,
+        PoolSubcommand::Resume => client.call(routes::POOL_RESUME, &[]).await,
         PoolSubcommand::Rate { bytes } => {
-            client.post("/_admin/v1/pool/rate", &[("bytes", &bytes.to_string())]).await
+            client.call(routes::POOL_RATE, &[("bytes", &bytes.to_string())]).await
         }
         PoolSubcommand::AcceptLoss { options } => accept_loss(client, *options, json).await,
         PoolSubcommand::LostVersions => lost_versions::list(client, json).await,
@@ -204,7 +202,7 @@ pub(crate) async fn run(
             add_sets(&mut losses, client, Some(pool), "stored").await?;
             let effect = "The keys that are left in the pool will be lost for good.";
             let query = [("pool", pool.as_str())];
-            let send = client.post("/_admin/v1/pool/discard", &query);
+            let send = client.call(routes::POOL_DISCARD, &query);
             losses.carry_out(effect, LossPrompt::Always, send).await
         }
     }
@@ -217,7 +215,7 @@ async fn accept_loss(
 ) -> Result<String, ClientError> {
     let mut losses = LossList::new(options, json);
     // A failure of this request is ignored. The list then has only the keys that `add_sets` finds.
-    if let Ok(view) = client.view::<PoolsView>("/_admin/v1/pools").await {
+    if let Ok(view) = client.call(routes::POOLS, &[]).await {
         let blockers = view.progress.blockers.into_iter();
         let unreadable = blockers.filter(|it| !it.key.is_empty() && !it.lacks_space);
         losses.suspect(unreadable.map(|it| (it.bucket, it.key)));
@@ -226,7 +224,7 @@ async fn accept_loss(
     losses.add_suspects()?;
     let effect = "Object versions that cannot be read now will be lost for good, even if an \
                   offline drive has their missing shards.";
-    let send = client.post("/_admin/v1/pool/accept-loss", &[]);
+    let send = client.call(routes::POOL_ACCEPT_LOSS, &[]);
     losses.carry_out(effect, LossPrompt::Always, send).await
 }
 
@@ -241,7 +239,7 @@ async fn abandon(
         let set = set.map(|set| set.to_string());
         let mut query = vec![("pool", pool), ("dry-run", dry_run)];
         query.extend(set.as_deref().map(|set| ("set", set)));
-        Ok(serde_json::from_str(&client.post("/_admin/v1/pool/abandon", &query).await?)?)
+        client.call(routes::POOL_ABANDON, &query).await
     };
     let plan = send("true").await?;
     let mut losses = LossList::new(options, json);
@@ -278,9 +276,9 @@ async fn add_sets(
 }
 
 async fn find_sets(client: &Client, pool: Option<&str>) -> Result<Vec<u32>, ClientError> {
-    let mut sets = client.view::<ClusterView>("/_admin/v1/cluster").await?.sets;
+    let mut sets = client.call(routes::CLUSTER, &[]).await?.sets;
     if let Some(name) = pool {
-        let pools = client.view::<PoolsView>("/_admin/v1/pools").await?.pools;
+        let pools = client.call(routes::POOLS, &[]).await?.pools;
         let found =
             pools.iter().rfind(|it| it.argument == name || name.parse() == Ok(it.pool.index));
         let unknown = || ClientError::Unknown(format!("`pool list` does not show {name}"));
@@ -291,14 +289,14 @@ async fn find_sets(client: &Client, pool: Option<&str>) -> Result<Vec<u32>, Clie
 }
 
 async fn list(client: &Client, json: bool) -> Result<String, ClientError> {
-    let pools = client.view::<PoolsView>("/_admin/v1/pools").await?.pools;
+    let pools = client.call(routes::POOLS, &[]).await?.pools;
     print(json, &pools, || tables::pools(&pools))
 }
 
 /// Shows the plan of a command, and starts the command once it is confirmed.
 async fn plan_and_start(
     client: &Client,
-    path: &str,
+    route: &PlanRoute,
     query: &[(&str, &str)],
     options: &PlanOptions,
     json: bool,
@@ -309,7 +307,7 @@ async fn plan_and_start(
             ("dry-run", dry_run),
             ("force", if options.force { "true" } else { "false" }),
         ]);
-        Ok(serde_json::from_str(&client.post(path, &query).await?)?)
+        client.call(route, &query).await
     };
     let plan = send("true").await?;
     if options.dry_run || !plan.has_effect {
@@ -332,7 +330,7 @@ async fn plan_and_start(
 /// once if this user may not read the pools.
 async fn wait_for_joining_pool(client: &Client) {
     loop {
-        match client.view::<PoolsView>("/_admin/v1/pools").await {
+        match client.call(routes::POOLS, &[]).await {
             Ok(view) if view.pools.iter().all(|it| it.state != PoolPhase::Joining) => return,
             Err(ClientError::Refused { code, .. }) if code == "AccessDenied" => return,
             _ => tokio::time::sleep(JOIN_POLL).await,

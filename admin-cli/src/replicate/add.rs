@@ -1,12 +1,9 @@
 //! `adminctl replicate add` and `mirror`.
 
+use holdfast_admin_api::DestinationRequest;
 use holdfast_types::{amount::parse_bytes, view::DestinationView};
-use serde_json::{Value, json};
 
-use crate::{
-    client::{Client, ClientError},
-    shown,
-};
+use crate::client::{Client, ClientError, routes};
 
 #[derive(clap::Args)]
 pub(crate) struct AddArgs {
@@ -72,7 +69,7 @@ pub(super) async fn add(
     json: bool,
 ) -> Result<String, ClientError> {
     let mut request = args.destination.request()?;
-    request["no_deletes"] = json!(args.no_deletes);
+    request.no_deletes = args.no_deletes;
     send(client, &request, json).await
 }
 
@@ -82,18 +79,15 @@ pub(super) async fn mirror(
     json: bool,
 ) -> Result<String, ClientError> {
     let mut request = args.destination.request()?;
-    request["mirror"] = json!(true);
-    request["deletes"] = json!(args.delete);
-    request["take_over"] = json!(args.take_over);
-    // The previous release refuses this field.
-    if let Some(is_allowed) = args.allow_unencrypted {
-        request["allow_unencrypted"] = json!(is_allowed);
-    }
+    request.mirror = true;
+    request.deletes = args.delete;
+    request.take_over = args.take_over;
+    request.allow_unencrypted = args.allow_unencrypted;
     send(client, &request, json).await
 }
 
 impl DestinationArgs {
-    fn request(&self) -> Result<Value, ClientError> {
+    fn request(&self) -> Result<DestinationRequest, ClientError> {
         let (endpoint, path) = split_url(&self.url).ok_or_else(|| {
             ClientError::InvalidArguments(
                 "the URL is not of the form http(s)://HOST[:PORT]/BUCKET".to_owned(),
@@ -106,20 +100,21 @@ impl DestinationArgs {
         }
         let (access_key, secret_key) = destination_keys()?;
         let (remote_bucket, remote_prefix) = path.split_once('/').unwrap_or((path, ""));
-        Ok(json!({
-            "bucket": self.bucket,
-            "endpoints": endpoints,
-            "remote_bucket": remote_bucket,
-            "access_key": access_key,
-            "secret_key": secret_key,
-            "prefix": self.prefix,
-            "bandwidth": self.bandwidth,
-            "exclude_sse_c": self.exclude_sse_c,
-            "region": self.destination_region,
-            "virtual_hosted": self.virtual_hosted,
-            "id": self.id,
-            "remote_prefix": remote_prefix,
-        }))
+        Ok(DestinationRequest {
+            bucket: self.bucket.clone(),
+            endpoints: endpoints.into_iter().map(str::to_owned).collect(),
+            remote_bucket: remote_bucket.to_owned(),
+            remote_prefix: remote_prefix.to_owned(),
+            access_key,
+            secret_key,
+            prefix: self.prefix.clone(),
+            bandwidth: self.bandwidth,
+            exclude_sse_c: self.exclude_sse_c,
+            region: self.destination_region.clone(),
+            virtual_hosted: self.virtual_hosted,
+            id: self.id.clone(),
+            ..DestinationRequest::default()
+        })
     }
 }
 
@@ -130,14 +125,16 @@ fn split_url(url: &str) -> Option<(&str, &str)> {
     Some((&url[..url.len() - path.len() - 1], path))
 }
 
-async fn send(client: &Client, request: &Value, json: bool) -> Result<String, ClientError> {
-    let path = "/minio/admin/holdfast/v1/replication/add";
-    let response = client.post_with_body(path, &[], request.to_string().into()).await?;
-    let view: DestinationView = serde_json::from_slice(&response)?;
-    if view.endpoints.iter().any(|url| url.starts_with("http:")) {
+async fn send(
+    client: &Client,
+    request: &DestinationRequest,
+    json: bool,
+) -> Result<String, ClientError> {
+    let response = client.fetch(routes::REPLICATION_ADD, &[], request).await?;
+    if response.parse()?.endpoints.iter().any(|url| url.starts_with("http:")) {
         eprintln!("warning: without https, objects are sent in the clear, even encrypted ones");
     }
-    shown(&response, json, |DestinationView { bucket, url, kind, id, .. }: &DestinationView| {
+    response.show(json, |DestinationView { bucket, url, kind, id, .. }| {
         format!(
             "{bucket} has the destination {url} ({kind}, ID {id})\n\
              `adminctl replicate status {bucket}` shows the progress"

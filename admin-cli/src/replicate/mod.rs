@@ -11,9 +11,8 @@ use holdfast_types::view::DestinationView;
 
 use self::add::{AddArgs, MirrorArgs};
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     losses::{LossList, LossOptions, LossPrompt},
-    shown,
 };
 
 /// The time limit for removing a destination. The removal deletes the destination's backlog of
@@ -106,8 +105,8 @@ pub(crate) async fn run(
             show(client, bucket.as_deref(), json, tables::status).await
         }
         ReplicateCommand::Allow { bucket, access_key: None, .. } => {
-            let keys = client.get("/_admin/v1/replication/writers", &[("bucket", bucket)]).await?;
-            shown::<Vec<String>>(&keys, json, |keys| match keys.is_empty() {
+            let keys = client.fetch(routes::WRITERS, &[("bucket", bucket)], &()).await?;
+            keys.show(json, |keys| match keys.is_empty() {
                 true => format!("no key may replicate into {bucket}"),
                 false => keys.join("\n"),
             })
@@ -115,25 +114,25 @@ pub(crate) async fn run(
         ReplicateCommand::Allow { bucket, access_key: Some(key), revoke } => {
             let revoke = revoke.to_string();
             let query = [("bucket", &**bucket), ("access_key", key), ("revoke", &revoke)];
-            client.post("/_admin/v1/replication/allow", &query).await
+            client.call(routes::REPLICATION_ALLOW, &query).await
         }
         ReplicateCommand::Resync { bucket, destination } => {
             let query = selection(bucket, destination.as_deref());
-            client.post("/_admin/v1/replication/resync", &query).await
+            client.call(routes::REPLICATION_RESYNC, &query).await
         }
         ReplicateCommand::Unblock { destination, path, expire } => {
             let expire = expire.to_string();
             let query = [("destination", &**destination), ("path", path), ("expire", &expire)];
-            client.post("/_admin/v1/replication/unblock", &query).await
+            client.call(routes::REPLICATION_UNBLOCK, &query).await
         }
         ReplicateCommand::Remove { bucket, destination, options } => {
             let client = client.at(client.endpoint())?.with_timeout(REMOVE_TIMEOUT);
             let query = selection(bucket, destination.as_deref());
             let mut losses = LossList::new(*options, json);
-            losses.add(&client, "replication", &query).await?;
+            losses.add(&client, routes::REPLICA_LOSSES, &query).await?;
             let effect =
                 format!("Waiting and future changes of {bucket} will not reach the destination.");
-            let send = client.post("/_admin/v1/replication/remove", &query);
+            let send = client.call(routes::REPLICATION_REMOVE, &query);
             losses.carry_out(&effect, LossPrompt::Always, send).await
         }
     }
@@ -150,8 +149,8 @@ async fn show(
     table: fn(&[DestinationView]) -> String,
 ) -> Result<String, ClientError> {
     let query = bucket.map(|name| ("bucket", name));
-    let views = client.get("/_admin/v1/replication", query.as_slice()).await?;
-    shown::<Vec<DestinationView>>(&views, json, |views| match views.is_empty() {
+    let views = client.fetch(routes::REPLICATION, query.as_slice(), &()).await?;
+    views.show(json, |views| match views.is_empty() {
         true => "no destinations; add one with `adminctl replicate add` or `mirror`".to_owned(),
         false => table(views),
     })

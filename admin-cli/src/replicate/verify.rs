@@ -7,12 +7,10 @@ use holdfast_types::{
 };
 
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     jobs,
     tables::{print, table},
 };
-
-const PATH: &str = "/_admin/v1/replication/verify";
 
 /// The job counters for what was not compared, each with its description.
 const EXCLUSIONS: [(&str, &str); 7] = [
@@ -103,8 +101,7 @@ async fn run_jobs(
         ("repair", repair),
         ("id", arguments.confirm.as_deref().filter(|_| repair != "false").unwrap_or_default()),
     ];
-    let started = serde_json::from_str(&client.post(PATH, &query).await?)?;
-    jobs::wait(client, PATH, started).await
+    jobs::wait(client, routes::VERIFY_JOB, client.call(routes::VERIFY_START, &query).await?).await
 }
 
 fn has_passed(job: &JobView) -> bool {

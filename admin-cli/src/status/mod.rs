@@ -11,13 +11,13 @@ use holdfast_diagnosis::{self as problems, Diagnosis, Problem, fullest};
 use holdfast_types::{
     ClusterLevel, ErrorCause,
     amount::show_bytes,
-    view::{self, ClusterView, NodeConditionView},
+    view::{self, ClusterView},
 };
 use serde::Serialize;
 
 use self::stop::StopCheck;
 use crate::{
-    client::{Client, ClientError, documents},
+    client::{Client, ClientError, routes},
     level, redundancy, replicate, site,
     tables::print,
 };
@@ -88,7 +88,7 @@ pub(crate) async fn run(
             print(json, &problems::to_json(&found), || problems::text(&found))?
         }
         Some(StatusSubcommand::Workers) => {
-            let nodes = conditions(client).await?;
+            let nodes = client.call(routes::NODES, &[]).await.map_err(explain)?;
             print(json, &workers::to_json(&nodes), || workers::text(&nodes))?
         }
         Some(StatusSubcommand::Stop { node }) => {
@@ -206,17 +206,12 @@ fn describe_online(cluster: &ClusterView) -> String {
     format!("{nodes}, {}", share(serving, cluster.drives.len(), "drive"))
 }
 
-/// Requests the condition of every node.
-async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientError> {
-    documents(&client.get("/_admin/v1/nodes", &[]).await.map_err(explain)?)
-}
-
 async fn read_cluster(client: &Client) -> Result<ClusterView, ClientError> {
-    client.view("/_admin/v1/cluster").await.map_err(explain)
+    client.call(routes::CLUSTER, &[]).await.map_err(explain)
 }
 
 async fn diagnose(client: &Client) -> Result<Diagnosis, ClientError> {
-    client.view("/_admin/v1/problems").await.map_err(explain)
+    client.call(routes::PROBLEMS, &[]).await.map_err(explain)
 }
 
 fn capacity(cluster: &ClusterView) -> CapacityReport {

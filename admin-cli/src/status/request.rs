@@ -5,7 +5,7 @@ use comfy_table::Cell;
 use holdfast_types::view::RequestView;
 
 use crate::{
-    client::{Client, ClientError, documents},
+    client::{Client, ClientError, routes},
     tables::{number, print, table, time},
 };
 
@@ -19,8 +19,7 @@ pub(super) async fn explain(
     json: bool,
 ) -> Result<String, ClientError> {
     let query: Vec<(&str, &str)> = id.map(|id| ("id", id.trim())).into_iter().collect();
-    let found: Vec<serde_json::Value> =
-        documents(&client.get("/_admin/v1/nodes/requests", &query).await?)?;
+    let found = client.call(routes::NODES_REQUESTS, &query).await?;
     // For an unreachable node, the response has an error document instead of requests.
     for silent in found.iter().filter(|found| !found["request_id"].is_string()) {
         eprintln!("warning: no status from {}: {}", silent["node"], silent["error"]);

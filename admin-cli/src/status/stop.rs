@@ -2,11 +2,11 @@
 
 use holdfast_types::{
     node_url::{authority_of, is_named},
-    view::{BrokenLink, ClusterView, SizesView},
+    view::{BrokenLink, ClusterView, PendingRepairs},
 };
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, routes};
 
 /// Whether a node may stop.
 #[derive(Serialize)]
@@ -15,22 +15,13 @@ pub(super) struct StopCheck {
     pub(super) may_stop: bool,
     /// The sets that would lose their write quorum.
     stopped_sets: Vec<u32>,
-    pending_repairs: Vec<DriveBacklog>,
+    pending_repairs: Vec<PendingRepairs>,
     /// The sets with versions that lack shards and would become unreadable.
     reduced_sets: Vec<u32>,
     /// The broken links between other nodes, whose ends may need this node for their quorum.
     broken_links: Vec<BrokenLink>,
     /// The other running nodes whose links could not be checked. They do not prevent the stop.
     unknown_links: Vec<String>,
-}
-
-/// The pending repairs of another node's drive.
-#[derive(Serialize, Deserialize)]
-pub(super) struct DriveBacklog {
-    drive: String,
-    repairs: u64,
-    /// Whether their number has stopped falling.
-    stalled: bool,
 }
 
 pub(super) async fn check(
@@ -40,11 +31,10 @@ pub(super) async fn check(
 ) -> Result<StopCheck, ClientError> {
     let node = match named {
         Some(named) => find_node(cluster, named)?,
-        None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
+        None => client.call(routes::SIZES, &[]).await?.node,
     };
     let stopped_sets = cluster.stopped_sets(false, Some(&node));
-    let repairs = client.get("/_admin/v1/repairs", &[("node", &node)]).await?;
-    let pending_repairs = serde_json::from_slice(&repairs)?;
+    let pending_repairs = client.call(routes::REPAIRS, &[("node", &node)]).await?;
     let links = cluster.broken_links.iter().filter(|link| !link.touches(&node));
     let broken_links = links.cloned().collect();
     let unknown_links = nodes_with_unknown_links(cluster, &node);
@@ -81,7 +71,7 @@ impl StopCheck {
     pub(super) fn new(
         node: String,
         stopped_sets: Vec<u32>,
-        pending_repairs: Vec<DriveBacklog>,
+        pending_repairs: Vec<PendingRepairs>,
     ) -> Self {
         let may_stop = stopped_sets.is_empty() && pending_repairs.iter().all(|it| it.stalled);
         Self {
@@ -155,7 +145,7 @@ mod tests {
     #[test]
     fn the_stop_check_names_the_repairs_that_it_waits_for() {
         for (stalled, start) in [(false, "n2 must not stop now"), (true, "n2 may stop now, but")] {
-            let backlog = DriveBacklog { drive: "n1/d".to_owned(), repairs: 7, stalled };
+            let backlog = PendingRepairs { drive: "n1/d".to_owned(), repairs: 7, stalled };
             let stop = StopCheck::new("n2".to_owned(), Vec::new(), vec![backlog]);
             assert_eq!(stop.may_stop, stalled);
             assert!(stop.text().starts_with(start) && stop.text().contains("(7 on n1/d)"));

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::rows;
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     tables::{number, time},
 };
 
@@ -20,7 +20,7 @@ pub(super) struct DrivesSnapshot {
 }
 
 pub(super) async fn sample_drives(client: &Client) -> Result<DrivesSnapshot, ClientError> {
-    let drives = client.view("/_admin/v1/drives").await?;
+    let drives = client.call(routes::DRIVES, &[]).await?;
     Ok(DrivesSnapshot { at: Instant::now(), drives })
 }
 

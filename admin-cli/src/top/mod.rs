@@ -17,7 +17,7 @@ use holdfast_types::view::CountersView;
 use serde::Serialize;
 
 use crate::{
-    client::{Client, ClientError, documents},
+    client::{Client, ClientError, routes},
     perf::parse_duration,
     tables::table,
 };
@@ -63,10 +63,7 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 /// Redraws the rates until the process is ended. With `--once`, with `--json` or without a
 /// terminal, it returns one measurement instead.
 pub(crate) async fn run(client: &Client, top: &Top, json: bool) -> Result<String, ClientError> {
-    let counters = async || {
-        let answer = client.get("/_admin/v1/nodes/counters", &[]).await?;
-        documents::<CountersView>(&answer)
-    };
+    let counters = async || client.call(routes::NODES_COUNTERS, &[]).await;
     match top {
         Top::Api(pace) => {
             pace.watch(json, counters, |before, now| api::rates(before, now), api::text).await

@@ -12,23 +12,17 @@ mod tables;
 
 use std::{fs, time::Duration};
 
-use bytes::Bytes;
 use holdfast_iam::{Dialect, Policy};
 use holdfast_types::view::{
-    AccessKeyView, CreatedKeyView, DecisionQuery, DecisionView, GroupView, ImportedView,
-    NewAccessKey, PolicyHolder, PolicyView, UserAdminCommand, UserView,
+    CreatedKeyView, DecisionQuery, NewAccessKey, PolicyHolder, PolicyView, UserAdminCommand,
 };
-use serde::de::DeserializeOwned;
 
 pub(crate) use self::commands::{AccessKeyCommand, GroupCommand, PolicyCommand, UserCommand};
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, routes},
     confirm::is_confirmed,
     tables::print,
 };
-
-/// The common prefix of the routes for users.
-const CALLS: &str = "/minio/admin/holdfast/v1/";
 
 /// The error code for attaching a policy that is already attached, or detaching one that is not.
 const ALREADY: &str = "XMinioAdminPolicyChangeAlreadyApplied";
@@ -50,7 +44,7 @@ pub(crate) async fn user(
 ) -> Result<String, ClientError> {
     let order = match command {
         UserCommand::List => {
-            let users: Vec<UserView> = list(client, "users").await?;
+            let users = client.call(routes::USERS, &[]).await?;
             return print(json, &users, || tables::users(&users));
         }
         UserCommand::Show { name } => return show_user(client, &name, json).await,
@@ -58,10 +52,10 @@ pub(crate) async fn user(
         UserCommand::Import { archive, roots } => {
             let bytes = fs::read(&archive).map_err(|error| input::unreadable(&archive, &error))?;
             let roots: Vec<_> = roots.iter().map(|root| ("root", root.as_str())).collect();
-            let answer =
-                waiting(client.post_with_body(&call("users/import"), &roots, bytes.into())).await?;
+            let entries =
+                waiting(client.fetch(routes::USERS_IMPORT, &roots, &bytes.into())).await?;
             crate::site::warn_of_revocations(client).await;
-            let entries: Vec<ImportedView> = serde_json::from_slice(&answer)?;
+            let entries = entries.parse()?;
             let report = print(json, &entries, || tables::imported(&entries))?;
             let has_failed = entries.iter().any(|entry| entry.outcome == "failed");
             return if has_failed { Err(ClientError::PartlyDone(report)) } else { Ok(report) };
@@ -97,12 +91,7 @@ pub(crate) async fn user(
 }
 
 async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, ClientError> {
-    let request = async |confirm: &str| -> Result<Vec<CreatedKeyView>, ClientError> {
-        let query = [("confirm", confirm)];
-        let response = client.post_with_body(&call("users/reset"), &query, Bytes::new()).await?;
-        Ok(serde_json::from_slice(&response)?)
-    };
-    let replaced = request("false").await?;
+    let replaced = client.call(routes::USERS_RESET, &[("confirm", "false")]).await?;
     for key in &replaced {
         eprintln!("replaced: {} of {}", key.access_key.escape_debug(), key.user.escape_debug());
     }
@@ -118,15 +107,14 @@ async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, C
     if !yes && !is_confirmed() {
         return Err(ClientError::NotConfirmed);
     }
-    let keys = request("true").await?;
+    let keys = client.call(routes::USERS_RESET, &[("confirm", "true")]).await?;
     print(json, &keys, || tables::new_secrets(&keys))
 }
 
 async fn show_user(client: &Client, name: &str, json: bool) -> Result<String, ClientError> {
-    let users: Vec<UserView> = list_named(client, "users", name).await?;
+    let users = client.call(routes::USERS, &[("name", name)]).await?;
     let user = find(users, |user| user.user == name, "user", name)?;
-    let keys = client.get(&call("accesskeys"), &[("user", name)]).await?;
-    let keys: Vec<AccessKeyView> = serde_json::from_slice(&keys)?;
+    let keys = client.call(routes::ACCESS_KEYS, &[("user", name)]).await?;
     let all = serde_json::json!({ "user": user, "access_keys": keys });
     print(json, &all, || format!("{}\n{}", tables::users(&[user]), tables::access_keys(&keys)))
 }
@@ -139,11 +127,11 @@ pub(crate) async fn group(
 ) -> Result<String, ClientError> {
     let order = match command {
         GroupCommand::List => {
-            let groups: Vec<GroupView> = list(client, "groups").await?;
+            let groups = client.call(routes::GROUPS, &[]).await?;
             return print(json, &groups, || tables::groups(&groups));
         }
         GroupCommand::Show { name } => {
-            let groups: Vec<GroupView> = list_named(client, "groups", &name).await?;
+            let groups = client.call(routes::GROUPS, &[("name", &name)]).await?;
             let group = find(groups, |group| group.group == name, "group", &name)?;
             return print(json, &group, || tables::groups(std::slice::from_ref(&group)));
         }
@@ -179,12 +167,12 @@ pub(crate) async fn policy(
     };
     let order = match command {
         PolicyCommand::List => {
-            let policies: Vec<PolicyView> = list(client, "policies").await?;
+            let policies = client.call(routes::POLICIES, &[]).await?;
             policies.iter().filter(|_| !json).for_each(note_narrowed);
             return print(json, &policies, || tables::policies(&policies));
         }
         PolicyCommand::Show { name } => {
-            let policies: Vec<PolicyView> = list_named(client, "policies", &name).await?;
+            let policies = client.call(routes::POLICIES, &[("name", &name)]).await?;
             let policy = find(policies, |policy| policy.policy == name, "policy", &name)?;
             let shown = print(json, &policy, || policy.document.clone())?;
             return Ok(tables::printable_json(&shown));
@@ -199,9 +187,7 @@ pub(crate) async fn policy(
                 prefix: asked.prefix,
                 delimiter: asked.delimiter,
             };
-            let body = serde_json::to_vec(&query)?.into();
-            let decision = client.post_with_body(&call("decision"), &[], body).await?;
-            let decision: DecisionView = serde_json::from_slice(&decision)?;
+            let decision = client.fetch(routes::DECISION, &[], &query).await?.parse()?;
             return print(json, &decision, || tables::decision(&decision));
         }
         PolicyCommand::Set { name, file, minio: true, .. } => {
@@ -231,12 +217,11 @@ pub(crate) async fn access_key(
     let order = match command {
         AccessKeyCommand::List { owner } => {
             let user: Vec<_> = owner.iter().map(|user| ("user", user.as_str())).collect();
-            let keys = client.get(&call("accesskeys"), &user).await?;
-            let keys: Vec<AccessKeyView> = serde_json::from_slice(&keys)?;
+            let keys = client.call(routes::ACCESS_KEYS, &user).await?;
             return print(json, &keys, || tables::access_keys(&keys));
         }
         AccessKeyCommand::Show { access_key } => {
-            let keys: Vec<AccessKeyView> = list(client, "accesskeys").await?;
+            let keys = client.call(routes::ACCESS_KEYS, &[]).await?;
             let key = find(keys, |key| key.access_key == access_key, "access key", &access_key)?;
             let text = || {
                 let shown = tables::access_keys(std::slice::from_ref(&key));
@@ -262,23 +247,6 @@ pub(crate) async fn access_key(
         AccessKeyCommand::Remove { access_key } => UserAdminCommand::RemoveAccessKey { access_key },
     };
     send(client, &order, json).await
-}
-
-fn call(name: &str) -> String {
-    format!("{CALLS}{name}")
-}
-
-async fn list<T: DeserializeOwned>(client: &Client, name: &str) -> Result<Vec<T>, ClientError> {
-    client.view(&call(name)).await
-}
-
-/// As [`list`], for the item with this name.
-async fn list_named<T: DeserializeOwned>(
-    client: &Client,
-    kind: &str,
-    name: &str,
-) -> Result<Vec<T>, ClientError> {
-    Ok(serde_json::from_slice(&client.get(&call(kind), &[("name", name)]).await?)?)
 }
 
 fn find<T>(
@@ -318,17 +286,15 @@ async fn send_with(
     parameter: Option<(&str, &str)>,
     json: bool,
 ) -> Result<String, ClientError> {
-    let body: Bytes = serde_json::to_vec(order)?.into();
     let query = Vec::from_iter(parameter.into_iter().chain(json.then_some(JSON_FORMAT)));
-    let answer = match waiting(client.post_with_body(&call("users"), query.as_slice(), body)).await
-    {
+    let answer = match waiting(client.fetch(routes::USERS_CHANGE, &query, order)).await {
         // The requested state already exists, which scripts expect to count as success.
         Err(ClientError::Refused { code, message, .. }) if code == ALREADY => {
             return print(json, &serde_json::json!({ "message": message }), || message.clone());
         }
         answer => answer?,
     };
-    describe_change(&answer, json)
+    describe_change(&answer.bytes, json)
 }
 
 fn describe_change(response: &[u8], json: bool) -> Result<String, ClientError> {

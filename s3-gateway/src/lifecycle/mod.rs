@@ -45,7 +45,7 @@ mod tests;
 pub use abandoned::AbandonedCounter;
 pub(crate) use expiry::Expiries;
 pub use forecast::ExpiryForecast;
-pub use scans::{LifecycleScans, NextScan};
+pub use scans::LifecycleScans;
 pub use scheduler::{
     BucketAssignment, expire_uploads, start_lifecycle_job, start_lifecycle_worker,
 };

@@ -30,7 +30,7 @@ use holdfast_engine_api::{
 };
 use holdfast_jobs::{JsonDocument, bucket_names};
 use holdfast_macros::dyn_async;
-use holdfast_types::seam::Clock;
+use holdfast_types::{seam::Clock, view::NextScan};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -55,21 +55,6 @@ pub struct LifecycleScans {
     /// The scans that this node has yet to store, by bucket and part. They are stored together,
     /// because the document is written whole.
     noted: Mutex<BTreeMap<(String, usize), FinishedScan>>,
-}
-
-/// When lifecycle rules next read the objects of a bucket.
-#[derive(Debug, Serialize)]
-pub struct NextScan {
-    /// The bucket.
-    pub bucket: String,
-    /// When the last complete scan began, if it still counts.
-    pub last_scan_micros: Option<u64>,
-    /// The bucket is skipped until this time. `None` if it waits only for its job to start, or its
-    /// rules are paused.
-    #[serde(rename = "skipped_until_micros")]
-    pub micros: Option<u64>,
-    /// The reason for that time.
-    pub reason: &'static str,
 }
 
 /// The result of a scan, or of one of its parts.
@@ -210,7 +195,7 @@ impl LifecycleScans {
             }
         };
         let last_scan_micros = last.map(|last| last.started_micros);
-        NextScan { bucket: bucket.to_owned(), last_scan_micros, micros, reason }
+        NextScan { bucket: bucket.to_owned(), last_scan_micros, micros, reason: reason.to_owned() }
     }
 
     /// Keeps a scan for [`Self::store_noted`].

@@ -18,13 +18,12 @@ use holdfast_memory_cluster::{Cluster, body};
 use holdfast_types::{
     HybridTime, NodeIndex, VersionId,
     seam::SeededRandom,
-    view::{JobState, JobView},
+    view::{JobState, JobView, NextScan},
 };
 use tokio::time::sleep;
 
 use super::{
-    BucketAssignment, LifecycleScans, NextScan, deletion::ExpiryKind, scheduler,
-    start_lifecycle_job,
+    BucketAssignment, LifecycleScans, deletion::ExpiryKind, scheduler, start_lifecycle_job,
 };
 use crate::{activity::Activity, identity::rules::names};
 

@@ -56,6 +56,10 @@ def served_routes() -> set[tuple[str, str, str]]:
     source = (ROOT / "crates/operations/admin/src/route_table.rs").read_text()
     table = re.sub(r"//.*", "", source.split("routes! {\n")[-1].split("\n};")[0])
     routes: set[tuple[str, str, str]] = set()
+    shared = (ROOT / "crates/operations/admin-api/src/routes.rs").read_text().split("[accepts_body: true]")
+    for api, rows in zip(("Query", "Body"), shared, strict=True):
+        found = re.findall(r'^    (GET|POST) \w+ "(.+?)"', rows, re.M)
+        routes |= {(method, PREFIXES[api], name) for method, name in found}
     for api, rows in re.findall(r"^    \[(\w+)\]$(.*?)(?=^    \[|\Z)", table, re.M | re.S):
         for methods, paths, rest in re.findall(r'^    ([A-Z |]+) ("[^,]+"),(.*?);$', rows, re.M | re.S):
             if "refuse(" not in rest and "reject_action(" not in rest:

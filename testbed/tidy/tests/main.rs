@@ -38,6 +38,8 @@ const REAL_THREADS: &[&str] = &[
 /// Calls that belong to one home each: everything else gets them through a seam.
 const QUORUM_FROM_LAYOUT: &str = "a quorum comes from the set's layout or view";
 
+const ADMIN_ROUTE: &str = "name a route of holdfast-admin-api";
+
 /// (needle, why, path prefixes that may use it)
 const BANNED: &[(&str, &str, &[&str])] = &[
     (
@@ -91,6 +93,21 @@ const BANNED: &[(&str, &str, &[&str])] = &[
             "crates/operations/preflight/src/machine",
             "crates/storage/drive/src/device/real",
             "crates/storage/drive/src/index/sled",
+        ],
+    ),
+    (
+        "_admin/v1",
+        ADMIN_ROUTE,
+        &["crates/operations/admin", "crates/operations/console/", "testbed/"],
+    ),
+    (
+        "admin/holdfast/v1",
+        ADMIN_ROUTE,
+        &[
+            "crates/operations/admin",
+            "crates/operations/console/",
+            "crates/features/replication/src/site/link.rs",
+            "testbed/",
         ],
     ),
     ("todo!(", "nothing is left for later where a user would stand", &[]),

@@ -53,7 +53,7 @@ pub use self::{
     filter::{RequestFilter, is_status},
     hardware::*,
     import::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
-    jobs::{JobProgress, JobState, JobView, JobsView},
+    jobs::{JobProgress, JobState, JobView, JobsView, NextScan},
     kms::{
         InactiveKeyView, KeyUsageView, KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe,
     },
@@ -62,7 +62,7 @@ pub use self::{
     node_query::NodeQuery,
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessCommand, ProcessView},
-    redundancy::{ComparisonView, RedundancyState, RedundancyView},
+    redundancy::{ComparisonView, PendingRepairs, RedundancyState, RedundancyView},
     reencoding::ReencodingView,
     requests::{DecidedPart, RefusalSummary, RequestStreamNotice, RequestView},
     site::{ClusterRole, NewStandby, SiteView},

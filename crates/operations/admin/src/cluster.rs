@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::{Acceptance, Engine, LossFinder, PendingRepairs};
+use holdfast_engine::{Acceptance, Engine, LossFinder};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_services::control::DriveControl;
@@ -10,7 +10,7 @@ use holdfast_types::{
     DriveId, ScrubOrder, SetIndex, VersionId,
     view::{
         AcceptNodeCommand, ClusterView, HardwareView, HealView, InspectedDrive, ObjectView,
-        QuarantineView, ScrubView,
+        PendingRepairs, QuarantineView, ScrubView,
     },
 };
 

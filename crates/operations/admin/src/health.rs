@@ -148,11 +148,10 @@ fn describe(view: &ClusterView, is_read: bool, headers: &mut HeaderMap) {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use holdfast_engine::PendingRepairs;
     use holdfast_engine_api::StoreError;
     use holdfast_types::{
         seam::ManualClock,
-        view::{DriveView, ObjectView, SetView},
+        view::{DriveView, ObjectView, PendingRepairs, SetView},
     };
 
     use super::*;

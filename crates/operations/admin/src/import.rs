@@ -36,15 +36,6 @@ const PENDING_USERS: &str = "import-pending-users";
 /// The setting with a hash of the source's bucket as it was when the import was finished.
 const FINGERPRINT: &str = "import-fingerprint";
 
-/// An entry of `GET import`.
-#[derive(serde::Serialize)]
-pub(crate) struct FingerprintedMark {
-    #[serde(flatten)]
-    mark: ImportMarkView,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    fingerprint: Option<String>,
-}
-
 type SettingTexts = BTreeMap<String, String>;
 
 /// Returns the marks of all buckets that are being imported, or were imported.
@@ -53,22 +44,11 @@ type SettingTexts = BTreeMap<String, String>;
 /// When the buckets cannot be read.
 #[dyn_async]
 pub async fn import_marks(store: &dyn ObjectStore) -> Result<Vec<ImportMarkView>, StoreError> {
-    Ok(list_marks(store).await?.into_iter().map(|entry| entry.mark).collect())
-}
-
-pub(crate) async fn list_marks(
-    store: &dyn ObjectStore,
-) -> Result<Vec<FingerprintedMark>, StoreError> {
     let mut marks = Vec::new();
     for bucket in bucket_names(store).await? {
         match store.newest_settings(&bucket).await {
             Err(StoreError::NoSuchBucket { .. }) => {}
-            settings => {
-                let settings = settings?;
-                let fingerprint = settings.texts.get(FINGERPRINT).cloned();
-                let mark = mark_of(&bucket, &settings.texts);
-                marks.extend(mark.map(|mark| FingerprintedMark { mark, fingerprint }));
-            }
+            settings => marks.extend(mark_of(&bucket, &settings?.texts)),
         }
     }
     Ok(marks)
@@ -84,6 +64,7 @@ fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
         is_finished: !texts.contains_key(IMPORTING),
         has_pending_users: texts.contains_key(PENDING_USERS),
         identity: identity.unwrap_or_default(),
+        fingerprint: texts.get(FINGERPRINT).cloned(),
     })
 }
 

@@ -1,13 +1,14 @@
 //! Reads the bodies of admin requests into memory, within the caller's memory allowance.
 
 use bytes::Bytes;
+use holdfast_admin_api::{ApiRoute, BodyFormat};
 use holdfast_iam::directory::limits::DOCUMENT_BYTES_MAX;
 use holdfast_s3_gateway::admin::{
     AdminRequestBody,
     error::{AdminResult, invalid},
 };
 
-use crate::users::import::ARCHIVE_BYTES_MAX;
+use crate::users::{import::ARCHIVE_BYTES_MAX, invalid_body};
 
 /// The default size limit of a body, which is the same as MinIO's.
 const BODY_BYTES_MAX: usize = 256 << 10;
@@ -48,4 +49,9 @@ pub(crate) async fn read(incoming: &mut AdminRequestBody, limit: BodyLimit) -> A
         incoming.hold_unpacked(holdfast_archive::unpacked_bytes_max(&body))?;
     }
     Ok(body)
+}
+
+/// Parses a body in the format of its route.
+pub(crate) fn decode<R, Q: BodyFormat>(_: &ApiRoute<R, Q>, body: &Bytes) -> AdminResult<Q::Value> {
+    Q::decode(body).map_err(|error| invalid_body(&error, "InvalidArgument"))
 }

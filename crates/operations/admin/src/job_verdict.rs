@@ -1,29 +1,18 @@
 //! Summarizes the result of a bucket job in one sentence, for adminctl and the console.
 
+use holdfast_admin_api::JobWithVerdict;
 use holdfast_types::view::{JobState, JobView};
-use serde::Serialize;
 
 /// The counters of a verification job for versions that it did not compare.
 const UNCOMPARED: [&str; 4] = ["skipped", "outside_prefix", "kept", "changing"];
 
-/// A job as the admin API returns it.
-#[derive(Serialize)]
-pub(crate) struct JobWithVerdict {
-    #[serde(flatten)]
-    job: JobView,
-    /// The summary; empty for a kind of job that has none.
-    verdict: String,
-}
-
-impl From<JobView> for JobWithVerdict {
-    fn from(job: JobView) -> Self {
-        let verdict = result(&job).map(|result| match job.state {
-            JobState::Done => result,
-            JobState::Running | JobState::Waiting => format!("so far: {result}"),
-            JobState::Failed | JobState::Cancelled => format!("incomplete: {result}"),
-        });
-        Self { job, verdict: verdict.unwrap_or_default() }
-    }
+pub(crate) fn with_verdict(job: JobView) -> JobWithVerdict {
+    let verdict = result(&job).map(|result| match job.state {
+        JobState::Done => result,
+        JobState::Running | JobState::Waiting => format!("so far: {result}"),
+        JobState::Failed | JobState::Cancelled => format!("incomplete: {result}"),
+    });
+    JobWithVerdict { job, verdict: verdict.unwrap_or_default() }
 }
 
 fn result(job: &JobView) -> Option<String> {

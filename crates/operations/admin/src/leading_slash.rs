@@ -13,11 +13,6 @@ use holdfast_engine_api::{
 
 use crate::operations::Admin;
 
-/// The setting's value as the admin API names it.
-pub(crate) async fn get(admin: &Admin, bucket: &str) -> Result<&'static str, StoreError> {
-    Ok(if admin.store.settings(bucket).await?.drops_leading_slash() { "drop" } else { "keep" })
-}
-
 /// Turns the setting on or off.
 pub(crate) async fn set(admin: &Admin, bucket: &str, drops: bool) -> Result<(), StoreError> {
     if !drops {

@@ -13,7 +13,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `service` | [`install`], and the checks that precede every handler |
-//! | `route_table`, `route` | each route's path, permission, replay guard and handler |
+//! | `route_table`, `route` | each route's replay guard and handler |
 //! | `routes` | `/_admin/v1/...` and `/minio/admin/holdfast/v1/...` |
 //! | `minio` | `/minio/admin/v3/...` |
 //! | `operations` | [`Admin`], which both APIs call |

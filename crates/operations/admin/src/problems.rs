@@ -75,7 +75,7 @@ async fn read_background(
         read(if_allowed(request, "admin:ListBatchJobs", jobs.boxed())),
         read(cache::view(admin).boxed()),
         read(if_allowed(request, "admin:ListUsers", provision::omitted_grants(admin).boxed())),
-        read(routes::site::describe(admin).boxed()),
+        read(routes::site::status(admin).boxed()),
         read(waits::list(admin).boxed()),
         read(routes::hub::status(admin).boxed()),
         read(if_allowed(request, "admin:DataUsageInfo", usage.boxed())),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
+use holdfast_admin_api::{ApiRoute, AsJson, JsonLines};
 use holdfast_s3_gateway::admin::AdminBody;
 use http::{HeaderValue, Response, header};
 use serde::Serialize;
@@ -40,6 +41,40 @@ impl From<String> for ResponseForm {
     fn from(message: String) -> Self {
         Self::Ready(text(message))
     }
+}
+
+/// A value that a handler may return for a route whose response has the format `R`.
+pub(crate) trait ResponseOf<R> {
+    fn into_response(self) -> Response<AdminBody>;
+}
+
+impl<T: Serialize> ResponseOf<AsJson<T>> for T {
+    fn into_response(self) -> Response<AdminBody> {
+        json(&self)
+    }
+}
+
+impl ResponseOf<Self> for String {
+    fn into_response(self) -> Response<AdminBody> {
+        text(self)
+    }
+}
+
+impl ResponseOf<Bytes> for Response<AdminBody> {
+    fn into_response(self) -> Self {
+        self
+    }
+}
+
+/// The lines of other nodes are passed on unparsed.
+impl<T> ResponseOf<JsonLines<T>> for Response<AdminBody> {
+    fn into_response(self) -> Self {
+        self
+    }
+}
+
+pub(crate) fn respond<R, Q>(_: &ApiRoute<R, Q>, value: impl ResponseOf<R>) -> ResponseForm {
+    ResponseForm::Ready(value.into_response())
 }
 
 /// A response with a content type.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_admin_api::BODY_PREFIX;
 use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 
 use crate::{
@@ -67,6 +68,7 @@ pub(crate) enum ReplayRule {
 }
 
 /// The arguments of a handler.
+#[derive(Clone, Copy)]
 pub(crate) struct HandlerInput<'a> {
     pub(crate) admin: &'a Admin,
     pub(crate) heals: &'a HealRuns,
@@ -85,7 +87,7 @@ impl AdminApi {
             (Self::Query, path.strip_prefix("v1/").unwrap_or_default())
         } else if let Some((_, call)) = request.bucket_call() {
             (Self::Bucket, call)
-        } else if let Some(path) = request.path.strip_prefix("/minio/admin/holdfast/v1/") {
+        } else if let Some(path) = request.path.strip_prefix(BODY_PREFIX) {
             (Self::Body, path)
         } else if request.path.starts_with("/minio/kms/") {
             (Self::Minio, &request.path["/minio/".len()..])

@@ -1,15 +1,20 @@
-//! Every admin route, by [`AdminApi`]: its methods, paths, permission, replay guard and handler.
+//! Every admin route with its replay guard and handler. A request that matches no row is rejected,
+//! even for root. A row that takes a large body names its [`BodyLimit`] after the guard.
 //!
-//! A request that matches no row of the table is rejected, even for root. A path that ends with `*`
-//! is a prefix, and applies only if no path matches exactly. A handler's value is anything that
-//! converts into a [`ResponseForm`]. A row that takes a large body names its [`BodyLimit`] after
-//! the guard.
+//! The first rows name a route of [`api`]. Their handlers return that route's response type, and
+//! get its request type from `read_body`.
+//!
+//! The rows below each [`AdminApi`] have their own methods, paths and permission. A path that ends
+//! with `*` is a prefix, and applies only if no path matches exactly. Their handlers return
+//! anything that converts into a [`ResponseForm`].
 
+use holdfast_admin_api::routes as api;
+use holdfast_notify::settings::TargetSettings;
 use holdfast_replication::{
     site::{commands, pairing, receiving},
     verify::{REPAIR, VERIFY},
 };
-use holdfast_s3_gateway::admin::AdminBody;
+use holdfast_s3_gateway::{admin::AdminBody, lifecycle::start_lifecycle_job};
 use holdfast_services::control::{MoveControl::*, PoolCommand::*};
 use holdfast_types::{
     ScrubOrder,
@@ -22,11 +27,10 @@ use crate::{
     cache,
     cluster::AdminAction::*,
     events, import,
-    incoming::BodyLimit,
-    job_verdict::JobWithVerdict,
+    incoming::{BodyLimit, decode},
+    job_verdict::with_verdict,
     kms_removal::{reset_key_ring, restore_kms_key},
     kms_rewrap::{REWRAP, start_rewrap},
-    leading_slash,
     minio::{
         self,
         identity::{account, exchange, groups, keys, ldap, openid, policies, users},
@@ -35,7 +39,7 @@ use crate::{
     },
     problems, provision, quota,
     replication::{self, blocking::unblock},
-    response::{ResponseForm, json, typed},
+    response::{ResponseForm, json, respond, typed},
     route::{
         AdminApi, AdminRoute, HandlerInput,
         ReplayRule::{self, *},
@@ -45,7 +49,7 @@ use crate::{
         self, accept,
         cluster::{self, act, drive_id},
         events::admit_target,
-        hub, jobs, json_body, kms, losses,
+        hub, jobs, kms, losses,
         node_queries::{self, ask_all},
         number, pools, site, verify,
     },
@@ -53,11 +57,25 @@ use crate::{
 };
 
 macro_rules! routes {
-    ($input:pat => $([$api:ident] $(
+    ($input:pat, $read_body:ident => $(
+        $route:ident, $guard:expr $(, $large:expr)? => $value:expr;
+    )+ $([$api:ident] $(
         $($method:ident)|+ $($path:literal)|+, $access:expr, $replay:expr $(, $limit:expr)?
             => $handler:expr;
     )+)+) => {
-        &[$($(AdminRoute {
+        &[$(AdminRoute {
+            api: if api::$route.accepts_body { AdminApi::Body } else { AdminApi::Query },
+            methods: &[api::$route.method],
+            paths: &[api::$route.name],
+            access: match api::$route.action { Some(it) => Action(it), None => Signed },
+            replay: $guard,
+            body_limit: [$($large,)? BodyLimit::DEFAULT][0],
+            handler: |input| Box::pin(async move {
+                let $read_body = || decode(api::$route, input.body);
+                let $input = input;
+                Ok(respond(api::$route, $value))
+            }),
+        },)+ $($(AdminRoute {
             api: AdminApi::$api,
             methods: &[$(stringify!($method)),+],
             paths: &[$($path),+],
@@ -73,278 +91,197 @@ const UNLESS_DRY_RUN: ReplayRule = CheckedIf(|request| !request.is_true("dry-run
 
 #[allow(unused_variables, clippy::useless_conversion, reason = "all rows share one expansion")]
 pub(crate) static ROUTES: &[AdminRoute] = routes! {
-    HandlerInput { admin, heals, request, path, bucket, body } =>
+    HandlerInput { admin, heals, request, path, bucket, body }, read_body =>
 
-    [Query]
-    // The cluster and its nodes.
-    GET "ticket", Signed, Repeatable =>
-        json(&TicketView { ticket: admin.replay_guard.ticket(request.permissions.caller())? });
-    GET "cluster", Action("admin:ServerInfo"), Repeatable => json(&admin.cluster().await?);
-    GET "problems", Action("admin:ServerInfo"), Repeatable =>
-        json(&problems::diagnose(admin, Some(request)).await?);
-    GET "drives", Action("admin:ServerInfo"), Repeatable => json(&admin.cluster().await?.drives);
-    GET "sizes", Action("admin:ServerInfo"), Repeatable => json(&(admin.sizes)());
-    GET "level", Action("admin:ServerInfo"), Repeatable => json(&admin.level()?.view().await?);
-    POST "level/raise", Action("admin:ServerUpdate"), Checked =>
-        cluster::raise_level(admin, request).await?;
-    GET "nodes", Action("admin:ServerInfo"), Repeatable =>
-        ask_all(admin, NodeQuery::Condition).await?;
-    GET "nodes/counters", Action("admin:ServerInfo"), Repeatable =>
-        ask_all(admin, NodeQuery::Counters).await?;
-    GET "nodes/machine", Action("admin:ServerInfo"), Repeatable =>
-        ask_all(admin, NodeQuery::Machine).await?;
-    GET "nodes/log", Action("admin:ConsoleLog"), Repeatable =>
-        ask_all(admin, NodeQuery::Log).await?;
-    GET "nodes/requests", Action("admin:ServerTrace"), Repeatable =>
+    TICKET, Repeatable =>
+        TicketView { ticket: admin.replay_guard.ticket(request.permissions.caller())? };
+    CLUSTER, Repeatable => admin.cluster().await?;
+    PROBLEMS, Repeatable => problems::diagnose(admin, Some(request)).await?;
+    DRIVES, Repeatable => admin.cluster().await?.drives;
+    SIZES, Repeatable => (admin.sizes)();
+    LEVEL, Repeatable => admin.level()?.view().await?;
+    LEVEL_RAISE, Checked => cluster::raise_level(admin, request).await?;
+    NODES, Repeatable => ask_all(admin, NodeQuery::Condition).await?;
+    NODES_COUNTERS, Repeatable => ask_all(admin, NodeQuery::Counters).await?;
+    NODES_MACHINE, Repeatable => ask_all(admin, NodeQuery::Machine).await?;
+    NODES_LOG, Repeatable => ask_all(admin, NodeQuery::Log).await?;
+    NODES_REQUESTS, Repeatable =>
         ask_all(admin, NodeQuery::Remembered(request.parameter("id").map(Into::into))).await?;
-    GET "requests", Action("admin:ServerTrace"), Repeatable =>
-        node_queries::trace(admin, request).await?;
-    POST "perf/drive", Action("admin:OBDInfo"), Checked =>
-        node_queries::measure(admin, request, NodeQuery::DriveSpeed).await?;
-    POST "perf/net", Action("admin:OBDInfo"), Checked =>
-        node_queries::measure(admin, request, NodeQuery::LinkSpeed).await?;
-    POST "perf/object", Action("admin:OBDInfo"), Checked =>
-        node_queries::measure(admin, request, NodeQuery::ObjectSpeed).await?;
+    REQUESTS, Repeatable => node_queries::trace(admin, request).await?;
+    PERF_DRIVE, Checked => node_queries::measure(admin, request, NodeQuery::DriveSpeed).await?;
+    PERF_NET, Checked => node_queries::measure(admin, request, NodeQuery::LinkSpeed).await?;
+    PERF_OBJECT, Checked => node_queries::measure(admin, request, NodeQuery::ObjectSpeed).await?;
 
-    // Buckets and objects.
-    GET "object", Action("admin:InspectData"), Repeatable =>
-        json(&cluster::locate(admin, request).await?);
-    GET "usage", Action("admin:DataUsageInfo"), Repeatable =>
-        json(&quota::bucket_usage(admin, request.parameter("bucket")).await?);
-    POST "quota", Action("admin:SetBucketQuota"), Checked =>
-        cluster::set_quota(admin, request).await?;
-    GET "leading-slash", Action("admin:ImportBucketMetadata"), Repeatable =>
-        json(&leading_slash::get(admin, request.required("bucket")?).await?);
-    POST "leading-slash", Action("admin:ImportBucketMetadata"), Checked =>
-        cluster::set_leading_slash(admin, request).await?;
-    GET "import", Action("admin:ImportBucketMetadata"), Repeatable =>
-        json(&import::list_marks(&*admin.store).await?);
-    GET "import/versions", Action("admin:InspectData"), Repeatable =>
-        json(&import::versions(admin, routes::import::listing(request)?).await?);
-    POST "import/start", Action("admin:ImportBucketMetadata"), Checked =>
-        routes::import::start(admin, request).await?;
-    POST "import/finish", Action("admin:ImportBucketMetadata"), Checked =>
-        routes::import::finish(admin, request).await?;
+    OBJECT, Repeatable => admin.view()?
+        .locate(request.required("bucket")?, request.required("key")?.as_bytes(), None).await?;
+    USAGE, Repeatable => quota::bucket_usage(admin, request.parameter("bucket")).await?;
+    QUOTA, Checked => cluster::set_quota(admin, request).await?;
+    LEADING_SLASH, Repeatable => {
+        let settings = admin.store.settings(request.required("bucket")?).await?;
+        String::from(if settings.drops_leading_slash() { "drop" } else { "keep" })
+    };
+    LEADING_SLASH_SET, Checked => cluster::set_leading_slash(admin, request).await?;
+    IMPORTS, Repeatable => import::import_marks(&*admin.store).await?;
+    IMPORT_VERSIONS, Repeatable =>
+        import::versions(admin, routes::import::listing(request)?).await?;
+    IMPORT_START, Checked => routes::import::start(admin, request).await?;
+    IMPORT_FINISH, Checked => routes::import::finish(admin, request).await?;
 
-    // Repair. The status, pause and rate of healing concern only the node that gets the request.
-    GET "repairs", Action("admin:ServerInfo"), Repeatable =>
-        json(&admin.view()?.repairs_before_stop(request.required("node")?).await);
-    GET "heal", Action("admin:Heal"), Repeatable => json(&admin.view()?.heal().await);
-    POST "heal/start", Action("admin:Heal"), Checked => act(admin, request, HealStart).await?;
-    POST "heal/pause", Action("admin:Heal"), Checked => act(admin, request, HealPause(true)).await?;
-    POST "heal/resume", Action("admin:Heal"), Checked =>
-        act(admin, request, HealPause(false)).await?;
-    POST "heal/rate", Action("admin:Heal"), Checked =>
-        act(admin, request, HealRate(number(request, "bytes")?)).await?;
-    GET "scrub", Action("admin:Heal"), Repeatable => json(&admin.view()?.scrub().await);
-    POST "scrub/start", Action("admin:Heal"), Checked =>
-        act(admin, request, Scrub(ScrubOrder::Start)).await?;
-    POST "scrub/pause", Action("admin:Heal"), Checked =>
-        act(admin, request, Scrub(ScrubOrder::Pause)).await?;
-    POST "scrub/resume", Action("admin:Heal"), Checked =>
-        act(admin, request, Scrub(ScrubOrder::Resume)).await?;
-    POST "scrub/rate", Action("admin:Heal"), Checked =>
+    REPAIRS, Repeatable => admin.view()?.repairs_before_stop(request.required("node")?).await;
+    HEAL, Repeatable => admin.view()?.heal().await;
+    HEAL_START, Checked => act(admin, request, HealStart).await?;
+    HEAL_PAUSE, Checked => act(admin, request, HealPause(true)).await?;
+    HEAL_RESUME, Checked => act(admin, request, HealPause(false)).await?;
+    HEAL_RATE, Checked => act(admin, request, HealRate(number(request, "bytes")?)).await?;
+    SCRUB, Repeatable => admin.view()?.scrub().await;
+    SCRUB_START, Checked => act(admin, request, Scrub(ScrubOrder::Start)).await?;
+    SCRUB_PAUSE, Checked => act(admin, request, Scrub(ScrubOrder::Pause)).await?;
+    SCRUB_RESUME, Checked => act(admin, request, Scrub(ScrubOrder::Resume)).await?;
+    SCRUB_RATE, Checked =>
         act(admin, request, Scrub(ScrubOrder::Rate(number(request, "bytes")?))).await?;
-    GET "quarantine", Action("admin:Heal"), Repeatable => json(&admin.view()?.quarantine().await);
-    POST "quarantine/restore", Action("admin:Heal"), Checked =>
+    QUARANTINE, Repeatable => admin.view()?.quarantine().await;
+    QUARANTINE_RESTORE, Checked =>
         act(admin, request, QuarantineRestore(request.required("register")?.to_owned())).await?;
-    POST "drive/offline", Action("admin:Decommission"), Checked =>
+    DRIVE_OFFLINE, Checked =>
         act(admin, request, DriveOffline(drive_id(request.required("drive")?)?)).await?;
-    POST "drive/online", Action("admin:Decommission"), Checked =>
+    DRIVE_ONLINE, Checked =>
         act(admin, request, DriveOnline(drive_id(request.required("drive")?)?)).await?;
-    POST "drive/replace", Action("admin:Decommission"), Checked =>
+    DRIVE_REPLACE, Checked =>
         act(admin, request, DriveReplace(drive_id(request.required("drive")?)?)).await?;
-    POST "drive/clear-faults", Action("admin:Decommission"), Checked =>
+    DRIVE_CLEAR_FAULTS, Checked =>
         act(admin, request, ClearFaults(request.parameter("path").map(Into::into))).await?;
-    GET "drive/accept", Action("admin:Decommission"), Repeatable =>
-        json(&accept::plan(admin, request.is_true("restored")).await?);
-    POST "drive/accept", Action("admin:Decommission"), Once =>
-        json(&accept::step(admin, request).await?);
-    POST "set/recover", Action("admin:Decommission"), Checked =>
-        cluster::recover_set(admin, request).await?;
+    ACCEPT_PLAN, Repeatable => accept::plan(admin, request.is_true("restored")).await?;
+    ACCEPT_STEP, Once => accept::step(admin, request).await?;
+    SET_RECOVER, Checked => cluster::recover_set(admin, request).await?;
 
-    // Previews of the objects, events and changes that a destructive command would give up.
-    GET "set/losses", Action("admin:Decommission"), Repeatable =>
-        json(&losses::of_set(admin, request).await?);
-    GET "kms/losses", Action("admin:KMSRestore"), Repeatable =>
-        json(&losses::of_key(admin, request).await?);
-    GET "events/losses", Action("admin:ConfigUpdate"), Repeatable =>
-        json(&losses::of_target(admin, request).await?);
-    GET "replication/losses", Action("admin:ReplicationDiff"), Repeatable =>
-        json(&losses::of_replica(admin, request).await?);
-    GET "site/losses", Action("admin:ReplicationDiff"), Repeatable =>
-        json(&losses::of_site(admin, request).await?);
+    SET_LOSSES, Repeatable => losses::of_set(admin, request).await?;
+    KMS_LOSSES, Repeatable => losses::of_key(admin, request).await?;
+    EVENTS_LOSSES, Repeatable => losses::of_target(admin, request).await?;
+    REPLICA_LOSSES, Repeatable => losses::of_replica(admin, request).await?;
+    SITE_LOSSES, Repeatable => losses::of_site(admin, request).await?;
 
-    // Pools.
-    GET "pools", Action("admin:ServerInfo"), Repeatable => json(&admin.pools()?.view().await);
-    GET "pool/lost-versions", Action("admin:Decommission"), Repeatable =>
-        json(&admin.pools()?.lost_versions(request.value("marker")).await?);
-    POST "pool/add", Action("admin:Decommission"), Checked => pools::add(admin, request).await?;
-    POST "pool/widen", Action("admin:Decommission"), Checked => pools::widen(admin, request).await?;
-    POST "pool/abandon", Action("admin:Decommission"), Checked =>
-        pools::abandon(admin, request).await?;
-    POST "pool/decommission", Action("admin:Decommission"), Checked =>
+    POOLS, Repeatable => admin.pools()?.view().await;
+    LOST_VERSIONS, Repeatable => admin.pools()?.lost_versions(request.value("marker")).await?;
+    POOL_ADD, Checked => pools::extend(admin, request, Add).await?;
+    POOL_WIDEN, Checked => pools::extend(admin, request, Widen).await?;
+    POOL_ABANDON, Checked => pools::abandon(admin, request).await?;
+    POOL_DECOMMISSION, Checked =>
         pools::command(admin, request, Decommission(request.required("pool")?.to_owned())).await?;
-    POST "pool/cancel", Action("admin:Decommission"), Checked =>
+    POOL_CANCEL, Checked =>
         pools::command(admin, request, Cancel(request.parameter("pool").map(Into::into))).await?;
-    POST "pool/accept-loss", Action("admin:Decommission"), Checked =>
-        pools::control(admin, request, AcceptLoss).await?;
-    POST "pool/discard", Action("admin:Decommission"), Checked =>
+    POOL_ACCEPT_LOSS, Checked => pools::control(admin, request, AcceptLoss).await?;
+    POOL_DISCARD, Checked =>
         pools::control(admin, request, Discard(request.required("pool")?.to_owned())).await?;
-    POST "pool/rebalance", Action("admin:Rebalance"), Checked =>
-        pools::rebalance(admin, request).await?;
-    POST "pool/pause", Action("admin:Rebalance"), Checked =>
-        pools::control(admin, request, Pause(true)).await?;
-    POST "pool/resume", Action("admin:Rebalance"), Checked =>
-        pools::control(admin, request, Pause(false)).await?;
-    POST "pool/rate", Action("admin:Rebalance"), Checked =>
-        pools::control(admin, request, Rate(number(request, "bytes")?)).await?;
-    POST "backup/start", Action("admin:Rebalance"), Checked =>
-        pools::start_backup(admin, request).await?;
-    POST "backup/finish", Action("admin:Rebalance"), Checked =>
-        pools::control(admin, request, FinishBackup).await?;
-    POST "backup/hold", Action("admin:Rebalance"), Checked =>
-        pools::hold_writes(admin, request).await?;
-    POST "backup/resume-replication", Action("admin:SetBucketTarget"), Checked =>
-        pools::control(admin, request, ResumeReplication).await?;
+    POOL_REBALANCE, Checked =>
+        pools::command(admin, request, Rebalance(pools::weights(request.value("weights"))?)).await?;
+    POOL_PAUSE, Checked => pools::control(admin, request, Pause(true)).await?;
+    POOL_RESUME, Checked => pools::control(admin, request, Pause(false)).await?;
+    POOL_RATE, Checked => pools::control(admin, request, Rate(number(request, "bytes")?)).await?;
+    BACKUP_START, Checked => pools::start_backup(admin, request).await?;
+    BACKUP_FINISH, Checked => pools::control(admin, request, FinishBackup).await?;
+    BACKUP_HOLD, Checked => pools::hold_writes(admin, request).await?;
+    RESUME_REPLICATION, Checked => pools::control(admin, request, ResumeReplication).await?;
 
-    // The model hub.
-    GET "hub", Action("admin:ServerInfo"), Repeatable => json(&hub::status(admin).await?);
-    GET "hub/uses", Signed, Repeatable => json(&hub::uses(admin, request).await?);
-    POST "hub/disallow", Action("admin:ConfigUpdate"), Once => hub::disallow(admin, request).await?;
-    POST "hub/limit", Action("admin:ConfigUpdate"), Once => hub::set_limit(admin, request).await?;
+    HUB, Repeatable => hub::status(admin).await?;
+    HUB_USES, Repeatable => hub::uses(admin, request).await?;
+    HUB_DISALLOW, Once => hub::disallow(admin, request).await?;
+    HUB_LIMIT, Once => hub::set_limit(admin, request).await?;
 
-    // The disks of caches and gateways.
-    GET "cache", Action("admin:ServerInfo"), Repeatable => json(&cache::view(admin).await?);
-    POST "cache/warm", Action("admin:StartBatchJob"), Checked => cache::warm(admin, request).await?;
-    // An earlier release would ignore the machines in `cache/warm`, and warm every gateway.
-    POST "cache/warm-on", Action("admin:StartBatchJob"), Checked =>
-        cache::warm(admin, request).await?;
-    POST "cache/forget", Action("admin:CancelBatchJob"), Once =>
-        cache::forget(admin, request).await?;
-    GET "cache/keys", Action("admin:DistJobStatus"), Repeatable =>
-        json(&cache::remote::keys(admin, request).await?);
+    CACHE, Repeatable => cache::view(admin).await?;
+    CACHE_WARM, Checked => cache::warm(admin, request).await?;
+    CACHE_FORGET, Once => cache::forget(admin, request).await?;
 
-    // Provisioning.
-    GET "omitted-grants", Action("admin:ListUsers"), Repeatable =>
-        json(&provision::omitted_grants(admin).await?);
-
-    // Encryption keys.
-    GET "kms", Action("admin:KMSKeyStatus"), Repeatable => json(&admin.kms_status().await?);
-    POST "kms/create", Action("admin:KMSCreateKey"), Once =>
-        admin.create_kms_key(request.required("name")?).await?;
-    POST "kms/rotate", Action("admin:KMSKeyRotate"), Once =>
-        admin.rotate_kms_key(request.required("name")?).await?;
-    POST "kms/rewrap", Action("admin:KMSKeyRotate"), Once => admin.rewrap_key_ring().await?;
-    POST "kms/rewrap-bucket", Action("admin:KMSKeyRotate"), Once =>
-        json(&start_rewrap(admin, request.required("bucket")?).await?);
-    GET "kms/rewrap-bucket", Action("admin:KMSKeyRotate"), Repeatable =>
-        json(&jobs::find(admin, request, &[REWRAP]).await?);
-    GET "kms/export", Action("admin:KMSBackup"), Repeatable =>
+    KMS, Repeatable => admin.kms_status().await?;
+    KMS_CREATE, Once => admin.create_kms_key(request.required("name")?).await?;
+    KMS_ROTATE, Once => admin.rotate_kms_key(request.required("name")?).await?;
+    KMS_REWRAP, Once => admin.rewrap_key_ring().await?;
+    KMS_REWRAP_BUCKET, Once => start_rewrap(admin, request.required("bucket")?).await?;
+    KMS_REWRAP_JOB, Repeatable => jobs::find(admin, request, &[REWRAP]).await?;
+    KMS_EXPORT, Repeatable =>
         typed("application/json", AdminBody::whole(admin.export_key_ring().await?));
-    GET "kms/usage", Action("admin:KMSRestore"), Repeatable =>
-        json(&kms::usage(admin, request).await?);
-    POST "kms/remove", Action("admin:KMSRestore"), Checked => kms::remove(admin, request).await?;
-    POST "kms/restore", Action("admin:KMSRestore"), Once =>
-        restore_kms_key(admin, request.required("name")?).await?;
-    POST "kms/reset", Action("admin:KMSRestore"), Once =>
+    KMS_USAGE, Repeatable => kms::usage(admin, request).await?;
+    KMS_REMOVE, Checked => kms::remove(admin, request).await?;
+    KMS_RESTORE, Once => restore_kms_key(admin, request.required("name")?).await?;
+    KMS_RESET, Once =>
         reset_key_ring(admin, request.is_true("ignore-offline"), request.is_true("confirm")).await?;
 
-    // Replication and the standby site.
-    GET "replication", Action("admin:ServerInfo"), Repeatable =>
-        json(&replication::status(admin, request.parameter("bucket")).await?);
-    GET "replication/waits", Action("admin:ServerInfo"), Repeatable =>
-        json(&replication::waits::list(admin).await?);
-    GET "replication/writers", Action("admin:GetBucketTarget"), Repeatable =>
-        json(&replication::writers::list(admin, request.required("bucket")?).await?);
-    POST "replication/allow", Action("admin:SetBucketTarget"), Once =>
-        routes::replication::allow(admin, request).await?;
-    POST "replication/resync", Action("admin:SetBucketTarget"), Once =>
-        routes::replication::resync(admin, request).await?;
-    POST "replication/unblock", Action("admin:SetBucketTarget"), Once =>
+    REPLICATION, Repeatable => replication::status(admin, request.parameter("bucket")).await?;
+    WRITERS, Repeatable => replication::writers::list(admin, request.required("bucket")?).await?;
+    REPLICATION_ALLOW, Once => routes::replication::allow(admin, request).await?;
+    REPLICATION_RESYNC, Once => routes::replication::resync(admin, request).await?;
+    REPLICATION_UNBLOCK, Once =>
         unblock(admin, request.required("destination")?, request.required("path")?,
             request.is_true("expire")).await?;
-    POST "replication/remove", Action("admin:SetBucketTarget"), Once =>
-        routes::replication::remove(admin, request).await?;
-    GET "replication/verify", Action("admin:ReplicationDiff"), Repeatable =>
-        json(&jobs::find(admin, request, &[VERIFY, REPAIR]).await?);
-    POST "replication/verify", Action("admin:ReplicationDiff"), Checked =>
-        verify::start(admin, request).await?;
-    GET "site", Action("admin:ServerInfo"), Repeatable => site::status(admin).await?;
-    POST "site/switch", Action("admin:SiteReplicationOperation"), Once =>
-        site::switch(admin, request).await?;
-    POST "site/promote", Action("admin:SiteReplicationOperation"), Once =>
-        site::run(admin, commands::promote(admin.local_site()?)).await?;
-    POST "site/rejoin", Action("admin:SiteReplicationOperation"), Once =>
-        site::run(admin, commands::rejoin(admin.local_site()?)).await?;
-    POST "site/remove", Action("admin:SiteReplicationRemove"), Once =>
-        site::run(admin, commands::remove(admin.local_site()?)).await?;
+    REPLICATION_REMOVE, Once => routes::replication::remove(admin, request).await?;
+    VERIFY_JOB, Repeatable => jobs::find(admin, request, &[VERIFY, REPAIR]).await?;
+    VERIFY_START, Checked => verify::start(admin, request).await?;
+    SITE, Repeatable => site::status(admin).await?;
+    SITE_SWITCH, Once => site::switch(admin, request).await?;
+    SITE_PROMOTE, Once => site::run(admin, commands::promote(admin.local_site()?)).await?;
+    SITE_REJOIN, Once => site::run(admin, commands::rejoin(admin.local_site()?)).await?;
+    SITE_REMOVE, Once => site::run(admin, commands::remove(admin.local_site()?)).await?;
 
-    // Notification targets and bucket jobs.
-    GET "events", Action("admin:ServerInfo"), Repeatable => json(&events::status(admin).await?);
-    POST "events/remove", Action("admin:ConfigUpdate"), Checked =>
+    EVENTS, Repeatable => events::status(admin).await?;
+    EVENTS_REMOVE, Checked =>
         events::change(admin, &admit_target(admin, request).await?, None).await?;
-    POST "events/test", Action("admin:ConfigUpdate"), Checked =>
-        events::test(admin, &admit_target(admin, request).await?).await?;
-    POST "events/drop", Action("admin:ConfigUpdate"), Checked =>
+    EVENTS_TEST, Checked => events::test(admin, &admit_target(admin, request).await?).await?;
+    EVENTS_DROP, Checked =>
         events::drop_backlog(admin, &admit_target(admin, request).await?).await?;
-    GET "jobs", Action("admin:ListBatchJobs"), Repeatable => jobs::list(admin).await?;
-    GET "jobs/show", Action("admin:DescribeBatchJob"), Repeatable =>
-        json(&JobWithVerdict::from(jobs::find(admin, request, &[]).await?));
-    GET "jobs/lifecycle", Action("admin:ListBatchJobs"), Repeatable =>
-        jobs::lifecycle_scans(admin, request).await?;
-    POST "jobs/lifecycle", Action("admin:StartBatchJob"), Once =>
-        jobs::start_lifecycle(admin, request).await?;
-    POST "jobs/cancel", Action("admin:CancelBatchJob"), Once => jobs::cancel(admin, request).await?;
-    POST "jobs/pace", Action("admin:ConfigUpdate"), Once => jobs::set_pace(admin, request).await?;
+    JOBS, Repeatable => jobs::list(admin).await?;
+    JOBS_SHOW, Repeatable => with_verdict(jobs::find(admin, request, &[]).await?);
+    LIFECYCLE_SCANS, Repeatable => jobs::lifecycle_scans(admin, request).await?;
+    LIFECYCLE_START, Once =>
+        start_lifecycle_job(&admin.jobs, admin.lifecycle_day, request.required("bucket")?).await?;
+    JOBS_CANCEL, Once => jobs::cancel(admin, request).await?;
+    JOBS_PACE, Once => jobs::set_pace(admin, request).await?;
+
+    APPLY, Checked, BodyLimit::LARGE => routes::apply::answer(admin, request, read_body()).await?;
+    HUB_PULL, Once => hub::pull(admin, request, read_body()?).await?;
+    KMS_IMPORT, Once, BodyLimit::LARGE => admin.import_key_ring(&read_body()?).await?;
+    EVENTS_SET, Checked => events::change(admin, &admit_target(admin, request).await?,
+        Some(&TargetSettings(read_body()?))).await?;
+    IMPORT_CHECK, Repeatable => routes::import::check(request, &read_body()?).await?;
+    REPLICATION_ADD, Once => routes::replication::add(admin, request, read_body()?).await?;
+    SITE_ADD, Once => site::run(admin,
+        pairing::add(admin.local_site()?, read_body()?, request.is_true("give-up-other"))).await?;
+
+    USERS, Repeatable => views::users(&*admin.users.directory().await?, request.parameter("name"));
+    GROUPS, Repeatable =>
+        views::groups(&*admin.users.directory().await?, request.parameter("name"));
+    POLICIES, Repeatable =>
+        views::policies(&*admin.users.directory().await?, request.parameter("name"));
+    ACCESS_KEYS, Repeatable => routes::users::access_keys(&admin.users, request).await?;
+    DECISION, Repeatable => decide(&admin.users, request, &read_body()?).await?;
+    USERS_CHANGE, Checked => routes::users::order(&admin.users, request, read_body()?).await?;
+    USERS_IMPORT, UNLESS_DRY_RUN, BodyLimit::ARCHIVE =>
+        routes::users::import(&admin.users, request, read_body()?).await?;
+    USERS_RESET, CheckedIf(|it| it.is_true("confirm")) => admin.users.reset(request).await?;
+
+    [Query]
+    // Routes that only the console, a cache or the other site calls.
+    GET "cache/keys", Action("admin:DistJobStatus"), Repeatable =>
+        json(&cache::remote::keys(admin, request).await?);
+    GET "omitted-grants", Action("admin:ListUsers"), Repeatable =>
+        json(&provision::omitted_grants(admin).await?);
+    GET "replication/waits", Action("admin:ServerInfo"), Repeatable =>
+        json(&replication::waits::list(admin).await?);
 
     [Body]
-    POST "apply", Action("admin:ImportIAM"), Checked, BodyLimit::LARGE =>
-        routes::apply::answer(admin, request, body).await?;
-    POST "hub/pull", Action("admin:ConfigUpdate"), Once =>
-        json(&hub::pull(admin, request, json_body(body)?).await?);
     POST "cache/report", Action("admin:DistJobStatus"), Repeatable =>
-        json(&cache::remote::report(admin, request, json_body(body)?).await?);
-    POST "kms/import", Action("admin:KMSRestore"), Once, BodyLimit::LARGE =>
-        admin.import_key_ring(body).await?;
-    POST "events/set", Action("admin:ConfigUpdate"), Checked =>
-        routes::events::set(admin, request, body).await?;
-    ANY "import/check", Action("admin:ImportBucketMetadata"), Repeatable =>
-        routes::import::check(request, body).await?;
-    POST "replication/add", Action("admin:SetBucketTarget"), Once =>
-        routes::replication::add(admin, request, body).await?;
-    POST "site/add", Action("admin:SiteReplicationAdd"), Once =>
-        site::add(admin, request, json_body(body)?).await?;
+        json(&cache::remote::report(admin, request, parsed(body, "InvalidArgument")?).await?);
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>
-        json(&pairing::accept(admin.local_site()?, json_body(body)?).await?);
+        json(&pairing::accept(admin.local_site()?, parsed(body, "InvalidArgument")?).await?);
     POST "site/link", SiteLink, Repeatable, BodyLimit::SITE_MESSAGE =>
         Response::new(AdminBody::whole(
             receiving::handle_link_request(admin.local_site()?, body).await?,
         ));
-
-    // Users.
-    GET "users", Action("admin:ListUsers"), Repeatable =>
-        json(&views::users(&*admin.users.directory().await?, request.parameter("name")));
-    GET "groups", Action("admin:ListGroups"), Repeatable =>
-        json(&views::groups(&*admin.users.directory().await?, request.parameter("name")));
-    GET "policies", Action("admin:ListUserPolicies"), Repeatable =>
-        json(&views::policies(&*admin.users.directory().await?, request.parameter("name")));
-    GET "accesskeys", Signed, Repeatable =>
-        routes::users::access_keys(&admin.users, request).await?;
     POST "accesskeys", Signed, Checked =>
         routes::users::add_key(&admin.users, request, parsed(body, "InvalidArgument")?).await?;
     GET "own-buckets", Signed, Repeatable =>
         json(&reach::buckets(&admin.users, &request.permissions).await?);
     GET "own-prefixes", Signed, Repeatable =>
-        routes::users::own_prefixes(&admin.users, request).await?;
-    POST "decision", Signed, Repeatable =>
-        json(&decide(&admin.users, request, &parsed(body, "InvalidArgument")?).await?);
-    POST "users", Signed, Checked =>
-        routes::users::order(&admin.users, request, parsed(body, "InvalidArgument")?).await?;
-    POST "users/import", Action("admin:ImportIAM"), UNLESS_DRY_RUN, BodyLimit::ARCHIVE =>
-        routes::users::import(&admin.users, request, body).await?;
-    POST "users/reset", Action("admin:ImportIAM"), CheckedIf(|it| it.is_true("confirm")) =>
-        json(&admin.users.reset(request).await?);
+        json(&reach::prefixes(&admin.users, &request.permissions, request.required("bucket")?)
+            .await?);
 
     [Minio]
     // The cluster and its nodes.
@@ -565,8 +502,8 @@ mod tests {
         });
         let paths: Vec<_> = unguarded.map(|route| route.paths.join(" ")).collect();
         // The messages of a cache and of the other site are not an operator's commands.
-        let expected = "cache/report site/link decision background-heal/status service?* \
-                        replication/diff kms/v1/status kms/status";
+        let expected = "import/check decision cache/report site/link background-heal/status \
+                        service?* replication/diff kms/v1/status kms/status";
         assert_eq!(paths.join(" "), expected);
     }
 }

@@ -82,7 +82,6 @@ pub use moves::{
     lost_sets::LostSets,
     restore::RestoreState,
 };
-pub use overview::repairs::PendingRepairs;
 pub use repair::{
     accept::{AcceptStep, Acceptance},
     losses::{LossFinder, LossScope},

@@ -21,6 +21,9 @@ pub struct ImportMarkView {
     pub has_pending_users: bool,
     /// The server and the bucket that were copied.
     pub identity: ImportSourceIdentity,
+    /// A hash of the bucket on MinIO's drives, if a `finish --drives` has verified the bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 /// Distinguishes a source's bucket from a later one with the same URL and name.

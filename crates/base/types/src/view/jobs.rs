@@ -92,3 +92,18 @@ impl JobView {
         !matches!(self.state, JobState::Running | JobState::Waiting)
     }
 }
+
+/// When lifecycle rules next read the objects of a bucket.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NextScan {
+    /// The bucket.
+    pub bucket: String,
+    /// When the last complete scan began, if it still counts.
+    pub last_scan_micros: Option<u64>,
+    /// The bucket is skipped until this time. `None` if it waits only for its job to start, or its
+    /// rules are paused.
+    #[serde(rename = "skipped_until_micros")]
+    pub micros: Option<u64>,
+    /// The reason for that time.
+    pub reason: String,
+}

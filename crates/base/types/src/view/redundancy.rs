@@ -96,3 +96,15 @@ impl ClusterView {
         sets.map(|set| set.set).collect()
     }
 }
+
+/// The backlog of one drive that is online and has space.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PendingRepairs {
+    /// The drive's node and path.
+    pub drive: String,
+    /// The estimated number of entries that the drive lacks, plus its unsettled entries from
+    /// interrupted writes.
+    pub repairs: u64,
+    /// Whether the backlog has stopped shrinking, so that waiting would not help.
+    pub stalled: bool,
+}

@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use glob::Pattern;
+use holdfast_admin_api::matches_machine;
 use holdfast_diagnosis::GatewayCacheView;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
@@ -82,12 +82,6 @@ pub(crate) struct WarmRequest {
     pub(super) machines: Vec<String>,
 }
 
-/// Whether a pattern matches a gateway's `HOST:PORT`, or only its host.
-pub(super) fn is_match(pattern: &str, gateway: &str) -> bool {
-    let host = gateway.rsplit_once(':').map_or(gateway, |(host, _)| host);
-    Pattern::new(pattern).is_ok_and(|it| it.matches(gateway) || it.matches(host))
-}
-
 impl WarmRequest {
     /// Identifies the request. One target can have several requests, for different machines.
     pub(super) fn name(&self) -> String {
@@ -98,7 +92,7 @@ impl WarmRequest {
     }
 
     pub(super) fn is_for(&self, gateway: &str) -> bool {
-        self.machines.is_empty() || self.machines.iter().any(|it| is_match(it, gateway))
+        self.machines.is_empty() || self.machines.iter().any(|it| matches_machine(it, gateway))
     }
 
     pub(super) const fn is_active(&self, now_seconds: u64) -> bool {

@@ -32,6 +32,7 @@ mod task;
 use std::collections::BTreeSet;
 
 use glob::Pattern;
+use holdfast_admin_api::{AcceptedWarm, matches_machine};
 use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmRequestView, WarmState};
 use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{Repository, is_revision};
@@ -39,10 +40,9 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, denied, invalid},
 };
-use serde_json::{Value, json};
 
 use self::{
-    documents::{CachePlan, GONE_SECONDS, GatewayReport, SILENT_SECONDS, WarmRequest, is_match},
+    documents::{CachePlan, GONE_SECONDS, GatewayReport, SILENT_SECONDS, WarmRequest},
     target::WarmTarget,
 };
 use crate::operations::Admin;
@@ -97,7 +97,7 @@ fn obstacle(gateway: &GatewayCacheView) -> Option<String> {
 /// Stores a request. If one of the same name is already pinned, it stays pinned and keeps its
 /// position in the plan. An unpinned one is removed, and the new one is appended. The position
 /// matters because gateways that start later fetch in the plan's order.
-pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Value> {
+pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<AcceptedWarm> {
     let target = parse_target(request)?;
     let machines = parse_machines(request.value("machines"))?;
     authorize(admin, request, &target).await?;
@@ -128,13 +128,13 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     };
     admin.caches.change_requests(!new.machines.is_empty(), add).await?;
     let notes = notes_on(&new, &*admin.caches.plan().await?);
-    // The `adminctl` of 0.4 requires `older_gateways`.
-    Ok(json!({ "target": name, "older_gateways": [], "notes": notes }))
+    Ok(AcceptedWarm { target: name, notes })
 }
 
 /// Points out the patterns that may be misspelt, and the pins that the request does not replace.
 fn notes_on(new: &WarmRequest, plan: &CachePlan) -> Vec<String> {
-    let is_unused = |pattern: &&String| plan.slots.values().all(|it| !is_match(pattern, &it.name));
+    let is_unused =
+        |pattern: &&String| plan.slots.values().all(|it| !matches_machine(pattern, &it.name));
     let unused = new.machines.iter().filter(is_unused).map(|it| format!("no machine matches {it}"));
     let others = plan.requests.iter().filter(|it| {
         it.pinned && it.machines != new.machines && it.target.to_string() == new.target.to_string()
@@ -269,7 +269,7 @@ mod tests {
         };
         let plan = CachePlan { requests: vec![request], ..CachePlan::default() };
         let state = |name: &str, is_current: bool| {
-            let mut report = json!({ "view": { "name": name, "has_cache": true } });
+            let mut report = serde_json::json!({ "view": { "name": name, "has_cache": true } });
             if is_current {
                 report["ignores_machines"] = false.into();
             }

@@ -1,6 +1,7 @@
 //! The destinations of `mc replicate`, which MinIO calls remote targets.
 
 use bytes::Bytes;
+use holdfast_admin_api::DestinationRequest;
 use holdfast_engine_api::replication::ReplicationConfig;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -14,10 +15,7 @@ use serde_json::{Value, json};
 use super::{refusals::refused, rfc_3339};
 use crate::{
     operations::Admin,
-    replication::{
-        add::{DestinationRequest, add},
-        discard, select, status,
-    },
+    replication::{add::add, discard, select, status},
     response::ResponseForm,
 };
 

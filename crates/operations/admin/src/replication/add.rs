@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::DestinationRequest;
 use holdfast_engine_api::{
     replication::{BucketDestination, MirrorScope, ReplicationConfig, ReplicationRule},
     settings::{BucketSettings, OBJECT_LOCK, Versioning},
@@ -14,7 +15,6 @@ use holdfast_s3_gateway::admin::{
 };
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use holdfast_types::view::NodeQuery;
-use serde::Deserialize;
 
 use super::{bucket_id, overlap, probe::probe, unusable};
 use crate::{operations::Admin, read_access::may_read_prefix};
@@ -25,46 +25,13 @@ const ENDPOINTS_MAX: usize = 32;
 /// certainly a number that lacks its unit.
 const BANDWIDTH_MIN: u64 = 10_000;
 
-/// The body of a request to add or change a destination. An absent option keeps its stored value.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct DestinationRequest {
-    pub(crate) bucket: String,
-    pub(crate) endpoints: Vec<String>,
-    pub(crate) remote_bucket: String,
-    /// For a mirror, the directory in the remote bucket.
-    pub(crate) remote_prefix: String,
-    pub(crate) access_key: String,
-    pub(crate) secret_key: String,
-    pub(crate) mirror: bool,
-    pub(crate) region: Option<String>,
-    pub(crate) virtual_hosted: Option<bool>,
-    pub(crate) bandwidth: Option<u64>,
-    pub(crate) exclude_sse_c: Option<bool>,
-    pub(crate) prefix: Option<String>,
-    /// For a mirror, whether it deletes objects.
-    pub(crate) deletes: Option<bool>,
-    /// For a mirror, whether it may store the copies of encrypted objects unencrypted.
-    pub(crate) allow_unencrypted: Option<bool>,
-    /// Whether a mirror adopts the copies that another source wrote to the remote bucket.
-    pub(crate) take_over: bool,
-    /// For a rule, whether the deletion of versions is left out of replication.
-    pub(crate) no_deletes: Option<bool>,
-    /// The ID of the destination to change, which lets the request give it a new address. Without
-    /// an ID, the destination is found by its address.
-    pub(crate) id: Option<String>,
-    /// Whether the client stores the rule itself, as `mc` does.
-    #[serde(skip)]
-    pub(crate) leaves_rules: bool,
-}
-
 /// Checks that the destination works, and stores it.
 pub(crate) async fn add(
     admin: &Admin,
     permissions: &Permissions,
     request: &DestinationRequest,
 ) -> AdminResult<RemoteDestination> {
-    request.validate().map_err(unusable)?;
+    validate(request).map_err(unusable)?;
     let bucket = &request.bucket;
     // The request's prefix is not enough, because any later rule can name the destination.
     if !may_read_prefix(&*admin.store, permissions, (bucket, "")).await? {
@@ -103,7 +70,7 @@ pub(crate) async fn add(
     }
     let edit = |texts: &mut BTreeMap<String, String>| {
         let mut config = ReplicationConfig::of(texts);
-        request.configure(&mut config, &new);
+        configure(request, &mut config, &new);
         config.store(texts);
         Ok(())
     };
@@ -122,16 +89,19 @@ async fn describe(
     request: &DestinationRequest,
     settings: &BucketSettings,
 ) -> AdminResult<(Option<RemoteDestination>, RemoteDestination)> {
-    let fresh = request.applied_to(&RemoteDestination {
-        id: admin.destinations.new_id(),
-        kind: if request.mirror { DestinationKind::Mirror } else { DestinationKind::Holdfast },
-        bucket: request.bucket.clone(),
-        bucket_id: bucket_id(admin, &request.bucket).await?,
-        remote_bucket: request.remote_bucket.clone(),
-        region: "us-east-1".to_owned(),
-        created_micros: admin.clock.wall_micros(),
-        ..RemoteDestination::default()
-    });
+    let fresh = applied_to(
+        request,
+        &RemoteDestination {
+            id: admin.destinations.new_id(),
+            kind: if request.mirror { DestinationKind::Mirror } else { DestinationKind::Holdfast },
+            bucket: request.bucket.clone(),
+            bucket_id: bucket_id(admin, &request.bucket).await?,
+            remote_bucket: request.remote_bucket.clone(),
+            region: "us-east-1".to_owned(),
+            created_micros: admin.clock.wall_micros(),
+            ..RemoteDestination::default()
+        },
+    );
     admin.destinations.refresh().await?;
     let mut stored = admin.destinations.all();
     stored.retain(|it| it.bucket_id == fresh.bucket_id && it.remote_bucket == fresh.remote_bucket);
@@ -151,7 +121,7 @@ async fn describe(
             fresh.url()
         )));
     }
-    let unprobed = old.map_or(fresh, |old| request.applied_to(old));
+    let unprobed = old.map_or(fresh, |old| applied_to(request, old));
     let config = ReplicationConfig::of(&settings.texts);
     let prefixes = config.prefixes(&unprobed.id);
     let prefix = request.prefix.as_deref().or(prefixes.first().copied()).unwrap_or_default();
@@ -168,124 +138,122 @@ async fn describe(
         if let Some(old) = old {
             new = RemoteDestination {
                 is_virtual_hosted: new.is_virtual_hosted,
-                ..request.applied_to(old)
+                ..applied_to(request, old)
             };
         }
     }
     Ok((old.map(|old| RemoteDestination::clone(old)), new))
 }
 
-impl DestinationRequest {
-    fn validate(&self) -> Result<(), String> {
-        let is_word = |text: &str| {
-            text.starts_with(char::is_alphanumeric)
-                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-        };
-        if !(1..=ENDPOINTS_MAX).contains(&self.endpoints.len()) {
-            return Err(format!("a destination has 1 to {ENDPOINTS_MAX} endpoints"));
-        }
-        // The error does not include the URL, because it may contain a secret.
-        if self.endpoints.iter().any(|url| url.contains(['@', '?', '#'])) {
-            return Err("a URL must not contain credentials or a query".to_owned());
-        }
-        if !is_word(&self.remote_bucket) {
-            return Err(format!("{:?} is not a bucket name", self.remote_bucket));
-        }
-        if !self.remote_prefix.is_empty() && !self.mirror {
-            return Err("only a mirror can have a prefix after its bucket".to_owned());
-        }
-        if !self.remote_prefix.split_terminator('/').all(is_word) {
-            let rule = "start with a letter or digit, and have only those, `-`, `_` and `.`";
-            return Err(format!("each directory of a mirror's prefix must {rule}"));
-        }
-        if let Some(region) = self.region.as_ref().filter(|region| !is_word(region)) {
-            return Err(format!("{region:?} is not a region"));
-        }
-        if self.access_key.is_empty() || self.secret_key.is_empty() {
-            return Err("the destination's access key or secret key is empty".to_owned());
-        }
-        if self.bandwidth.is_some_and(|limit| (1..BANDWIDTH_MIN).contains(&limit)) {
-            return Err(format!("the bandwidth must be at least {BANDWIDTH_MIN} bytes per second"));
-        }
-        Ok(())
+fn validate(request: &DestinationRequest) -> Result<(), String> {
+    let is_word = |text: &str| {
+        text.starts_with(char::is_alphanumeric)
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    };
+    if !(1..=ENDPOINTS_MAX).contains(&request.endpoints.len()) {
+        return Err(format!("a destination has 1 to {ENDPOINTS_MAX} endpoints"));
     }
-
-    fn applied_to(&self, old: &RemoteDestination) -> RemoteDestination {
-        let mut endpoints: Vec<String> = self.endpoints.iter().map(|url| normalized(url)).collect();
-        // `mc` can name only one endpoint, so naming a known one keeps the others.
-        if self.leaves_rules && endpoints.iter().all(|url| old.endpoints.contains(url)) {
-            endpoints.clone_from(&old.endpoints);
-        }
-        RemoteDestination {
-            endpoints,
-            remote_prefix: self
-                .remote_prefix
-                .split_terminator('/')
-                .flat_map(|it| [it, "/"])
-                .collect(),
-            access_key: self.access_key.clone(),
-            secret_key: self.secret_key.clone(),
-            region: self.region.as_ref().unwrap_or(&old.region).clone(),
-            is_virtual_hosted: self.virtual_hosted.unwrap_or(old.is_virtual_hosted),
-            bandwidth: self.bandwidth.unwrap_or(old.bandwidth),
-            deletes: self.deletes.unwrap_or(old.deletes),
-            excludes_sse_c: self.exclude_sse_c.unwrap_or(old.excludes_sse_c),
-            allows_unencrypted: self.allow_unencrypted.unwrap_or(old.allows_unencrypted),
-            ..old.clone()
-        }
+    // The error does not include the URL, because it may contain a secret.
+    if request.endpoints.iter().any(|url| url.contains(['@', '?', '#'])) {
+        return Err("a URL must not contain credentials or a query".to_owned());
     }
-
-    fn configure(&self, config: &mut ReplicationConfig, destination: &RemoteDestination) {
-        let id = &destination.id;
-        if config.destination(id).is_none() {
-            let bucket = destination.remote_bucket.clone();
-            let entry = BucketDestination { id: id.clone(), bucket, ..Default::default() };
-            config.destinations.push(entry);
-        }
-        let entry = config
-            .destinations
-            .iter_mut()
-            .find(|it| it.id == *id)
-            .expect("the destination was added");
-        entry.skips_sse_c = destination.excludes_sse_c;
-        if self.mirror {
-            let old = entry.mirror.take().unwrap_or_default();
-            let prefix = self.prefix.clone().unwrap_or(old.prefix);
-            entry.mirror = Some(MirrorScope { prefix, deletes: destination.deletes });
-        } else if !self.leaves_rules {
-            self.configure_rules(&mut config.rules, id);
-        }
+    if !is_word(&request.remote_bucket) {
+        return Err(format!("{:?} is not a bucket name", request.remote_bucket));
     }
+    if !request.remote_prefix.is_empty() && !request.mirror {
+        return Err("only a mirror can have a prefix after its bucket".to_owned());
+    }
+    if !request.remote_prefix.split_terminator('/').all(is_word) {
+        let rule = "start with a letter or digit, and have only those, `-`, `_` and `.`";
+        return Err(format!("each directory of a mirror's prefix must {rule}"));
+    }
+    if let Some(region) = request.region.as_ref().filter(|region| !is_word(region)) {
+        return Err(format!("{region:?} is not a region"));
+    }
+    if request.access_key.is_empty() || request.secret_key.is_empty() {
+        return Err("the destination's access key or secret key is empty".to_owned());
+    }
+    if request.bandwidth.is_some_and(|limit| (1..BANDWIDTH_MIN).contains(&limit)) {
+        return Err(format!("the bandwidth must be at least {BANDWIDTH_MIN} bytes per second"));
+    }
+    Ok(())
+}
 
-    /// Adds a rule for the destination unless one matches the request's prefix. Without a prefix,
-    /// any rule of the destination matches, so that changing the access key does not widen what is
-    /// replicated. Also applies `no_deletes` to the matching rules.
-    fn configure_rules(&self, rules: &mut Vec<ReplicationRule>, id: &str) {
-        let is_meant = |rule: &ReplicationRule| {
-            rule.destination == id && self.prefix.as_ref().is_none_or(|it| *it == rule.prefix)
-        };
-        if !rules.iter().any(is_meant) {
-            // Priority 0 stays free, because it is the default of `mc`.
-            let priority =
-                rules.iter().map(|rule| rule.priority).fold(0, i32::max).saturating_add(1);
-            let deletes = rules.iter().all(|rule| rule.destination != id || rule.deletes);
-            rules.push(ReplicationRule {
-                id: format!("{id}-{priority}"),
-                destination: id.to_owned(),
-                is_enabled: true,
-                priority,
-                prefix: self.prefix.clone().unwrap_or_default(),
-                delete_markers: true,
-                deletes,
-                existing_objects: true,
-                replica_changes: true,
-                ..ReplicationRule::default()
-            });
-        }
-        if let Some(no_deletes) = self.no_deletes {
-            for rule in rules.iter_mut().filter(|rule| is_meant(rule)) {
-                rule.deletes = !no_deletes;
-            }
+fn applied_to(request: &DestinationRequest, old: &RemoteDestination) -> RemoteDestination {
+    let mut endpoints: Vec<String> = request.endpoints.iter().map(|url| normalized(url)).collect();
+    // `mc` can name only one endpoint, so naming a known one keeps the others.
+    if request.leaves_rules && endpoints.iter().all(|url| old.endpoints.contains(url)) {
+        endpoints.clone_from(&old.endpoints);
+    }
+    RemoteDestination {
+        endpoints,
+        remote_prefix: request
+            .remote_prefix
+            .split_terminator('/')
+            .flat_map(|it| [it, "/"])
+            .collect(),
+        access_key: request.access_key.clone(),
+        secret_key: request.secret_key.clone(),
+        region: request.region.as_ref().unwrap_or(&old.region).clone(),
+        is_virtual_hosted: request.virtual_hosted.unwrap_or(old.is_virtual_hosted),
+        bandwidth: request.bandwidth.unwrap_or(old.bandwidth),
+        deletes: request.deletes.unwrap_or(old.deletes),
+        excludes_sse_c: request.exclude_sse_c.unwrap_or(old.excludes_sse_c),
+        allows_unencrypted: request.allow_unencrypted.unwrap_or(old.allows_unencrypted),
+        ..old.clone()
+    }
+}
+
+fn configure(
+    request: &DestinationRequest,
+    config: &mut ReplicationConfig,
+    destination: &RemoteDestination,
+) {
+    let id = &destination.id;
+    if config.destination(id).is_none() {
+        let bucket = destination.remote_bucket.clone();
+        let entry = BucketDestination { id: id.clone(), bucket, ..Default::default() };
+        config.destinations.push(entry);
+    }
+    let entry =
+        config.destinations.iter_mut().find(|it| it.id == *id).expect("the destination was added");
+    entry.skips_sse_c = destination.excludes_sse_c;
+    if request.mirror {
+        let old = entry.mirror.take().unwrap_or_default();
+        let prefix = request.prefix.clone().unwrap_or(old.prefix);
+        entry.mirror = Some(MirrorScope { prefix, deletes: destination.deletes });
+    } else if !request.leaves_rules {
+        configure_rules(request, &mut config.rules, id);
+    }
+}
+
+/// Adds a rule for the destination unless one matches the request's prefix. Without a prefix,
+/// any rule of the destination matches, so that changing the access key does not widen what is
+/// replicated. Also applies `no_deletes` to the matching rules.
+fn configure_rules(request: &DestinationRequest, rules: &mut Vec<ReplicationRule>, id: &str) {
+    let is_meant = |rule: &ReplicationRule| {
+        rule.destination == id && request.prefix.as_ref().is_none_or(|it| *it == rule.prefix)
+    };
+    if !rules.iter().any(is_meant) {
+        // Priority 0 stays free, because it is the default of `mc`.
+        let priority = rules.iter().map(|rule| rule.priority).fold(0, i32::max).saturating_add(1);
+        let deletes = rules.iter().all(|rule| rule.destination != id || rule.deletes);
+        rules.push(ReplicationRule {
+            id: format!("{id}-{priority}"),
+            destination: id.to_owned(),
+            is_enabled: true,
+            priority,
+            prefix: request.prefix.clone().unwrap_or_default(),
+            delete_markers: true,
+            deletes,
+            existing_objects: true,
+            replica_changes: true,
+            ..ReplicationRule::default()
+        });
+    }
+    if let Some(no_deletes) = request.no_deletes {
+        for rule in rules.iter_mut().filter(|rule| is_meant(rule)) {
+            rule.deletes = !no_deletes;
         }
     }
 }

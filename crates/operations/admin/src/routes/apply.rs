@@ -1,22 +1,18 @@
-//! `POST /minio/admin/holdfast/v1/apply?dry-run=&file=&omitted=`, which takes a
-//! [`Manifest`] or `null`, and returns an
-//! [`ApplyReport`](holdfast_provision::ApplyReport).
+//! The route `apply`, with the parameters `dry-run`, `file` and `omitted`.
 //!
 //! A *manifest* here is a parsed provisioning file.
 
 use holdfast_iam::directory::Parent;
-use holdfast_provision::{Manifest, OmittedAction};
+use holdfast_provision::{ApplyReport, Manifest, OmittedAction};
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
+    AdminRequest,
     error::{AdminResult, denied, invalid},
 };
-use http::Response;
 
 use crate::{
     operations::Admin,
     provision::{self, ProvisionError},
-    response,
-    users::{change_authorization, parsed},
+    users::change_authorization,
 };
 
 /// Applies a manifest. Only root may do so, because a manifest can set any user's secret key and is
@@ -24,8 +20,8 @@ use crate::{
 pub(crate) async fn answer(
     admin: &Admin,
     request: &AdminRequest<'_>,
-    body: &[u8],
-) -> AdminResult<Response<AdminBody>> {
+    manifest: AdminResult<Option<Manifest>>,
+) -> AdminResult<ApplyReport> {
     let directory = admin.users.directory().await?;
     if change_authorization::caller_key_owner(&request.permissions, &directory)
         != Some((Parent::Root, true))
@@ -34,7 +30,7 @@ pub(crate) async fn answer(
         request.permissions.record("admin:ImportIAM", false, why);
         return Err(denied(why));
     }
-    let manifest: Option<Manifest> = parsed(body, "InvalidArgument")?;
+    let manifest = manifest?;
     let file = manifest.as_ref().map(|manifest| (request.parameter("file"), manifest));
     let word = request.parameter("omitted").unwrap_or(OmittedAction::Withdraw.word());
     let actions =
@@ -45,7 +41,7 @@ pub(crate) async fn answer(
     })?;
     admin.replay_guard.admit_request(request).await?;
     match provision::apply(admin, file, action, request.is_true("dry-run")).await {
-        Ok(report) => Ok(response::json(&report)),
+        Ok(report) => Ok(report),
         Err(ProvisionError::Invalid(error)) => Err(invalid("InvalidManifest", error.to_string())),
         Err(ProvisionError::Interrupted(error)) => Err(error),
     }

@@ -1,11 +1,10 @@
-//! Handlers for drives, sets, repair, object locations, quotas, the leading-slash setting and the
-//! cluster level.
+//! Handlers for drives, sets, repair, quotas, the leading-slash setting and the cluster level.
 
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
 };
-use holdfast_types::{ClusterLevel, DriveId, SetIndex, amount::show_bytes, view::ObjectView};
+use holdfast_types::{ClusterLevel, DriveId, SetIndex, amount::show_bytes};
 
 use super::number;
 use crate::{cluster::AdminAction, leading_slash, operations::Admin, quota};
@@ -17,11 +16,6 @@ pub(crate) async fn act(
 ) -> AdminResult<String> {
     admin.replay_guard.admit_request(request).await?;
     Ok(admin.view()?.act(action).await?)
-}
-
-pub(crate) async fn locate(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ObjectView> {
-    let bucket = request.required("bucket")?;
-    Ok(admin.view()?.locate(bucket, request.required("key")?.as_bytes(), None).await?)
 }
 
 pub(crate) async fn raise_level(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

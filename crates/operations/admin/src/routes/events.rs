@@ -6,7 +6,7 @@ use holdfast_s3_gateway::admin::{
     error::{AdminResult, invalid},
 };
 
-use crate::{events, operations::Admin};
+use crate::operations::Admin;
 
 /// Parses the parameter `target`, which is `ID:KIND` or an ARN, and then passes the request through
 /// the replay guard.
@@ -21,15 +21,4 @@ pub(crate) async fn admit_target(
 
 pub(super) fn target_name(request: &AdminRequest<'_>) -> AdminResult<TargetName> {
     TargetName::parse(request.required("target")?).map_err(|why| invalid("InvalidArgument", why))
-}
-
-pub(crate) async fn set(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    body: &[u8],
-) -> AdminResult<String> {
-    let name = admit_target(admin, request).await?;
-    let wrong = |_| invalid("InvalidArgument", "the body is not a JSON object of strings");
-    let changes = serde_json::from_slice(body).map_err(wrong)?;
-    events::change(admin, &name, Some(&changes)).await
 }

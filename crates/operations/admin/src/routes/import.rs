@@ -4,14 +4,13 @@ use bytes::Bytes;
 use holdfast_engine_api::api::{ListObjects, ListVersions};
 use holdfast_iam::Dialect;
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
+    AdminRequest,
     bucket_documents::KEPT,
     error::{AdminResult, invalid, not_implemented},
 };
 use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
-use http::Response;
 
-use crate::{import, operations::Admin, response::json};
+use crate::{import, operations::Admin};
 
 /// Marks an empty bucket as importing.
 pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
@@ -39,11 +38,11 @@ pub(crate) async fn finish(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
 }
 
 /// Validates `document` as the bucket setting that the parameter `file` names. Without `file`,
-/// checks that an import could start. The response is the problem as JSON, or null.
+/// checks that an import could start. Returns the problem, if there is one.
 pub(crate) async fn check(
     request: &AdminRequest<'_>,
     document: &[u8],
-) -> AdminResult<Response<AdminBody>> {
+) -> AdminResult<Option<String>> {
     let bucket = request.required("bucket")?;
     let outcome = if let Some(file) = request.parameter("file") {
         let kept = KEPT.iter().find(|kept| kept.file == file);
@@ -56,7 +55,7 @@ pub(crate) async fn check(
     };
     match outcome {
         Err(error) if error.is_temporary() => Err(error),
-        outcome => Ok(json(&outcome.err().map(|error| error.message().to_owned()))),
+        outcome => Ok(outcome.err().map(|error| error.message().to_owned())),
     }
 }
 

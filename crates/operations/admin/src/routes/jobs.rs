@@ -1,38 +1,29 @@
 //! Bucket jobs.
 
+use holdfast_admin_api::{JobList, NextScans};
 use holdfast_s3_gateway::{
     admin::{
         AdminRequest,
         error::{AdminResult, invalid},
     },
-    lifecycle::{LifecycleScans, start_lifecycle_job},
+    lifecycle::LifecycleScans,
 };
 use holdfast_types::view::{JobView, JobsView};
-use serde_json::{Value, json};
 
-use crate::{job_verdict::JobWithVerdict, operations::Admin};
+use crate::{job_verdict::with_verdict, operations::Admin};
 
-pub(crate) async fn list(admin: &Admin) -> AdminResult<Value> {
+pub(crate) async fn list(admin: &Admin) -> AdminResult<JobList> {
     let JobsView { jobs, paces } = admin.jobs.list().await?;
-    let jobs: Vec<_> = jobs.into_iter().map(JobWithVerdict::from).collect();
-    Ok(json!({ "jobs": jobs, "paces": paces }))
+    Ok(JobList { jobs: jobs.into_iter().map(with_verdict).collect(), paces })
 }
 
 /// When lifecycle rules next scan the bucket of the optional parameter `bucket`, or each bucket.
 pub(crate) async fn lifecycle_scans(
     admin: &Admin,
     request: &AdminRequest<'_>,
-) -> AdminResult<Value> {
+) -> AdminResult<NextScans> {
     let scans = LifecycleScans::new(admin.store.clone(), admin.clock.clone(), admin.lifecycle_day);
-    Ok(json!({ "buckets": scans.list(request.value("bucket")).await? }))
-}
-
-pub(crate) async fn start_lifecycle(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Value> {
-    let bucket = request.required("bucket")?;
-    Ok(json!(start_lifecycle_job(&admin.jobs, admin.lifecycle_day, bucket).await?))
+    Ok(NextScans { buckets: scans.list(request.value("bucket")).await? })
 }
 
 pub(crate) async fn cancel(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

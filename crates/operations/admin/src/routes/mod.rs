@@ -1,7 +1,5 @@
 //! The handlers of adminctl's and the console's routes that do not fit into a row of the route
 //! table.
-//!
-//! Most reads return a [`holdfast_types::view`] as JSON, and most changes return one line of text.
 
 pub(crate) mod accept;
 pub(crate) mod apply;
@@ -23,12 +21,6 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
 };
-use serde::de::DeserializeOwned;
-
-pub(crate) fn json_body<T: DeserializeOwned>(body: &[u8]) -> AdminResult<T> {
-    let wrong = |error| invalid("InvalidArgument", format!("the body is not valid: {error}"));
-    serde_json::from_slice(body).map_err(wrong)
-}
 
 pub(crate) fn number(request: &AdminRequest<'_>, name: &str) -> AdminResult<u64> {
     let text = request.required(name)?;

@@ -3,63 +3,44 @@
 use std::time::Duration;
 
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
+    AdminRequest,
     error::{AdminResult, invalid},
 };
 use holdfast_services::control::{CommandOptions, MoveControl, PoolCommand};
-use holdfast_types::SetIndex;
-use http::Response;
+use holdfast_types::{SetIndex, view::PoolPlanView};
 
-use crate::{operations::Admin, response, route::AdminApi};
+use crate::{operations::Admin, route::AdminApi};
 
 /// Returns the plan of a command, and starts it unless this is a dry run.
 pub(crate) async fn command(
     admin: &Admin,
     request: &AdminRequest<'_>,
     command: PoolCommand,
-) -> AdminResult<Response<AdminBody>> {
+) -> AdminResult<PoolPlanView> {
     let pools = admin.pools()?;
     let options = options(request)?;
     admin.replay_guard.admit_request(request).await?;
-    Ok(response::json(&pools.command(command, options).await?))
+    Ok(pools.command(command, options).await?)
 }
 
-pub(crate) async fn add(
+/// Runs `pool add` or `pool widen`, whose `grow` takes the new volumes and their parity.
+pub(crate) async fn extend(
     admin: &Admin,
     request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
-    let (volumes, parity) = volumes_and_parity(request)?;
-    command(admin, request, PoolCommand::Add(volumes, parity)).await
-}
-
-pub(crate) async fn widen(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
-    let (volumes, parity) = volumes_and_parity(request)?;
-    command(admin, request, PoolCommand::Widen(volumes, parity)).await
-}
-
-fn volumes_and_parity(request: &AdminRequest<'_>) -> AdminResult<(Vec<String>, Option<u8>)> {
+    grow: fn(Vec<String>, Option<u8>) -> PoolCommand,
+) -> AdminResult<PoolPlanView> {
     let volumes = request.required("volumes")?.lines().map(str::to_owned).collect();
     let parity = request.parameter("parity").map(str::parse).transpose();
     let parity = parity.map_err(|_| {
         invalid("InvalidArgument", "parity must be a number from 1 to half of an erasure set")
     })?;
-    Ok((volumes, parity))
-}
-
-pub(crate) async fn rebalance(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
-    command(admin, request, PoolCommand::Rebalance(weights(request.value("weights"))?)).await
+    command(admin, request, grow(volumes, parity)).await
 }
 
 pub(crate) async fn abandon(
     admin: &Admin,
     request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
+) -> AdminResult<PoolPlanView> {
     let set = request.parameter("set").map(str::parse).transpose();
     let set = set.map_err(|_| invalid("InvalidArgument", "set must be a set's number"))?;
     let pool = request.required("pool")?.to_owned();
@@ -85,8 +66,7 @@ pub(crate) async fn start_backup(admin: &Admin, request: &AdminRequest<'_>) -> A
     control(admin, request, MoveControl::StartBackup { limit, hold: None }).await
 }
 
-/// Starts a backup that also pauses writes. It has a route of its own, because an older release
-/// would ignore a new parameter.
+/// Starts a backup that also pauses writes. Version 0.5.0 ignores a hold in `backup/start`.
 pub(crate) async fn hold_writes(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let limit = Duration::from_secs(super::number(request, "seconds")?);
     let hold = Some(Duration::from_secs(super::number(request, "hold-seconds")?));
@@ -103,7 +83,7 @@ fn flag(request: &AdminRequest<'_>, name: &str) -> AdminResult<bool> {
     text.parse().map_err(|_| invalid("InvalidArgument", format!("{name} must be true or false")))
 }
 
-fn weights(text: &str) -> AdminResult<Vec<(usize, u64)>> {
+pub(crate) fn weights(text: &str) -> AdminResult<Vec<(usize, u64)>> {
     let parse = |pair: &str| {
         let (pool, weight) = pair.split_once('=')?;
         Some((pool.parse().ok()?, weight.parse().ok()?))

@@ -1,22 +1,23 @@
 //! Replication. The parameter `destination` is an ID, an ARN or a URL.
 
-use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
-use http::Response;
+use holdfast_admin_api::DestinationRequest;
+use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use holdfast_types::view::DestinationView;
 
 use crate::{
     operations::Admin,
-    replication::{add, discard, select, select_one, status, writers},
-    response::json,
+    replication::{add, discard, select, select_one, status, unusable, writers},
 };
 
 pub(crate) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
-    body: &[u8],
-) -> AdminResult<Response<AdminBody>> {
-    let added = add::add(admin, &request.permissions, &super::json_body(body)?).await?;
+    wanted: DestinationRequest,
+) -> AdminResult<DestinationView> {
+    let added = add::add(admin, &request.permissions, &wanted).await?;
     let views = status(admin, Some(&added.bucket)).await?;
-    Ok(json(&views.iter().find(|view| view.id == added.id)))
+    let removed = || unusable("another request has removed the destination".to_owned());
+    views.into_iter().find(|view| view.id == added.id).ok_or_else(removed)
 }
 
 pub(crate) async fn allow(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

@@ -2,46 +2,33 @@
 
 use holdfast_diagnosis::{PrimaryLoss, SiteStatusView, UnconfirmedRevocationView};
 use holdfast_engine_api::StoreError;
-use holdfast_replication::site::{commands, pairing};
-use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
-use holdfast_types::view::{ClusterRole, NewStandby};
-use http::Response;
+use holdfast_replication::site::commands;
+use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use holdfast_types::view::ClusterRole;
 
-use crate::{operations::Admin, response::json};
+use crate::operations::Admin;
 
 /// Runs a command, and returns the state of the site after it.
 pub(crate) async fn run(
     admin: &Admin,
     command: impl Future<Output = Result<(), StoreError>>,
-) -> AdminResult<Response<AdminBody>> {
+) -> AdminResult<SiteStatusView> {
     command.await?;
     status(admin).await
-}
-
-pub(crate) async fn add(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-    asked: NewStandby,
-) -> AdminResult<Response<AdminBody>> {
-    run(admin, pairing::add(admin.local_site()?, asked, request.is_true("give-up-other"))).await
 }
 
 pub(crate) async fn switch(
     admin: &Admin,
     request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
+) -> AdminResult<SiteStatusView> {
     if request.is_true("cancel") {
         return run(admin, commands::cancel_switch(admin.local_site()?)).await;
     }
     let differences = commands::switch(admin.local_site()?).await?;
-    Ok(json(&SiteStatusView { differences, ..describe(admin).await? }))
+    Ok(SiteStatusView { differences, ..status(admin).await? })
 }
 
-pub(crate) async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
-    Ok(json(&describe(admin).await?))
-}
-
-pub(crate) async fn describe(admin: &Admin) -> AdminResult<SiteStatusView> {
+pub(crate) async fn status(admin: &Admin) -> AdminResult<SiteStatusView> {
     let mut view = admin.local_site()?.status().await?;
     if view.is_comparing {
         // Clients wait for `site switch` to finish for as long as they see the role `Draining`.

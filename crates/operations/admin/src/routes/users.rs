@@ -16,7 +16,8 @@ use holdfast_s3_gateway::admin::{
     error::{AdminResult, invalid},
 };
 use holdfast_types::view::{
-    CreatedKeyView, NewAccessKey, PolicyHolder, SecretText, UserAdminCommand,
+    AccessKeyView, CreatedKeyView, ImportedView, NewAccessKey, PolicyHolder, SecretText,
+    UserAdminCommand,
 };
 use http::Response;
 use serde::Deserialize;
@@ -29,7 +30,7 @@ use crate::{
         external::{NameScope, end_sessions_of, resolve_holder, resolve_user},
         import::ImportOptions,
         order::{DirectoryTransaction, TransactionPrecondition},
-        reach, refusal,
+        refusal,
         source_ldap::SourceReport,
         views,
     },
@@ -41,20 +42,13 @@ const NEW_USER_GROUPS_MAX: usize = 1_000;
 /// The changes to make, and the credentials to return if they were generated.
 type WithSecret = (DirectoryTransaction, Option<CreatedKeyView>);
 
-pub(crate) async fn own_prefixes(
-    users: &UserAdmin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
-    Ok(json(&reach::prefixes(users, &request.permissions, request.required("bucket")?).await?))
-}
-
 pub(crate) async fn import(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
-    archive: &Bytes,
-) -> AdminResult<Response<AdminBody>> {
-    let imported = users.import(request, archive.clone(), import_options(request)?).await?;
-    Ok(json(&imported.into_iter().map(views::imported).collect::<Vec<_>>()))
+    archive: Bytes,
+) -> AdminResult<Vec<ImportedView>> {
+    let imported = users.import(request, archive, import_options(request)?).await?;
+    Ok(imported.into_iter().map(views::imported).collect())
 }
 
 fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
@@ -76,7 +70,7 @@ fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
 pub(crate) async fn access_keys(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
+) -> AdminResult<Vec<AccessKeyView>> {
     let permissions = &request.permissions;
     let directory = users.directory().await?;
     let action = "admin:ListServiceAccounts";
@@ -105,7 +99,7 @@ pub(crate) async fn access_keys(
             directory.keys_of(&parent)
         }
     };
-    Ok(json(&views::access_keys(&directory, &keys)))
+    Ok(views::access_keys(&directory, &keys))
 }
 
 /// A new access key whose ID and secret the caller may choose. An empty one is generated.

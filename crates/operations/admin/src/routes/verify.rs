@@ -10,18 +10,15 @@ use holdfast_replication::{
     verify::{REPAIR, Unmatched},
 };
 use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
+    AdminRequest,
     error::{AdminResult, invalid},
 };
 use holdfast_services::destinations::DestinationKind;
-use http::Response;
+use holdfast_types::view::JobView;
 
-use crate::{operations::Admin, response};
+use crate::operations::Admin;
 
-pub(crate) async fn start(
-    admin: &Admin,
-    request: &AdminRequest<'_>,
-) -> AdminResult<Response<AdminBody>> {
+pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Vec<JobView>> {
     let verifier = admin.verifier()?;
     let content = request.is_true("content");
     let chosen = Unmatched::named(request.value("repair"));
@@ -80,5 +77,5 @@ pub(crate) async fn start(
             None => verifier.verify(&destination.id, content).await?,
         });
     }
-    Ok(response::json(&jobs))
+    Ok(jobs)
 }

@@ -236,10 +236,12 @@ impl UserAdmin {
 
 /// Parses a JSON body. The error gives only a position, because the invalid text may be a secret.
 pub(crate) fn parsed<T: DeserializeOwned>(body: &[u8], code: &str) -> AdminResult<T> {
-    serde_json::from_slice(body).map_err(|error| {
-        let (line, column) = (error.line(), error.column());
-        invalid(code, format!("the request body is invalid at line {line}, column {column}"))
-    })
+    serde_json::from_slice(body).map_err(|error| invalid_body(&error, code))
+}
+
+pub(crate) fn invalid_body(error: &serde_json::Error, code: &str) -> AdminError {
+    let (line, column) = (error.line(), error.column());
+    invalid(code, format!("the request body is invalid at line {line}, column {column}"))
 }
 
 /// The error for a change that was not made. It has MinIO's code where there is one, because

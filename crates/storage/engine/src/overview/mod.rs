@@ -19,7 +19,7 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{
     Footprint, VersionId,
     sabotage::{Bug, planted},
-    view::{ClusterView, HealView, ObjectView, WorkerView},
+    view::{ClusterView, HealView, ObjectView, PendingRepairs, WorkerView},
 };
 use parking_lot::Mutex;
 
@@ -105,7 +105,7 @@ impl Overview {
 
     /// The repairs that should finish before the node with the URL `node` stops.
     #[dyn_async]
-    pub async fn repairs_before_stop(&self, node: &str) -> Vec<repairs::PendingRepairs> {
+    pub async fn repairs_before_stop(&self, node: &str) -> Vec<PendingRepairs> {
         self.repairs.lock().await.before_stop(&self.sets, node).await
     }
 

@@ -12,8 +12,7 @@ use futures::future::join_all;
 use holdfast_drive_api::{
     DriveFacts, DriveReply, DriveRequest, ListPending, PendingItem, PendingKind,
 };
-use holdfast_types::{DriveId, SetIndex};
-use serde::Serialize;
+use holdfast_types::{DriveId, SetIndex, view::PendingRepairs};
 use tokio::time::Instant;
 
 use crate::{
@@ -43,18 +42,6 @@ const SAMPLE_RECORDS: u32 = 256;
 
 /// The most pages of `SAMPLE_RECORDS` that are searched for a repair that can be done now.
 const PAGES_MAX: u32 = 16;
-
-/// The backlog of one drive that is online and has space.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct PendingRepairs {
-    /// The drive's node and path.
-    pub drive: String,
-    /// The estimated number of entries that the drive lacks, plus its unsettled entries from
-    /// interrupted writes.
-    pub repairs: u64,
-    /// Whether the backlog has stopped shrinking, so that waiting would not help.
-    pub stalled: bool,
-}
 
 /// The backlogs as this process has seen them.
 #[derive(Default)]
