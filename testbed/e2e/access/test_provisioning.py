@@ -1,13 +1,12 @@
 """Buckets, policies and users from `adminctl apply`, from a file at startup, and from a variable."""
 
 import json
-import os
 import re
-from pathlib import Path
 
 import pytest
 import urllib3
 from harness import BIN, ROOT, client, shared, until
+from support.releases import old as old
 from support.single_node import SingleNode
 from support.sse import SETTINGS
 
@@ -361,10 +360,8 @@ def test_the_first_application_keeps_passwords_and_deny_policies(node, folder):
 
 @pytest.mark.long("it needs the previous release")
 @pytest.mark.parametrize("comment", ["", "# edited during the upgrade"])
-def test_an_upgrade_keeps_revocations(node, comment):
-    if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
-    node.binary = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
+def test_an_upgrade_keeps_revocations(node, comment, old):
+    node.binary = old
     node.restart_with(TEAM)
     revoke(node)
     drift = node.apply(TEAM, "--dry-run")

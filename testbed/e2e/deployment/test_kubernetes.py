@@ -19,6 +19,7 @@ from harness import BIN, ROOT, run, until
 from minio_server import ACCESS_KEY, MINIO, SECRET_KEY, running_minio
 from support.kube_cluster import PATH, running_kubernetes
 from support.kube_release import CHART, ROLLOUT_SECONDS, Release
+from support.releases import old as old
 
 HAS_TOOLS = all(shutil.which(it, path=PATH) for it in ("etcd", "kube-apiserver", "kubectl", "helm"))
 pytestmark = [
@@ -68,11 +69,9 @@ def release(kubernetes):
 
 
 @pytest.fixture
-def released_chart(release, folder):
+def released_chart(old, release, folder):
     """The previous release's chart. Its image gets the tag `old`."""
-    if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with the previous holdfastd")
-    add_image(release.dir, "old", Path(os.environ["HOLDFAST_RELEASED_BIN"], "holdfastd"))
+    add_image(release.dir, "old", old)
     path = CHART.relative_to(ROOT)
     run("git", "-C", ROOT, "archive", "--output", folder / "chart.tar", RELEASED_COMMIT, path)
     run("tar", "-xf", "chart.tar", cwd=folder)

@@ -2,12 +2,10 @@
 
 import base64
 import json
-import os
 import shutil
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import botocore.exceptions
 import pytest
@@ -15,6 +13,7 @@ from harness import is_ready, run, until
 from support.mc import find_mc
 from support.pools import ROOT, Site, fill, stored
 from support.releases import ADDS_A_LEVEL, LEVEL
+from support.releases import old as old
 
 
 def readable(s3, keys):
@@ -164,10 +163,7 @@ def test_a_single_set_is_abandoned_and_the_rest_of_its_pool_is_decommissioned(st
 
 
 @pytest.mark.long("it needs the previous release")
-def test_pools_that_died_before_an_upgrade_are_abandoned(start, folder):
-    if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
-    old = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
+def test_pools_that_died_before_an_upgrade_are_abandoned(start, folder, old):
     site = Site(start, folder, [2, 2, 2]).form(binary=old)
     admin = site.admin()
     objects = fill(site.s3(), 30)

@@ -1,13 +1,12 @@
 """The usage of buckets, and quotas."""
 
 import json
-import os
-from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
 from harness import BIN, Cluster, run, shared, until
 from support.mc import find_mc
+from support.releases import old as old
 from support.releases import restart
 
 EXCEEDED = "XMinioAdminBucketQuotaExceeded"
@@ -118,10 +117,8 @@ def test_rebuilt_drive_lists_and_counts_many_versions(folder):
 
 
 @pytest.mark.long
-def test_objects_of_the_previous_release_are_counted(folder):
-    if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
-    cluster = Cluster(folder, 3, 1, holdfastd=Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd")
+def test_objects_of_the_previous_release_are_counted(folder, old):
+    cluster = Cluster(folder, 3, 1, holdfastd=old)
     try:
         s3 = cluster.s3(1)
         s3.create_bucket(Bucket="old")

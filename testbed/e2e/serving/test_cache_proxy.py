@@ -13,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from pathlib import Path
 
 import boto3
 import pytest
@@ -28,6 +27,7 @@ from support.metrics import documented, samples
 from support.model_hub import SETTINGS, HubClient, hub_client
 from support.processes import status_field
 from support.recipes import Page
+from support.releases import old as old
 from support.s3_calls import error_of, set_versioning, tag_set
 from support.users import add_user
 
@@ -499,10 +499,8 @@ def test_local_pins_need_only_s3_and_one_that_fails_is_reported(store, nodes, ca
 
 
 @pytest.mark.long("it needs the last release")
-def test_a_local_pin_works_in_front_of_the_last_release(cache_of, folder):
-    if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
-    with shared(1, 2, tls=True, holdfastd=Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd") as nodes:
+def test_a_local_pin_works_in_front_of_the_last_release(cache_of, folder, old):
+    with shared(1, 2, tls=True, holdfastd=old) as nodes:
         store = Holdfast(nodes)
         store.s3.create_bucket(Bucket="models")
         store.s3.put_object(Bucket="models", Key="model", Body=MODEL)

@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 from functools import partial
-from pathlib import Path
 
 import pytest
 from botocore.exceptions import BotoCoreError
@@ -19,6 +18,7 @@ from support.hub_models import push
 from support.hub_pulls import keys
 from support.hub_upstream import pull_upstream
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
+from support.releases import old as old
 from support.releases import restart
 from support.units import MIB
 
@@ -381,10 +381,7 @@ def test_a_pin_keeps_its_model_in_the_hub_until_it_is_withdrawn(pulling, target)
 
 
 @pytest.mark.long("it needs the last release")
-def test_warm_fills_gateways_of_this_and_the_last_release(start, folder):
-    if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
-    old = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
+def test_warm_fills_gateways_of_this_and_the_last_release(start, folder, old):
     with shared(2, 2, holdfastd=old) as nodes:
         nodes.s3(1).create_bucket(Bucket="models")
         body = put(nodes, "model", MIB)
