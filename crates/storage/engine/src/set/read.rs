@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, time::Duration};
 use holdfast_drive_api::InlineShard;
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, ReadResult, ResolveMode};
-use holdfast_types::{Entry, EntryKind, Keyspace, OperationId};
+use holdfast_types::{Backoff, Entry, EntryKind, Keyspace, OperationId};
 
 use crate::{
     body::is_inline_geometry,
@@ -31,9 +31,9 @@ use super::{
     resolve::Resolving,
 };
 
-/// The pauses between attempts to resolve an entry double up to this length, and add up to about
-/// 2.5 s.
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
+/// The pauses between attempts to resolve an entry add up to about 2.5 s.
+const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(1_280));
+const RETRIES_MAX: u32 = 7;
 
 /// The most open tombstones that one read resolves before it reaches the latest version.
 const TOMBSTONES_MAX: u32 = 1_000;
@@ -81,7 +81,7 @@ impl KeyLookup<'_> {
     /// writer replaces the shards of an offline node, or while other writers outbid the reader.
     async fn run_thoroughly(self) -> Result<Option<FoundValue>, StoreError> {
         let drives = &self.set.drives;
-        let mut pause = drives.knobs.young_writer;
+        let mut failures = 0;
         let mut tombstones = 0;
         let mut resolved = BTreeSet::new();
         loop {
@@ -107,9 +107,9 @@ impl KeyLookup<'_> {
                     StoreError::BelowQuorum { .. }
                     | StoreError::Overloaded { .. }
                     | StoreError::Full { .. },
-                ) if pause <= RETRY_PAUSE_MAX && drives.is_writable() => {
-                    tokio::time::sleep(pause).await;
-                    pause = (2 * pause).max(Duration::from_millis(1));
+                ) if failures < RETRIES_MAX && drives.is_writable() => {
+                    failures += 1;
+                    tokio::time::sleep(RETRY_PAUSES.pause(failures)).await;
                 }
                 Err(changed @ StoreError::BucketChanged { .. }) => return Err(changed),
                 // A thin entry is chosen and may have been acknowledged, so it has to stay readable
