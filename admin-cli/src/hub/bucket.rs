@@ -4,12 +4,12 @@
 //! files from another hub, the *upstream*.
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, stream};
 use holdfast_hub_format::{
     CommitFile, HubListing, HubReader, HubStore, RepoKind, RepoOrigin, RepoStore, Repository,
     RevisionSummary, is_full, read_catalog,
 };
-use holdfast_hub_source::HashingReader;
+use holdfast_hub_source::{ContentSource, ContentStream, HashingReader};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{
     CallBody, CallError, MultipartUpload, PooledClient, S3Call, S3Sender, expect_root, retrying,
@@ -31,6 +31,8 @@ pub(super) enum ObjectContent {
 pub(super) struct HubBucket {
     pub(super) s3: PooledClient,
     pub(super) name: String,
+    /// The newest version of a list that all nodes can read.
+    list_version: u64,
 }
 
 impl HubBucket {
@@ -50,7 +52,8 @@ impl HubBucket {
                 client.endpoint()
             ))
         })?;
-        Ok(Self { s3: client.s3()?, name: name.to_owned() })
+        let list_version = view["list_version"].as_u64().unwrap_or(1);
+        Ok(Self { s3: client.s3()?, name: name.to_owned(), list_version })
     }
 
     pub(super) fn repo<'a>(&'a self, repository: &'a Repository) -> RepoStore<'a> {
@@ -181,14 +184,15 @@ impl HubBucket {
         Ok(true)
     }
 
-    /// Aborts the multipart uploads below `prefix`. An interrupted command leaves only a few, so
-    /// one page of the listing is enough. A failure only wastes space, so it is reported as a
-    /// warning.
-    pub(super) async fn abort_uploads(&self, prefix: &str) {
+    /// Aborts the multipart uploads below `prefix` whose keys are selected. An interrupted command
+    /// leaves only a few, so one page of the listing is enough. A failure only wastes space, so it
+    /// is reported as a warning.
+    pub(super) async fn abort_uploads(&self, prefix: &str, selects: &dyn Fn(&str) -> bool) {
         let aborting = async {
             let xml = self.get("", &[("uploads", ""), ("prefix", prefix)]).await?;
             let page = expect_root(&xml, "ListMultipartUploadsResult")?;
-            for upload in page.children.iter().filter(|child| child.name == "Upload") {
+            let uploads = page.children.iter().filter(|child| child.name == "Upload");
+            for upload in uploads.filter(|it| selects(it.text_of("Key"))) {
                 note(&format!("aborting an unfinished upload of {}", upload.text_of("Key")));
                 self.upload(upload.text_of("Key"), upload.text_of("UploadId")).abort().await?;
             }
@@ -201,6 +205,21 @@ impl HubBucket {
 
     pub(super) fn upload(&self, key: &str, id: &str) -> MultipartUpload<'_> {
         MultipartUpload::new(self, self.call(Method::PUT, key), id)
+    }
+}
+
+/// The bucket as the source of a repair. A path is a key.
+impl ContentSource for HubBucket {
+    fn read<'a>(&'a self, path: &'a str, _size: u64) -> ContentStream<'a> {
+        let opening = async move {
+            let call = self.call(Method::GET, path);
+            let body = self.s3.send(&call, CallBody::Whole(Bytes::new())).await?.into_body();
+            Ok::<_, CallError>(stream::try_unfold(body, move |mut body| async move {
+                let chunk = self.s3.read_chunk(&mut body).await;
+                chunk.map(|chunk| chunk.map(|chunk| (chunk, body)))
+            }))
+        };
+        opening.try_flatten_stream().boxed()
     }
 }
 
@@ -250,5 +269,9 @@ impl HubStore for HubBucket {
             Ok(Ok((etag, self.s3.read_whole(response.into_body()).await?)))
         };
         retrying(attempt).await?
+    }
+
+    fn stores_by_content(&self) -> bool {
+        self.list_version >= 3
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use glob::Pattern;
 use holdfast_hub_format::{
-    COMMIT_FILES_MAX, RepoKind, Repository, TAG_RULE, is_file_path, is_revision, is_tag,
+    COMMIT_FILES_MAX, FILES, RepoKind, Repository, TAG_RULE, is_file_path, is_revision, is_tag,
 };
 use holdfast_remote::s3::CallError;
 use holdfast_types::amount::{parse_bytes, parse_duration};
@@ -16,6 +16,8 @@ pub(super) const PUBLIC_HUB: &str = "https://huggingface.co/";
 /// The limit for the total length of a commit's paths. It ensures that a commit's list of files
 /// fits in a node's cache, even if the commit has the maximum number of files.
 const PATHS_BYTES_MAX: usize = 16 << 20;
+
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 const TOKEN_SECONDS_MAX: u64 = 3_650 * 86_400;
 
@@ -88,12 +90,6 @@ pub(crate) enum HubCommand {
         #[arg(long)]
         repair: bool,
     },
-    /// Copy a commit's shared files into its own directory, for s3:// readers.
-    Materialize {
-        /// The commit, or a tag of it.
-        #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
-        target: RevisionTarget,
-    },
     /// Delete unused commits without a tag, and the files that no commit uses.
     ///
     /// Keeps plain directories, and commits that were imported by their ID.
@@ -133,10 +129,6 @@ pub(crate) struct HubImportArgs {
     /// Publish only the selected files, instead of adding them to those that the tag shows.
     #[arg(long)]
     pub(super) replace: bool,
-    /// Point to equal files of earlier commits instead of copying them. This saves space, but
-    /// s3:// readers then need `hub materialize`.
-    #[arg(long)]
-    pub(super) share: bool,
     #[command(flatten)]
     pub(super) patterns: FilePatterns,
 }
@@ -171,10 +163,9 @@ pub(crate) struct HubPushArgs {
     /// Also publish the hidden files and directories that match. Can be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
     pub(super) hidden: Vec<Pattern>,
-    /// Point to equal files of earlier commits instead of copying them. This saves space, but
-    /// s3:// readers then need `hub materialize`.
-    #[arg(long)]
-    pub(super) share: bool,
+    /// The commit's message, which its history shows.
+    #[arg(long, value_parser = parse_message)]
+    pub(super) message: Option<String>,
     #[command(flatten)]
     pub(super) patterns: FilePatterns,
 }
@@ -201,7 +192,7 @@ pub(crate) struct HubPruneArgs {
     /// Keep this many of each repository's most recently used commits without a tag.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub(super) keep: usize,
-    /// Keep the commits that were published, replaced or used within this time.
+    /// Keep the commits that were published, replaced, tagged or loaded within this time.
     #[arg(long, default_value = "30d", value_name = "AGE", value_parser = parse_age)]
     pub(super) older_than: Duration,
     /// Only show what would be deleted.
@@ -283,7 +274,7 @@ fn parse_key_prefix(text: &str) -> Result<String, &'static str> {
 
 pub(super) fn parse_target(text: &str) -> Result<RevisionTarget, &'static str> {
     let (name, revision) = text.split_once('@').map_or((text, None), |(name, it)| (name, Some(it)));
-    if !revision.is_none_or(is_revision) {
+    if !revision.is_none_or(|it| is_revision(it) || it == FILES) {
         return Err("a revision is made of letters, digits, '-', '_', '.' and '/'");
     }
     // The hub serves `main` for HEAD, so a tag of that name could never be read.
@@ -293,6 +284,10 @@ pub(super) fn parse_target(text: &str) -> Result<RevisionTarget, &'static str> {
 
 fn parse_tag(text: &str) -> Result<String, &'static str> {
     is_tag(text).then(|| text.to_owned()).ok_or(TAG_RULE)
+}
+
+fn parse_message(text: &str) -> Result<String, &'static str> {
+    (text.len() <= MESSAGE_BYTES_MAX).then(|| text.to_owned()).ok_or("expected at most 16 KiB")
 }
 
 fn parse_pattern(text: &str) -> Result<Pattern, glob::PatternError> {

@@ -61,7 +61,10 @@ pub(super) async fn run(
     list.upstream = Some(CommitUpstream { url, commit: source.commit.clone() });
     list.metadata = upstream.metadata;
     list.pinned = is_commit(revision);
-    let draft = CommitDraft { bucket, repository, source, selected, tag, share: args.share };
+    if let Some(tag) = tag {
+        list.parent = read_tag(bucket, repository, tag).await?;
+    }
+    let draft = CommitDraft { bucket, repository, source, selected, tag };
     let publication = draft.publish(list, &commit).await?;
     let id = upstream.id;
     let why = match repo.add_alias(&id).await {

@@ -1,9 +1,9 @@
-//! The `adminctl hub` commands `list`, `tag`, `alias`, `materialize` and `remove`.
+//! The `adminctl hub` commands `list`, `tag`, `alias` and `remove`.
 
 use comfy_table::Cell;
 use holdfast_hub_format::{
-    CommitList, RemovalReport, RepoIndex, Repository, RevisionKind, RevisionSummary, delete_unused,
-    is_commit, read_catalog, read_tag, remove_revisions,
+    FILES, RemovalReport, RepoIndex, Repository, RevisionKind, RevisionSummary, is_commit,
+    read_catalog, read_tag, remove_revisions,
 };
 use holdfast_remote::s3::CallError;
 
@@ -11,7 +11,7 @@ use super::{
     bucket::HubBucket,
     commands::{HubRemoveArgs, RevisionTarget},
     failure, note,
-    transfer::{copy_within, removed_meanwhile, total_bytes},
+    publish::removed_meanwhile,
 };
 use crate::{
     client::ClientError,
@@ -42,7 +42,7 @@ pub(super) async fn tag(
     tag: &str,
 ) -> Result<String, CallError> {
     let repository = &target.repository;
-    let (commit, _) = find_commit(bucket, target).await?;
+    let commit = find_commit(bucket, target).await?;
     bucket.warn_if_tag_hides(repository, tag).await?;
     if !bucket.repo(repository).tag_commit(tag, &commit).await? {
         return Err(removed_meanwhile(repository, &commit));
@@ -77,42 +77,8 @@ pub(super) async fn alias(
     Err(CallError::Invalid(problem))
 }
 
-pub(super) async fn materialize(
-    bucket: &HubBucket,
-    target: &RevisionTarget,
-) -> Result<String, CallError> {
-    let repository = &target.repository;
-    let (commit, mut list) = find_commit(bucket, target).await?;
-    if list.on_demand {
-        bucket.repo(repository).locate(&commit, &mut list).await?;
-    }
-    let stored = copy_within(bucket, repository, &commit, &list.files).await?;
-    let shared = list.files.iter().filter(|(_, file)| file.directory.is_some());
-    let originals = shared.map(|(path, file)| repository.file_key(&commit, path, file));
-    delete_unused(bucket.repo(repository), originals.collect()).await?;
-    let url = format!("s3://{}/{}", bucket.name, repository.files_prefix(&commit));
-    let Some((path, file)) = list.files.iter().find(|(path, _)| !stored.contains_key(*path)) else {
-        return Ok(format!(
-            "{url} has all {} files, {}",
-            stored.len(),
-            bytes(total_bytes(&stored))
-        ));
-    };
-    let name = repository.url_path();
-    let cause = if file.is_stored() {
-        format!("is damaged; run `adminctl hub verify --repair {name}`")
-    } else {
-        format!("was never fetched; run `adminctl hub pull {name}@{commit}`")
-    };
-    let lacking = list.files.len() - stored.len();
-    Err(CallError::Invalid(format!("{url} still lacks {lacking} files: {path} {cause}")))
-}
-
 /// The commit that a tag, an ID or the start of an ID names.
-async fn find_commit(
-    bucket: &HubBucket,
-    target: &RevisionTarget,
-) -> Result<(String, CommitList), CallError> {
+async fn find_commit(bucket: &HubBucket, target: &RevisionTarget) -> Result<String, CallError> {
     let repository = &target.repository;
     let repo = bucket.repo(repository);
     let revision = target.revision.as_deref().unwrap_or("main");
@@ -120,12 +86,12 @@ async fn find_commit(
         Some(commit) => commit,
         None => repo.list_names().await?.expand(revision).unwrap_or(revision).to_owned(),
     };
-    let list = repo.read_list(&commit).await?.ok_or_else(|| {
+    repo.read_list(&commit).await?.ok_or_else(|| {
         CallError::Invalid(format!(
             "{repository} has no imported or pushed revision {revision}; see `adminctl hub list`"
         ))
     })?;
-    Ok((commit, list))
+    Ok(commit)
 }
 
 pub(super) async fn remove(
@@ -137,7 +103,7 @@ pub(super) async fn remove(
     let mut revision = args.target.revision.clone();
     if let Some(name) = &mut revision {
         if let Some(tagged) = revisions.iter().find(|it| it.tags.contains(name)) {
-            bucket.repo(repository).delete(&repository.tag_key(name)).await.map_err(failure)?;
+            bucket.repo(repository).delete_tag(name).await.map_err(failure)?;
             return Ok(format!("removed the tag {name}; commit {} is kept", tagged.revision));
         }
         if !revisions.iter().any(|it| it.revision == *name) {
@@ -171,14 +137,17 @@ async fn remove_confirmed(
     if revision.is_none() {
         bucket.stop_pull_through(repository).await?;
     }
+    let mut removed = names.to_vec();
+    // The catalog does not show unused files while a list is unreadable.
+    removed.extend(revision.is_none().then(|| FILES.to_owned()));
     let report = if names.is_empty() {
         RemovalReport::default()
     } else {
-        remove_revisions(repo, names).await?
+        remove_revisions(repo, &removed).await?
     };
     // A killed import may have left uploads, but no object.
     let prefix = revision.as_ref().map_or(repository.prefix(), |it| repository.files_prefix(it));
-    bucket.abort_uploads(&prefix).await;
+    bucket.abort_uploads(&prefix, &|_| true).await;
     if revision.is_none() && repo.read(&repository.local_key()).await?.is_some() {
         repo.delete(&repository.local_key()).await?;
     }
@@ -235,9 +204,6 @@ fn file_counts(revision: &RevisionSummary) -> String {
     let mut text = revision.files.to_string();
     if revision.unfetched_files > 0 {
         text = format!("{text} of {}", revision.files + revision.unfetched_files);
-    }
-    if revision.shared_files > 0 {
-        text = format!("{text} ({} shared)", revision.shared_files);
     }
     text
 }

@@ -12,7 +12,7 @@
 //! | `model_card` | the metadata in README.md |
 //! | `upload`, `transfer` | storing one verified file, and all files of a commit |
 //! | `publish` | storing a commit |
-//! | `manage` | `list`, `tag`, `alias`, `materialize` and `remove` |
+//! | `manage` | `list`, `tag`, `alias` and `remove` |
 //! | `pull` | `pull` and `status`, which are admin requests |
 //! | `verify`, `prune` | the commands of those names |
 
@@ -31,7 +31,7 @@ mod verify;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast_hub_format::{HubToken, TokenScope};
+use holdfast_hub_format::{HubToken, TokenScope, read_tag};
 use holdfast_preflight::text::printable;
 use holdfast_remote::s3::CallError;
 use serde_json::json;
@@ -58,7 +58,7 @@ pub(crate) async fn run(
     let bucket = HubBucket::open(client).await?;
     let publication = match command {
         HubCommand::Import(args) => Box::pin(import::run(&bucket, args)).await,
-        HubCommand::Push(args) => Box::pin(push(&bucket, args)).await,
+        HubCommand::Push(args) => Box::pin(push(client, &bucket, args)).await,
         HubCommand::List { repository } => {
             return manage::list(&bucket, repository.as_deref(), json).await;
         }
@@ -70,9 +70,6 @@ pub(crate) async fn run(
         }
         HubCommand::Verify { repository, repair } => {
             return verify::run(&bucket, repository.as_deref(), *repair, json).await;
-        }
-        HubCommand::Materialize { target } => {
-            return manage::materialize(&bucket, target).await.map_err(failure);
         }
         HubCommand::Pull(args) => return pull::run(client, &bucket, args, json).await,
         HubCommand::Status => return pull::status(client, json).await,
@@ -117,15 +114,29 @@ pub(crate) async fn locate_revision(
     Ok(vec![("bucket", bucket.name), ("repository", repository.url_path()), ("revision", revision)])
 }
 
-async fn push(bucket: &HubBucket, args: &commands::HubPushArgs) -> Result<Publication, CallError> {
+async fn push(
+    client: &Client,
+    bucket: &HubBucket,
+    args: &commands::HubPushArgs,
+) -> Result<Publication, CallError> {
     let source = &directory::LocalDirectory(args);
-    let list = source.list().await?;
-    let commit = list.fingerprint();
+    let mut list = source.list().await?;
     bucket.create_if_missing().await?;
     let repository = &args.repository;
+    list.author = client.permanent_keys().map(|keys| keys.access_key.clone());
+    list.message.clone_from(&args.message);
+    list.parent = read_tag(bucket, repository, &args.tag).await?;
+    let mut commit = list.commit_id();
+    // A push without a change makes no commit, but stores the files again that are damaged.
+    if let Some(parent) = &list.parent
+        && let Some(current) = bucket.repo(repository).read_valid_list(parent).await?
+        && !current.on_demand
+        && current.fingerprint() == list.fingerprint()
+    {
+        commit.clone_from(parent);
+    }
     let selected = list.files.keys().cloned().collect();
-    let tag = Some(args.tag.as_str());
-    let draft = CommitDraft { bucket, repository, source, selected, tag, share: args.share };
+    let draft = CommitDraft { bucket, repository, source, selected, tag: Some(&args.tag) };
     let publication = draft.publish(list, &commit).await?;
     if bucket.stop_pull_through(repository).await? {
         note(&format!("{repository} is now local, so pull-through no longer fetches for it"));

@@ -6,19 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_hub_format::{
-    CommitHold, CommitList, HASH_HEADER, RepoKind, RepoStore, Repository, delete_unused, read_tag,
-};
+use holdfast_hub_format::{CommitHold, CommitList, RepoKind, RepoStore, Repository};
 use holdfast_hub_source::ContentSource;
 use holdfast_remote::s3::CallError;
-use http::Method;
 use serde::Serialize;
 
-use super::{
-    bucket::HubBucket,
-    model_card, note, now_seconds,
-    transfer::{CommitTransfer, record_locations, removed_meanwhile, total_bytes},
-};
+use super::{bucket::HubBucket, model_card, note, now_seconds, transfer::CommitTransfer};
 use crate::tables::bytes;
 
 /// The result of an import or a push.
@@ -40,12 +33,10 @@ impl Publication {
     pub(super) fn describe(&self, endpoint: &str) -> String {
         let Self { repository, commit, files, s3_url, download_arguments, .. } = self;
         let tag = self.tag.as_ref().map_or("without a tag".to_owned(), |tag| format!("as {tag}"));
-        let condition =
-            if self.shared_files > 0 { ", after `adminctl hub materialize`" } else { "" };
         format!(
             "published {repository}@{commit} {tag}: {files} files, {} ({} copied)\n\
              load it: HF_ENDPOINT={}/_hub hf download {download_arguments}\n\
-             or from: {s3_url}{condition}",
+             or from: {s3_url}",
             bytes(self.bytes),
             bytes(self.copied_bytes),
             endpoint.trim_end_matches('/'),
@@ -61,7 +52,6 @@ pub(super) struct CommitDraft<'a> {
     /// The paths to store.
     pub(super) selected: BTreeSet<String>,
     pub(super) tag: Option<&'a str>,
-    pub(super) share: bool,
 }
 
 impl CommitDraft<'_> {
@@ -72,15 +62,18 @@ impl CommitDraft<'_> {
     ) -> Result<Publication, CallError> {
         let Self { bucket, repository, tag, .. } = *self;
         let repo = bucket.repo(repository);
-        let share = self.share || list.on_demand;
         let commit = choose_commit(repo, &list, wanted_commit).await?;
-        let hold = repo.hold_commit(&commit, &mut list, share).await?;
+        list.parent.take_if(|parent| *parent == commit);
+        let hold = repo.hold_commit(&commit, &mut list).await?;
         let written = self.write(&hold, &commit, list).await;
         hold.release().await;
         let (mut list, copied_bytes) = written?;
-        let prefix = repository.files_prefix(&commit);
-        self.delete_leftovers(&prefix, &list).await?;
         list.files.retain(|_, file| file.is_stored());
+        // An interrupted command may have left uploads of the files that are stored now.
+        let keys = list.files.iter().map(|(path, file)| repository.file_key(&commit, path, file));
+        let keys: BTreeSet<String> = keys.collect();
+        bucket.abort_uploads(&repository.prefix(), &|key| keys.contains(key)).await;
+        let prefix = repository.files_prefix(&commit);
         let kind = match repository.kind {
             RepoKind::Model => "",
             RepoKind::Dataset => " --repo-type dataset",
@@ -92,7 +85,7 @@ impl CommitDraft<'_> {
             commit,
             tag: tag.map(str::to_owned),
             files: list.files.len(),
-            bytes: total_bytes(&list.files),
+            bytes: list.stored_totals().1,
             copied_bytes,
             shared_files: list.files.values().filter(|file| file.directory.is_some()).count(),
             s3_url: format!("s3://{}/{prefix}", bucket.name),
@@ -114,26 +107,20 @@ impl CommitDraft<'_> {
             let conflict = format!("another command has published {commit} with other files");
             (stored.fingerprint() == fingerprint).then_some(()).ok_or(CallError::Invalid(conflict))
         };
-        let published = repo.read_list(commit).await?;
-        published.as_ref().map_or(Ok(()), check)?;
-        let mut wanted = list.files.clone();
-        wanted.retain(|path, file| {
-            let is_current = published.as_ref().is_none_or(|it| it.files.get(path) == Some(file));
-            self.selected.contains(path) && !(self.share && file.is_stored() && is_current)
-        });
-        let transfer =
-            CommitTransfer { bucket, repository, commit, source: Some(self.source), hold };
-        let (stored, copied_bytes) = transfer.run(&wanted).await?;
-        record_locations(&mut list, &stored);
+        let transfer = CommitTransfer { bucket, source: self.source, hold };
+        let mut wanted = CommitList::new(list.files.clone());
+        wanted.files.retain(|path, _| self.selected.contains(path));
+        let (etags, copied_bytes) = transfer.run(&wanted.unstored(repository, commit)).await?;
+        for (path, file) in &mut list.files {
+            if let Some(etag) = etags.get(&repository.file_key(commit, path, file)) {
+                file.etag.clone_from(etag);
+            }
+        }
         let card = model_card::read_metadata(repo, commit, &list).await?;
         list.metadata.fill_from(card);
         list.created = Some(now_seconds());
-        if let Some(tag) = self.tag {
-            list.parent = read_tag(bucket, repository, tag).await?.filter(|it| it != commit);
-        }
         check(&hold.publish(list.clone()).await?)?;
         let merge = |published: &mut CommitList| {
-            record_locations(published, &stored);
             published.pinned |= list.pinned;
             published.imported = published.on_demand;
             published.metadata.fill_from(list.metadata.clone());
@@ -146,32 +133,10 @@ impl CommitDraft<'_> {
         }
         Ok((merged, copied_bytes))
     }
+}
 
-    /// Deletes leftovers in the commit's directory. They come from an interrupted import that
-    /// selected other files. Clients that read `s3://` directly would otherwise load them.
-    async fn delete_leftovers(&self, prefix: &str, list: &CommitList) -> Result<(), CallError> {
-        let Self { bucket, repository, .. } = *self;
-        // Keep the uploads of an `on_demand` commit, because nodes may be fetching its remaining
-        // files from another hub.
-        if !list.on_demand {
-            bucket.abort_uploads(prefix).await;
-        }
-        let mut leftovers = Vec::new();
-        let objects = bucket.repo(repository).list(prefix).await?;
-        for object in objects.iter().filter(|it| !list.files.contains_key(&it.path)) {
-            let key = format!("{prefix}{}", object.path);
-            let head = bucket.s3.probe(&bucket.call(Method::HEAD, &key), &[404]).await?;
-            if head.headers.contains_key(HASH_HEADER) {
-                leftovers.push(key);
-            } else {
-                note(&format!("warning: {key} is not part of the commit, and is not served"));
-            }
-        }
-        for key in delete_unused(bucket.repo(repository), leftovers).await? {
-            note(&format!("deleted {key}, which an unfinished import had left"));
-        }
-        Ok(())
-    }
+pub(super) fn removed_meanwhile(repository: &Repository, commit: &str) -> CallError {
+    CallError::Invalid(format!("another command has just removed {repository}@{commit}"))
 }
 
 /// Returns `wanted` as the commit ID, unless the repository records other files under that ID.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, stream};
 use holdfast_hub_format::{
-    CommitFile, CommitList, RepoOrigin, Repository, RevisionKind, RevisionSummary,
+    CommitFile, CommitList, RepoOrigin, Repository, RevisionKind, RevisionSummary, is_commit,
 };
 use holdfast_remote::s3::CallError;
 use serde::Serialize;
@@ -16,7 +16,7 @@ use super::{
     FILES_AT_ONCE,
     bucket::{HubBucket, ObjectContent},
     failure, note,
-    transfer::{FilesByPath, copy_within},
+    upload::{FileUpload, UploadCounters},
 };
 use crate::{
     client::ClientError,
@@ -56,7 +56,8 @@ pub(super) async fn run(
 ) -> Result<String, ClientError> {
     let mut report = HubVerification::default();
     for (repository, revisions) in &bucket.repositories(prefix).await.map_err(failure)? {
-        let mut check = RepoCheck { bucket, repository, report: &mut report };
+        let intact_keys = BTreeMap::new();
+        let mut check = RepoCheck { bucket, repository, report: &mut report, intact_keys };
         if let Err(error) = check.run(revisions, repair).await {
             check.add("", "", &format!("the check did not finish: {error}"));
         }
@@ -102,6 +103,8 @@ struct RepoCheck<'a> {
     bucket: &'a HubBucket,
     repository: &'a Repository,
     report: &'a mut HubVerification,
+    /// The key of an intact object for each content hash.
+    intact_keys: BTreeMap<String, String>,
 }
 
 impl RepoCheck<'_> {
@@ -110,13 +113,14 @@ impl RepoCheck<'_> {
         let contents = hash_objects(self.bucket, &suspects).await;
         let mut intact = BTreeMap::new();
         let mut intact_rows = Vec::new();
-        let mut lost: BTreeMap<&str, Vec<(usize, &SuspectFile)>> = BTreeMap::new();
+        let mut lost = Vec::new();
         for suspect @ SuspectFile { commit, path, key, file } in &suspects {
             match &contents[&(key.as_str(), file.content_hash())] {
                 // The object was stored after the listing.
                 Ok(ObjectContent::Intact(etag)) if *etag == file.etag => {}
                 Ok(ObjectContent::Intact(etag)) => {
                     intact.insert(key.clone(), CommitFile { etag: etag.clone(), ..file.clone() });
+                    self.intact_keys.insert(file.content_hash().to_owned(), key.clone());
                     intact_rows.push(self.add(commit, path, "intact, but has another ETag"));
                 }
                 // The object is not served, and the next fetch replaces it.
@@ -124,9 +128,7 @@ impl RepoCheck<'_> {
                 Ok(content) => {
                     let is_missing = matches!(content, ObjectContent::Missing);
                     let problem = if is_missing { "missing" } else { "has other content" };
-                    lost.entry(commit)
-                        .or_default()
-                        .push((self.add(commit, path, problem), suspect));
+                    lost.push((self.add(commit, path, problem), suspect));
                 }
                 Err(error) => _ = self.add(commit, path, &format!("unreadable: {error}")),
             }
@@ -134,17 +136,18 @@ impl RepoCheck<'_> {
         if !repair {
             return Ok(());
         }
-        let repo = self.bucket.repo(self.repository);
-        if !intact.is_empty() {
-            repo.replace_etags(&intact).await?;
-        }
+        self.record_etags(&intact).await?;
         for row in intact_rows {
             self.report.problems[row].repair = Some("recorded the ETag");
         }
-        for (commit, files) in lost {
-            self.restore(commit, &files).await?;
+        self.restore(&lost).await
+    }
+
+    async fn record_etags(&self, files: &BTreeMap<String, CommitFile>) -> Result<(), CallError> {
+        if files.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        self.bucket.repo(self.repository).replace_etags(files).await
     }
 
     async fn find_suspects(
@@ -155,7 +158,7 @@ impl RepoCheck<'_> {
         let prefix = self.repository.prefix();
         let objects = repo.list_by_key(&prefix).await?;
         let mut suspects = Vec::new();
-        for revision in revisions.iter().filter(|it| it.kind != RevisionKind::Directory) {
+        for revision in revisions.iter().filter(|it| is_commit(&it.revision)) {
             let commit = &revision.revision;
             match repo.read_list(commit).await {
                 Ok(Some(mut list)) => {
@@ -167,6 +170,8 @@ impl RepoCheck<'_> {
                         // `add_fetched` no longer recognizes.
                         if objects.get(&key).map_or("", |it| &it.etag) != file.etag {
                             suspects.push(SuspectFile { commit: commit.clone(), path, key, file });
+                        } else if file.is_stored() {
+                            self.intact_keys.insert(file.content_hash().to_owned(), key);
                         }
                     }
                 }
@@ -186,33 +191,35 @@ impl RepoCheck<'_> {
 
     /// Restores each lost file from an intact copy, or else leaves it for pull-through to fetch.
     /// `lost` pairs each file with the index of its row in the report.
-    async fn restore(
-        &mut self,
-        commit: &str,
-        lost: &[(usize, &SuspectFile)],
-    ) -> Result<(), CallError> {
-        let files: FilesByPath =
-            lost.iter().map(|(_, it)| (it.path.clone(), it.file.clone())).collect();
-        let copied = copy_within(self.bucket, self.repository, commit, &files).await?;
-        let repo = self.bucket.repo(self.repository);
-        let is_pulled = repo.origin().await? == RepoOrigin::Upstream;
-        let forget = |list: &mut CommitList| {
-            for (path, file) in &mut list.files {
-                if list.on_demand && !copied.contains_key(path) && files.get(path) == Some(file) {
-                    file.clear_location();
+    async fn restore(&mut self, lost: &[(usize, &SuspectFile)]) -> Result<(), CallError> {
+        let bucket = self.bucket;
+        let repo = bucket.repo(self.repository);
+        let is_pulled = !lost.is_empty() && repo.origin().await? == RepoOrigin::Upstream;
+        let mut restored = BTreeMap::new();
+        for (row, SuspectFile { commit, path, key, file }) in lost {
+            let mut repair = None;
+            if let Some(original) = self.intact_keys.get(file.content_hash()) {
+                if !restored.contains_key(key) {
+                    let counters = &UploadCounters::default();
+                    let path = original;
+                    let upload = FileUpload { bucket, source: bucket, key, path, file, counters };
+                    let etag = Box::pin(upload.run()).await?;
+                    restored.insert(key.clone(), CommitFile { etag, ..file.clone() });
                 }
+                repair = Some("restored from an equal file");
+            } else if is_pulled {
+                let forget = |list: &mut CommitList| {
+                    let entry = list.files.get_mut(path).filter(|entry| **entry == *file);
+                    if let Some(entry) = entry.filter(|_| list.on_demand) {
+                        entry.clear_location();
+                    }
+                };
+                let list = repo.update_list(commit, &forget).await?;
+                repair = list.filter(|it| it.on_demand).map(|_| "pull-through will fetch it again");
             }
-        };
-        let list = if is_pulled { repo.update_list(commit, &forget).await? } else { None };
-        let on_demand = list.is_some_and(|list| list.on_demand);
-        for (row, suspect) in lost {
-            self.report.problems[*row].repair = if copied.contains_key(&suspect.path) {
-                Some("restored from an equal file")
-            } else {
-                on_demand.then_some("pull-through will fetch it again")
-            };
+            self.report.problems[*row].repair = repair;
         }
-        Ok(())
+        self.record_etags(&restored).await
     }
 
     /// Returns the problem's row in the report.

@@ -17,6 +17,7 @@ from harness import Daemon, client, free_port, is_ready, retry_on, run, until, w
 from support import model_hub
 from support.backups import damage_first
 from support.dialects import check_policies, count_headers, rewrite_policies, write_policies
+from support.hub_models import put_old_commit
 from support.pools import MOVE_TIMEOUT, add_user, fill, history, is_formatted, operator, stored, write_history
 from support.release_data import serving
 from support.releases import ADDS_A_LEVEL, LEVEL, NEW, RELEASED_LEVEL, Load, mark, marks, may_stop, restart
@@ -99,23 +100,41 @@ class VersionLoad(Load):
 @pytest.mark.long("it needs the previous release")
 def test_the_hub_keeps_and_shares_the_files_of_the_previous_release(make, old, folder):
     cluster = make(2, 1, holdfastd=old, env=model_hub.SETTINGS)
+    s3 = cluster.s3()
+    commits = {}
 
-    def push(readme, *options):
-        model = model_hub.write_files(folder / "model", {"README.md": readme, "w": b"w"})
-        cluster.adminctl("hub", "push", model, "o/m", *options)
-        check(readme)
+    def files(readme):
+        return {"README.md": readme, "w": b"weights"}
 
-    def check(readme):
-        assert model_hub.hub_client(cluster).files("o/m") == {"README.md": readme, "w": b"w"}
+    def push(readme):
+        model = model_hub.write_files(folder / "model", files(readme))
+        commits[readme] = cluster.ask("hub", "push", model, "o/m")["commit"]
+        check()
+
+    def check():
+        for readme, commit in commits.items():
+            assert model_hub.hub_client(cluster).files("o/m", commit) == files(readme)
+
+    def copies():
+        return sum(it["Size"] == len(b"weights") for it in s3.list_objects_v2(Bucket="hub")["Contents"])
+
+    def switch(program):
+        for node in (1, 2):
+            cluster.fault("stop-node", node)
+            restart(cluster, node, program, stop=False)
+        cluster.wait_healthy()
+        check()
 
     push(b"1")
-    push(b"2", "--share")
-    for node in (1, 2):
-        cluster.fault("stop-node", node)
-        restart(cluster, node, NEW, stop=False)
-    cluster.wait_healthy()
-    check(b"2")
-    push(b"3", "--share")
+    commits[b"2"] = put_old_commit(cluster, "o/m", files(b"2"), share_with=commits[b"1"])
+    switch(NEW)
+    push(b"3")
+    switch(old)
+    assert s3.get_object(Bucket="hub", Key=f"models/o/m/{commits[b'3']}/w")["Body"].read() == b"weights"
+    switch(NEW)
+    cluster.adminctl("level", "raise", "--yes")
+    push(b"4")
+    assert copies() == 2
 
 
 def test_a_new_cluster_starts_at_the_newest_level(make):

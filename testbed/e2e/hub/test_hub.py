@@ -169,7 +169,7 @@ def test_random_paths_and_damaged_lists_get_clean_errors(cluster, hub, folder):
     key = f"models/o/fuzz/.commits/{commit}"
     intact = s3.get_object(Bucket="hub", Key=key)["Body"].read()
     cut = [intact[:at] + b'"' + intact[at:] for at in chance.sample(range(len(intact)), 20)]
-    for damaged in [intact.replace(b'"w"', b'"../secret"'), intact.replace(b'"version":1', b'"version":3'), *cut]:
+    for damaged in [intact.replace(b'"w"', b'"../secret"'), intact.replace(b'"version":3', b'"version":4'), *cut]:
         s3.put_object(Bucket="hub", Key=key, Body=damaged)
         assert hub.get("api/models/o/fuzz").error == (404, "RevisionNotFound")
 

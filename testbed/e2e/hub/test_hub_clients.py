@@ -10,7 +10,7 @@ from harness import is_ready, shared, until
 from huggingface_hub import HfApi
 from huggingface_hub.file_download import http_get
 from huggingface_hub.utils import build_hf_headers
-from support.hub_models import push, put, read_files
+from support.hub_models import content_key, damage, push, put, read_files
 from support.model_hub import SETTINGS, hub_client
 
 CARD = b"---\npipeline_tag: 'fill-mask' # a task\nlibrary_name: timm\n---\npipeline_tag: no\n"
@@ -62,8 +62,8 @@ def test_kernels_load_and_their_publisher_is_trusted_on_request(cluster, getter,
 
 
 def test_a_changed_file_names_the_repair(cluster, getter, folder):
-    commit = push(cluster, folder, "Org/changed", FILES)
-    put(cluster, f"models/Org/changed/{commit}", {"w": b"2"})
+    push(cluster, folder, "Org/changed", FILES)
+    damage(cluster, content_key("Org/changed", FILES["w"]), b"2")
     assert b"hub verify --repair Org/changed" in getter.get("Org/changed/resolve/main/w").body
 
 

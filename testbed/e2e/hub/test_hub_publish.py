@@ -1,6 +1,7 @@
 """`adminctl hub import`, `push`, `list`, `tag` and `remove`. The bucket uses SSE-KMS, whose ETags are not hashes."""
 
 import base64
+import json
 import os
 import random
 import subprocess
@@ -10,9 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from harness import BIN, TIMEOUT, free_port, shared, until
 from huggingface_hub import HfApi
+from support.hub_models import content_hash, content_key, damage
 from support.model_hub import COMMIT, SETTINGS, hub_client, running_upstream, write_files
 
 FILES = {"config.json": b"{}", "empty": b"", "onnx/model.bin": b"onnx", "model.bin": b"weights" * 1000}
+XET_V2 = {"path": "w", "size": 9, "oid": "1" * 40, "xetHash": "2" * 64}
 TWO_PARTS = random.Random(1).randbytes(17 << 20)
 
 
@@ -92,6 +95,8 @@ def test_an_import_outlasts_rate_limits_and_broken_connections(cluster, hub, ups
         ("config.json", (302, b"", {"Location": "data:,x"}), "invalid or insecure"),
         ("/revision/main", (200, b"<html>"), "--from"),
         ("/revision/main", (200, b'{"sha": "../other"}'), "--from"),
+        ("/revision/main", (200, b'{"sha": "%s"}' % (b"a" * 64)), "SHA-256 commit IDs"),
+        (f"/tree/{COMMIT}", (200, json.dumps([XET_V2]).encode()), "Xet V2"),
         (f"/tree/{COMMIT}", (200, b"[]", {"Link": '</?cursor=1>; rel="next"'}), "--from"),
         (f"/tree/{COMMIT}", (200, b'[{"path": "w", "size": 1, "oid": "***"}]'), "no valid size or hash"),
     ],
@@ -132,10 +137,14 @@ def test_a_killed_import_is_continued_and_cleaned_up(cluster, hub, upstream):
     upstream.files["large.bin"] = TWO_PARTS
     upstream.faults["/blobs/large.bin"] = [stall]
     command = [BIN / "adminctl", "--endpoint", hub.node, "hub", "import", "--from", upstream.url, "o/killed"]
-    prefix = f"models/o/killed/{COMMIT}/"
+    prefix = "models/o/killed/.files/"
+
+    def hashes(files):
+        return sorted(content_hash(content, path.endswith(".bin")) for path, content in files.items())
+
     with subprocess.Popen(command, env=os.environ | cluster.login) as process:
         try:
-            until("it should stall", lambda: uploads(cluster, "o/killed") and keys(cluster, prefix) == sorted(FILES))
+            until("it should stall", lambda: uploads(cluster, "o/killed") and keys(cluster, prefix) == hashes(FILES))
         finally:
             process.kill()
             killed.set()
@@ -144,7 +153,9 @@ def test_a_killed_import_is_continued_and_cleaned_up(cluster, hub, upstream):
     assert (result["commit"], result["copied_bytes"]) == (COMMIT, len(TWO_PARTS))
     del upstream.files["onnx/model.bin"]
     assert hub.files("o/killed") == upstream.files
-    assert (keys(cluster, prefix), uploads(cluster, "o/killed")) == (sorted(upstream.files), [])
+    assert {it["revision"]: it["files"] for it in cluster.ask("hub", "list", "o/killed")} == {COMMIT: 4, ".files": 1}
+    cluster.adminctl("hub", "remove", "o/killed@.files", "--yes")
+    assert (keys(cluster, prefix), uploads(cluster, "o/killed")) == (hashes(upstream.files), [])
 
 
 def test_a_slower_import_does_not_break_the_commit_of_a_faster_one(cluster, hub, upstream):
@@ -173,17 +184,13 @@ def test_other_patterns_get_another_commit(cluster, hub, upstream):
 
 def test_an_edited_commit_is_refused_until_it_is_imported_again(cluster, hub, upstream):
     imported(cluster, upstream, "o/edited")
-    s3 = cluster.s3()
-    prefix = f"models/o/edited/{COMMIT}/"
-    metadata = s3.head_object(Bucket="hub", Key=prefix + "config.json")["Metadata"]
-    s3.put_object(Bucket="hub", Key=prefix + "config.json", Body=b"[]", Metadata=metadata)
-    s3.put_object(Bucket="hub", Key=prefix + "notes", Body=b"mine")
-    s3.delete_object(Bucket="hub", Key=prefix + "empty")
+    damage(cluster, content_key("o/edited", b"{}"), b"[]")
+    damage(cluster, content_key("o/edited", b""))
     codes = [hub.get(f"o/edited/resolve/{COMMIT}/{path}").error[1] for path in ("config.json", "empty", "notes")]
     assert codes == ["RevisionNotFound", "RevisionNotFound", "EntryNotFound"]
     assert imported(cluster, upstream, "o/edited")["copied_bytes"] == 2
     assert hub.get(f"o/edited/resolve/{COMMIT}/config.json").body == b"{}"
-    assert hub.files("o/edited") == FILES and "notes" in keys(cluster, prefix)
+    assert hub.files("o/edited") == FILES
 
 
 def test_the_revision_head_means_main(cluster, hub, upstream):
@@ -212,7 +219,11 @@ def test_push_tag_and_remove(cluster, hub, folder):
     assert "--yes" in refused(cluster, "remove", f"o/own@{first}")
     cluster.adminctl("hub", "remove", f"o/own@{first}", "--yes")
     assert hub.get(f"o/own/resolve/{first}/link").error == (404, "RevisionNotFound")
-    assert keys(cluster, "models/o/own/") == [f".commits/{second}", f"{second}/config.json"]
+    assert keys(cluster, "models/o/own/") == [
+        f".commits/{second}",
+        f".files/{content_hash(b'1')}",
+        f".untagged/{second}",
+    ]
 
 
 def test_a_push_leaves_out_hidden_files_that_clients_do_not_read(cluster, hub, folder):

@@ -11,14 +11,30 @@ from botocore.exceptions import ClientError
 from console import add_user, allow
 from harness import free_port, shared, until, wait_ready
 from huggingface_hub import HfApi, errors
-from support.hub_models import embed, push, put, read_files
-from support.hub_pulls import DEAD, FILES, LARGE, WEIGHTS, keys, open_weights, wait_for_copies, wait_for_parts
+from support.hub_models import content_key, embed, push, put, read_files
+from support.hub_pulls import (
+    DEAD,
+    FILES,
+    LARGE,
+    WEIGHTS,
+    is_lfs_key,
+    keys,
+    open_weights,
+    wait_for_copies,
+    wait_for_parts,
+)
 from support.hub_upstream import TOKEN, pull_upstream
 from support.metrics import samples, scrape
 from support.model_hub import SETTINGS, HubClient, hub_client
 from support.mounted_node import SCALED, needs_mounts
 from support.mounted_node import node as node
 from support.units import MIB
+
+
+class UpstreamClient(HubClient):
+    @property
+    def endpoint(self):
+        return self.node
 
 
 @pytest.fixture(scope="module")
@@ -153,14 +169,14 @@ def test_a_gateway_needs_no_internet_and_no_settings(cluster, upstream, hubs, st
 
 
 def test_a_small_file_that_is_stored_during_its_fetch_is_served(cluster, upstream, hubs):
-    """A node of release 0.3 or an import stores the file without the mark of a verified fetch."""
+    """An import stores the file without the mark of a verified fetch."""
     model = upstream.add("o/raced", FILES)
     model.stall_at = 0
     s3 = cluster.s3()
     with ThreadPoolExecutor() as pool:
         reply = pool.submit(hubs[0].get, "o/raced/resolve/main/config.json")
         until("the download should begin", lambda: upstream.count("o/raced/blobs/"))
-        s3.put_object(Bucket="hub", Key=f"models/o/raced/{model.commit}/config.json", Body=b"{}")
+        s3.put_object(Bucket="hub", Key=content_key("o/raced", b"{}"), Body=b"{}")
         model.stall_at = sys.maxsize
         assert reply.result().body == b"{}"
 
@@ -185,6 +201,23 @@ def test_upstreams_refusals_reach_the_client(upstream, hubs, folder):
         assert (reply.status, reply.headers["RateLimit"]) == (429, '"resolvers";r=0;t=280')
     model.refusal = None
     assert load(hubs[2], "o/refusing", folder) == FILES
+
+
+def test_repositories_that_cannot_be_verified_are_refused_by_name(upstream, hubs):
+    del upstream.add("o/xet-v2", FILES).entries[-1]["lfs"]
+    upstream.add("o/sha256", FILES, sha="a" * 64)
+    for name, cause in {"o/xet-v2": "Xet V2", "o/sha256": "SHA-256 commit IDs"}.items():
+        with pytest.raises(errors.BadRequestError, match=cause):
+            HfApi(hubs[0].endpoint, hubs[0].token).model_info(name)
+
+
+def test_a_client_that_has_listed_the_commit_at_upstream_loads_it(upstream, hubs, folder):
+    """It keeps the listing, and asks this hub's Xet service for upstream's hashes."""
+    upstream.add("o/listed", FILES)
+    UpstreamClient(upstream.url, "").hf(folder, "download", "o/listed", "--include=config.json")
+    hubs[0].hf(folder, "download", "o/listed")
+    (snapshot,) = folder.glob("hub/models--o--listed/snapshots/*")
+    assert read_files(snapshot) == FILES
 
 
 def test_a_rate_limiting_upstream_without_ranges(upstream, hubs):
@@ -337,7 +370,7 @@ def test_quotas_apply_and_versioning_keeps_no_pieces(upstream):
         excess = upstream.add("o/excess", {"w.bin": LARGE})
         refused = hub.get("o/excess/resolve/main/w.bin")
         assert refused.error == (507, "NoSpace") and b"quota" in refused.body
-        assert (excess.sent_bytes, keys(cluster, ".fetches/")) == (0, [])
+        assert (excess.sent_bytes, keys(cluster, "models/o/excess/.files/")) == (0, [])
         assert "quota" in cluster.adminctl("status", "problems", check=False).stdout
         cluster.adminctl("bucket", "quota", "clear", "hub")
         assert open_weights(hub, "o/excess", Range="bytes=9-").status == 206
@@ -367,7 +400,7 @@ def test_a_full_cluster_publishes_nothing_and_keeps_serving(upstream, node):
     def leftovers():
         objects = node.s3.list_objects_v2(Bucket="hub")["Contents"]
         uploads = node.s3.list_multipart_uploads(Bucket="hub").get("Uploads", [])
-        return [it["Key"] for it in objects + uploads if it["Key"].endswith("w.bin")]
+        return [it["Key"] for it in objects + uploads if is_lfs_key(it["Key"])]
 
     until("the space should be freed", lambda: not leftovers(), details=leftovers)
     refused = hub.get("o/late/resolve/main/w.bin")
@@ -391,7 +424,7 @@ def test_another_node_continues_the_fetch_of_a_killed_one(upstream, folder):
         until("the pull should begin", lambda: cluster.ask("hub", "status")["pulls"])
         cluster.fault("kill-node", killed)
         prefix = f"models/o/killed/{model.commit}"
-        published = cluster.s3(other).list_objects_v2(Bucket="hub", Prefix=prefix)["KeyCount"]
+        published = cluster.s3(other).list_objects_v2(Bucket="hub", Prefix="models/o/killed/.files/")["KeyCount"]
         model.stall_at = sys.maxsize
         assert published == 0
         assert waiting.read() == LARGE and loading.result() == model.files
@@ -402,21 +435,14 @@ def test_another_node_continues_the_fetch_of_a_killed_one(upstream, folder):
 
 
 def test_the_remains_of_fetches_are_deleted(upstream):
-    """Those of a killed node, and the records and pieces of the previous release. A day lasts 84 seconds here."""
+    """Those of a killed node. A day lasts 84 seconds here."""
     upstream.add("o/abandoned", {"w.bin": LARGE}).stall_at = 9 * MIB
     with shared(1, 1, scale="1024", env=upstream.settings()) as cluster:
         open_weights(hub_client(cluster), "o/abandoned").read(MIB)
+        assert any(map(is_lfs_key, keys(cluster, "models/o/abandoned/")))
         cluster.fault("kill-node", 1)
         cluster.start(1)
-        s3 = cluster.s3()
-        s3.put_bucket_versioning(Bucket="hub", VersioningConfiguration={"Status": "Enabled"})
-        upload = s3.create_multipart_upload(Bucket="hub", Key="models/o/old/c/w.bin")["UploadId"]
-        s3.put_object(Bucket="hub", Key="models/o/old/.fetch/000000000000001f/0/w.bin", Body=b"piece")
-        record = {"repository": "o/old", "commit": "c", "path": "w.bin", "updated_at": 1, "generation": 31}
-        s3.put_object(Bucket="hub", Key=".fetches/1", Body=json.dumps(record | {"upload": upload}))
         wait_for_copies(cluster, "o/abandoned", 0)
-        until("the record should be deleted", lambda: not keys(cluster, ".fetches/"))
-        assert keys(cluster, "models/o/old/") == []
 
 
 @pytest.mark.long
@@ -428,7 +454,7 @@ def test_a_real_model_loads_by_name_through_an_empty_hub(folder):
         hub = hub_client(cluster)
         hub.hf(folder, "download", name, "--include=*.json", "--include=onnx/model_quantized.onnx")
         hub.hf(folder, "cache", "verify", name)
-        assert sum(key.endswith(".onnx") for key in keys(cluster, "")) == 1
+        assert sum(map(is_lfs_key, keys(cluster, ""))) == 1
     (loaded,) = folder.glob("hub/models--*/snapshots/*")
     embedding = embed(loaded, "Every pod loads this model from the cluster.")
     assert len(embedding) == 384 and embedding != embed(loaded, "Another sentence.")

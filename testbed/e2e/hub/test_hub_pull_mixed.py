@@ -96,7 +96,7 @@ def test_clients_add_no_commit_in_the_middle_of_a_removal(cluster, upstream, hub
     """Such a commit would be left in a local repository, where its files cannot be fetched."""
     upstream.add("o/busy", FILES)
     assert hub.files("o/busy") == FILES
-    stops = allow("s3:DeleteObject", "hub/*.bin", Effect="Deny")
+    stops = allow("s3:DeleteObject", "hub/*/.files/*", Effect="Deny")
     user, password = add_user(cluster, "remover", allow("s3:*", "*"), stops)
     command = ["hub", "remove", "o/busy", "--yes"]
     assert cluster.adminctl("--user", user, "--password", password, *command, check=False).returncode

@@ -10,7 +10,7 @@ import pytest
 from benchmarks.bench_hub_pull import cost_of_files, cycle_models
 from console import add_user, allow
 from harness import shared, until
-from support.hub_models import push
+from support.hub_models import content_hash, content_key, damage, push
 from support.hub_pulls import DEAD, LARGE, WEIGHTS, keys, open_weights, wait_for_parts
 from support.hub_upstream import pull_upstream
 from support.metrics import samples, scrape
@@ -22,6 +22,8 @@ from support.sites import Sites, wait_caught_up
 from support.units import MIB
 
 ALLOWED = "o/*,datasets/o/*"
+# Bytes that all weights of these tests contain, and no other object.
+IN_WEIGHTS = WEIGHTS[1000:1008]
 VERSIONED = {"Bucket": "hub", "VersioningConfiguration": {"Status": "Enabled"}}
 
 
@@ -69,7 +71,8 @@ def refused(cluster, *args):
 
 def stored_weights(cluster):
     """The repositories with any version of a large file."""
-    return sorted(key.split("/")[2] for key in keys(cluster, "models/") if key.endswith(".bin"))
+    versions = cluster.s3().list_object_versions(Bucket="hub")["Versions"]
+    return sorted(it["Key"].split("/")[2] for it in versions if it["Size"] > MIB)
 
 
 def test_a_pull_allows_a_repository_and_its_pin_loads_without_upstream(cluster, upstream, hubs, reader):
@@ -155,10 +158,10 @@ def test_files_that_are_gone_or_edited_are_fetched_again(cluster, upstream, hubs
     model = upstream.add("o/gone", {"config.json": b"{}", "w.bin": WEIGHTS})
     assert hubs[0].files("o/gone") == model.files
     s3 = cluster.s3()
-    config = {"Bucket": "hub", "Key": f"models/o/gone/{model.commit}/config.json"}
-    s3.put_object(**config, Body=b"[]", Metadata=s3.head_object(**config)["Metadata"])
-    for expired in (".upstream", f"{model.commit}/w.bin"):
-        s3.delete_object(Bucket="hub", Key=f"models/o/gone/{expired}")
+    config = content_key("o/gone", b"{}")
+    damage(cluster, config, b"[]")
+    damage(cluster, content_key("o/gone", WEIGHTS, lfs=True))
+    s3.delete_object(Bucket="hub", Key="models/o/gone/.upstream")
     assert hubs[0].files("o/gone") == model.files
     for expired in (".refs/main", f".commits/{model.commit}"):
         s3.delete_object(Bucket="hub", Key=f"models/o/gone/{expired}")
@@ -166,7 +169,7 @@ def test_files_that_are_gone_or_edited_are_fetched_again(cluster, upstream, hubs
     assert model.sent_bytes == 2 * len(WEIGHTS) + 4
 
     # A restore with an S3 client loses the mark of a fetched file.
-    s3.put_object(**config, Body=b"{}")
+    damage(cluster, config, b"{}")
     model.statuses += DEAD
     assert len(cluster.ask("hub", "verify", "--repair", "o/gone")["problems"]) == 1
     assert hubs[0].files("o/gone") == model.files
@@ -215,7 +218,7 @@ def test_the_least_recently_used_fetched_files_make_room(single, upstream, folde
         assert hub.files(f"o/{name}") == models[name].files
     single.adminctl("hub", "import", "o/imported", "--from", upstream.url)
     single.adminctl("hub", "remove", "o/imported@main")
-    locked = f"models/o/locked/{models['locked'].commit}/w.bin"
+    locked = content_key("o/locked", models["locked"].files["w.bin"], lfs=True)
     s3.put_object_legal_hold(Bucket="hub", Key=locked, LegalHold={"Status": "ON"})
     upstream.add("o/shared", models["shared"].files | {"README.md": b"new"})
     assert hub.get("api/models/o/shared/revision/v1").status == 200
@@ -235,13 +238,12 @@ def test_the_least_recently_used_fetched_files_make_room(single, upstream, folde
     assert (large.sent_bytes, stored_weights(single)) == (0, sorted([*kept, "a", "c"]))
 
     # An old version makes room before any file that clients can load.
-    s3.delete_object(Bucket="hub", Key=f"models/o/c/{models['c'].commit}/w.bin")
+    damage(single, content_key("o/c", models["c"].files["w.bin"], lfs=True))
     assert hub.files("o/b") == models["b"].files
-    versions = s3.list_object_versions(Bucket="hub")["Versions"]
-    assert sorted(it["Key"].split("/")[2] for it in versions if it["Size"] > MIB) == sorted([*kept, "a", "b"])
+    assert stored_weights(single) == sorted([*kept, "a", "b"])
 
 
-def test_a_pin_keeps_the_shared_file_when_its_own_copy_is_an_old_version(single, upstream):
+def test_a_pin_keeps_a_file_that_another_commit_has_fetched(single, upstream):
     s3 = single.s3()
     s3.create_bucket(Bucket="hub")
     s3.put_bucket_versioning(**VERSIONED)
@@ -250,8 +252,7 @@ def test_a_pin_keeps_the_shared_file_when_its_own_copy_is_an_old_version(single,
     assert hub.files(first.name) == first.files
     second = upstream.add(first.name, first.files | {"README.md": b"new"})
     single.adminctl("hub", "pull", first.name, "--pin")
-    s3.delete_object(Bucket="hub", Key=f"models/o/sharing/{second.commit}/w.bin")
-    single.adminctl("hub", "limit", "7MiB")
+    single.adminctl("hub", "limit", "5MiB")
     for seed in (1, 2):
         other = upstream.add(f"o/other-{seed}", {"w.bin": weights(seed)})
         assert hub.files(other.name) == other.files
@@ -288,8 +289,8 @@ def test_a_fetch_is_one_encrypted_and_locked_version(single, upstream):
         assert pool.submit(late.read).result() == LARGE[3 * MIB + 1 : 12 * MIB + 1]
         model.stall_at = sys.maxsize
         assert first.read() == LARGE
-    file = f"{model.commit}/w.bin"
-    names = [f".commits/{model.commit}", ".refs/main", ".upstream", file]
+    file = f".files/{content_hash(LARGE, lfs=True)}"
+    names = [f".commits/{model.commit}", file, ".refs/main", ".upstream"]
     assert keys(single, "") == [f"models/o/sealed/{name}" for name in names]
     assert s3.head_object(Bucket="hub", Key=f"models/o/sealed/{file}")["ServerSideEncryption"] == "aws:kms"
     assert model.sent_bytes == len(LARGE)
@@ -315,7 +316,7 @@ def test_main_is_complete_at_a_standby(upstream, folder):
         wait_caught_up(sites.a)
         standby = hub_client(sites.b)
         second = upstream.add("o/twin", {"config.json": b"2", "w.bin": weights(1)})
-        with sites.partition(b"/w.bin"):
+        with sites.partition(IN_WEIGHTS):
             sites.a.adminctl("hub", "pull", "o/twin")
             pushed = push(sites.a, folder / "2", "o/own", second.files)
             for name, commit in (("o/twin", second.commit), ("o/own", pushed)):
@@ -327,11 +328,11 @@ def test_main_is_complete_at_a_standby(upstream, folder):
         assert second.sent_bytes == len(WEIGHTS) + 1
 
         loaded = upstream.add("o/loaded", first.files)
-        with sites.partition(b"/w.bin"):
+        with sites.partition(IN_WEIGHTS):
             assert hub_client(sites.a).files("o/loaded") == first.files
             commits = {"o/loaded": loaded.commit, "o/first": push(sites.a, folder / "3", "o/first", first.files)}
             for name, commit in commits.items():
-                early = {f"models/{name}/{it}" for it in (".refs/main", f".commits/{commit}", f"{commit}/config.json")}
+                early = {f"models/{name}/.refs/main", f"models/{name}/.commits/{commit}", content_key(name, b"1")}
                 until("all but the weights should arrive", lambda: early <= set(keys(sites.b, "models/")))  # noqa: B023
                 assert standby.get(f"api/models/{name}").status == 503
         for name in commits:

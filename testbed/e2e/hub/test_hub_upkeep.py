@@ -1,4 +1,4 @@
-"""Shared files, `adminctl hub verify`, `materialize`, `prune` and `alias`, and their part of the console."""
+"""Files that commits share, `adminctl hub verify`, `prune` and `alias`, and their part of the console."""
 
 import base64
 import json
@@ -7,9 +7,11 @@ import random
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import run, shared
+from harness import run, shared, until
 from huggingface_hub import HfApi
 from support import model_hub
+from support.hub_models import content_hash, content_key, damage, put_old_commit
+from support.metrics import samples, scrape
 from support.model_hub import COMMIT, SETTINGS, hub_client, running_upstream, write_files
 
 WEIGHTS = b"weights" * 10_000
@@ -67,6 +69,11 @@ def read_list(cluster, name, commit):
     return json.load(cluster.s3().get_object(Bucket="hub", Key=key)["Body"])
 
 
+def requests_total(cluster):
+    series = samples(scrape(cluster)[1]).items()
+    return sum(value for name, value in series if name.startswith("holdfast_s3_requests_total") and "Object" in name)
+
+
 def encrypt_in_place(cluster, name):
     s3 = cluster.s3()
     encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "main"}
@@ -76,7 +83,7 @@ def encrypt_in_place(cluster, name):
 
 
 def test_a_repair_makes_every_commit_load_after_its_etags_have_changed(cluster, hub, push):
-    commits = [push("o/moved", model(number), "--share") for number in range(2)]
+    commits = [push("o/moved", model(number)) for number in range(2)]
     encrypt_in_place(cluster, "o/moved")
     assert hub.get("o/moved/resolve/main/w.bin").error == (404, "RevisionNotFound")
     assert "intact, but has another ETag" in failed(cluster, "verify", "o/moved")
@@ -89,14 +96,13 @@ def test_a_repair_makes_every_commit_load_after_its_etags_have_changed(cluster, 
 
 
 def test_a_repair_restores_from_equal_files_and_accepts_no_edit(cluster, hub, push):
-    push("o/edited", model(0))
-    commit = push("o/edited", model(1))
+    put_old_commit(cluster, "o/edited", model(0))
+    commit = push("o/edited", {"README.md": b"version 1", "renamed.bin": WEIGHTS})
     s3 = cluster.s3()
-    readme = {"Bucket": "hub", "Key": f"models/o/edited/{commit}/README.md"}
-    s3.put_object(**readme, Body=b"version 7", Metadata=s3.head_object(**readme)["Metadata"])
-    s3.delete_object(Bucket="hub", Key=f"models/o/edited/{commit}/w.bin")
+    damage(cluster, content_key("o/edited", b"version 1"), b"version 7")
+    damage(cluster, content_key("o/edited", WEIGHTS))
     assert "has other content" in failed(cluster, "verify", "--repair", "o/edited")
-    assert hub.get("o/edited/resolve/main/w.bin").body == WEIGHTS
+    assert hub.get("o/edited/resolve/main/renamed.bin").body == WEIGHTS
     assert hub.get("o/edited/resolve/main/README.md").error == (404, "RevisionNotFound")
     s3.delete_object(Bucket="hub", Key=f"models/o/edited/.commits/{commit}")
     assert "has a tag, but" in failed(cluster, "verify", "o/edited")
@@ -106,10 +112,87 @@ def test_a_repair_restores_from_equal_files_and_accepts_no_edit(cluster, hub, pu
 
 def test_restoring_a_shared_file_repairs_all_of_its_commits(cluster, hub, push):
     push("o/again", model(0))
-    second = push("o/again", {"w.bin": WEIGHTS}, "--share")
+    second = push("o/again", {"w.bin": WEIGHTS})
     encrypt_in_place(cluster, "o/again")
     push("o/again", model(0))
     assert hub.files("o/again", second) == {"w.bin": WEIGHTS}
+
+
+def test_a_damaged_object_is_replaced_for_all_commits_although_the_parent_lacks_it(cluster, hub, push):
+    first = push("o/forged", model(0))
+    encrypt_in_place(cluster, "o/forged")
+    cluster.adminctl("hub", "verify", "--repair", "o/forged")
+    push("o/forged", {"README.md": b"no weights"})
+    damage(cluster, content_key("o/forged", WEIGHTS), WEIGHTS[::-1])
+    push("o/forged", model(1))
+    assert (hub.files("o/forged", first), hub.files("o/forged")) == (model(0), model(1))
+
+
+def test_a_push_stores_each_content_once_and_records_its_author(cluster, hub, push):
+    files = model(0) | {"copy/w.bin": WEIGHTS}
+    first = push("o/once", files, "--message", "First weights")
+    assert push("o/once", files) == first
+    push("o/once", {"README.md": b"version 1"})
+    third = push("o/once", files)
+    assert third != first and hub.files("o/once") == files
+    contents = {f".files/{content_hash(it)}" for it in (WEIGHTS, b"version 0", b"version 1")}
+    assert {
+        key for key in objects(cluster, "o/once") if not key.startswith((".commits", ".refs", ".untag"))
+    } == contents
+    stored = read_list(cluster, "o/once", first)
+    assert (stored["author"], stored["message"]) == (root_keys(cluster)[0], "First weights")
+
+
+def test_a_commits_requests_do_not_grow_with_its_history(cluster, push):
+    def cost(number):
+        before = requests_total(cluster)
+        push("o/long", model(number))
+        return requests_total(cluster) - before
+
+    costs = [cost(number) for number in range(8)]
+    assert costs[-1] == costs[2] > 0
+
+
+def test_a_push_on_top_of_an_earlier_releases_commit_keeps_its_weights(cluster, hub, push):
+    first = put_old_commit(cluster, "o/old", model(0))
+    second = put_old_commit(cluster, "o/old", model(1), share_with=first)
+    assert push("o/old", model(1)) == second
+    third = push("o/old", model(2))
+    assert hub.request("HEAD", f"o/old/resolve/{third}/w.bin").status == 200
+    push("o/old", model(3), "--tag", "candidate")
+    weights = {f"{first}/w.bin", f".files/{content_hash(WEIGHTS)}"}
+    assert objects(cluster, "o/old") & weights == {f"{first}/w.bin"}
+    damage(cluster, f"models/o/old/{first}/w.bin", b"wrong")
+    push("o/old", model(4))
+    assert [hub.files("o/old", it) for it in (first, second, third)] == [model(0), model(1), model(2)]
+    assert "kept 1" in cluster.adminctl("hub", "remove", f"o/old@{first}", "--yes").stdout
+    assert (listed(cluster, "o/old", "kind")[first], hub.files("o/old", "candidate")) == ("shared", model(3))
+    cluster.adminctl("hub", "remove", "o/old", "--yes")
+    assert objects(cluster, "o/old") == set()
+
+
+@pytest.mark.parametrize("change", ["moved", "deleted"])
+def test_a_commit_that_has_just_lost_its_tag_is_not_pruned(cluster, push, change):
+    name = f"o/tag-{change}"
+    served = push(name, model(0))
+    push(name, model(1), "--tag", "candidate")
+    unused = push(name, model(2), "--tag", "nightly")
+    push(name, model(3), "--tag", "nightly")
+
+    def planned():
+        rows = cluster.ask("hub", "prune", name, "--keep", "0", "--older-than", "4s", "--dry-run")
+        return [commit for row in rows for commit in row["revisions"]]
+
+    until("the replaced commit should age", lambda: planned() == [unused])
+
+    def is_kept():
+        cluster.adminctl("hub", "tag", f"{name}@{served}", "main")
+        command = ("tag", f"{name}@candidate", "main") if change == "moved" else ("remove", f"{name}@main")
+        cluster.adminctl("hub", *command)
+        return planned() == [unused]
+
+    until("only the unused commit should be pruned", is_kept)
+    until("the other commit should age too", lambda: served in planned())
 
 
 def test_a_second_selection_adds_files(cluster, hub, monkeypatch):
@@ -136,25 +219,21 @@ def test_a_new_readme_downloads_no_weights(cluster, hub, monkeypatch):
         commit = imported(cluster, upstream, "o/readme")["commit"]
     assert [path for path, _ in upstream.requests if "/blobs/" in path] == ["/blobs/README.md"]
     stored = read_list(cluster, "o/readme", commit)
-    assert (stored["version"], stored["parent"]) == (1, COMMIT)
-    assert {f"{commit}/{path}" for path in upstream.files} < objects(cluster, "o/readme")
+    assert (stored["version"], stored["parent"]) == (3, COMMIT)
+    assert sum(key.startswith(".files/") for key in objects(cluster, "o/readme")) == 4
     assert hub.files("o/readme") == upstream.files
 
 
 def test_a_shared_file_stays_until_its_last_commit_is_removed(cluster, hub, push):
-    first, second, third = (push("o/shared", model(number), "--share") for number in range(3))
-
-    def weights():
-        return {key.split("/")[0] for key in objects(cluster, "o/shared") if key.endswith(".bin")}
-
-    assert read_list(cluster, "o/shared", third)["version"] == 2
+    first, second = (push("o/shared", model(number)) for number in range(2))
+    push("o/shared", {"README.md": b"no weights"})
+    weights = f".files/{content_hash(WEIGHTS)}"
     assert "kept 1" in cluster.adminctl("hub", "remove", f"o/shared@{first[:7]}", "--yes").stdout
-    assert listed(cluster, "o/shared", "kind")[first] == "shared"
-    assert (weights(), hub.files("o/shared")) == ({first}, model(2))
-    cluster.adminctl("hub", "materialize", "o/shared")
-    assert (weights(), hub.files("o/shared", second)) == ({first, third}, model(1))
+    assert first not in listed(cluster, "o/shared", "kind")
+    assert hub.files("o/shared", second) == model(1)
     cluster.adminctl("hub", "remove", f"o/shared@{second}", "--yes")
-    assert (weights(), hub.files("o/shared")) == ({third}, model(2))
+    assert weights not in objects(cluster, "o/shared")
+    cluster.s3().put_object(Bucket="hub", Key=f"models/o/shared/{weights}", Body=WEIGHTS)
     cluster.adminctl("hub", "remove", "o/shared", "--yes")
     assert objects(cluster, "o/shared") == set()
 
@@ -162,11 +241,11 @@ def test_a_shared_file_stays_until_its_last_commit_is_removed(cluster, hub, push
 def test_prune_keeps_what_is_in_use(cluster, hub, push):
     with running_upstream({"pinned": b"1"}) as upstream:
         imported(cluster, upstream, f"o/pruned@{COMMIT}")
-    commits = [push("o/pruned", model(number), "--share") for number in range(4)]
+    commits = [push("o/pruned", model(number)) for number in range(4)]
     cluster.adminctl("hub", "tag", f"o/pruned@{commits[1][:7]}", "v1")
     # A plain directory, a restore in progress, and an import by an earlier release.
     old_list = b'{"version": 1, "files": {}}'
-    for key in ("plain/w", "a" * 40 + "/w", ".commits/" + "b" * 40):
+    for key in ("plain/w", "a" * 40 + "/w", ".files/" + "c" * 40, ".commits/" + "b" * 40):
         cluster.s3().put_object(Bucket="hub", Key=f"models/o/pruned/{key}", Body=old_list)
     before = objects(cluster, "o/pruned")
     assert cluster.ask("hub", "prune", "o/pruned", "--keep", "0", "--yes") == []
@@ -175,20 +254,21 @@ def test_prune_keeps_what_is_in_use(cluster, hub, push):
     assert "--yes" in failed(cluster, "prune", "o/pruned", *NOW)
     assert objects(cluster, "o/pruned") == before
     cluster.adminctl("hub", "prune", "o/pruned", *NOW, "--yes")
-    gone = {key for it in commits[::2] for key in (f".commits/{it}", f"{it}/README.md")}
+    gone = {f"{directory}/{it}" for it in commits[::2] for directory in (".commits", ".untagged")}
+    gone |= {f".files/{content_hash(model(number)['README.md'])}" for number in (0, 2)}
     assert objects(cluster, "o/pruned") == before - gone
     assert (hub.files("o/pruned", "v1"), hub.files("o/pruned")) == (model(1), model(3))
 
 
 def test_an_unreadable_list_protects_all_files_of_its_repository(cluster, push):
-    first, second = (push("bad/list", model(number), "--share") for number in range(2))
+    first, second = (push("bad/list", model(number)) for number in range(2))
     others = [push("bad/other", model(number)) for number in range(2)]
     cluster.s3().put_object(Bucket="hub", Key=f"models/bad/list/.commits/{second}", Body=b"{")
     assert "unreadable" in listed(cluster, "bad/list", "damage")[second]
     assert second in failed(cluster, "prune", "bad/", *NOW, "--yes")
     assert list(listed(cluster, "bad/other", "kind")) == others[1:]
     assert second in failed(cluster, "remove", f"bad/list@{first}", "--yes")
-    assert f"{first}/w.bin" in objects(cluster, "bad/list")
+    assert f".files/{content_hash(WEIGHTS)}" in objects(cluster, "bad/list")
     cluster.adminctl("hub", "remove", "bad/list", "--yes")
     assert objects(cluster, "bad/list") == set()
 
@@ -254,7 +334,7 @@ def test_a_policy_for_one_organization_is_enough_to_manage_it(cluster, folder):
     for number in range(2):
         cluster.adminctl(*command, "push", write_files(folder, model(number)), "kernels/Team/K")
     assert "kernels/Team/K" in cluster.adminctl("hub", "list").stdout
-    assert cluster.ask(*command, "prune", "kernels/Team/", *NOW, "--yes")[0]["files"] == 2
+    assert cluster.ask(*command, "prune", "kernels/Team/", *NOW, "--yes")[0]["files"] == 1
     cluster.adminctl(*command, "remove", "kernels/Team/K", "--yes")
     assert cluster.ask("hub", "list", "kernels/") == []
 
@@ -303,8 +383,7 @@ def test_a_pulled_through_model_is_shown_completed_and_repaired(tabs):
             expect(tab.page.get_by_role("row").filter(has_text="o/m/a")).to_contain_text("stored")
             tab.check_accessibility()
             assert imported(cluster, upstream, "o/m", "--include", "b")["commit"] == COMMIT
-            assert "c was never fetched" in failed(cluster, "materialize", "o/m")
-            cluster.s3().put_object(Bucket="hub", Key=f"models/o/m/{COMMIT}/a", Body=b"9")
+            damage(cluster, content_key("o/m", b"1"), b"9")
             cluster.adminctl("hub", "verify", "--repair")
             assert listed(cluster, "o/m", "unfetched_files") == {COMMIT: 2}
             assert hub.files("o/m") == upstream.files

@@ -182,12 +182,16 @@ def test_a_pin_of_a_tag_follows_the_tag(nodes, start, folder):
     gateway = Gateway(nodes, start, folder / "cache", "64MiB")
     assert nodes.ask("cache", "warm", "acme/former", "--pin")["target"] == "acme/model@main"
     files["model.bin"] = os.urandom(3 * MIB)
-    nodes.adminctl("hub", "push", write_files(folder / "model", files), "acme/model", "--share")
+    nodes.adminctl("hub", "push", write_files(folder / "model", files), "acme/model")
     wait_ready(nodes, gateway, "acme/model@main", total_bytes=5 * MIB)
     assert 5 * MIB < gateway.metric("disk_cache_pinned_bytes") < 6 * MIB
     assert HubClient(gateway.url, hub_client(nodes).token).files("acme/model") == files
     assert gateway.metric("disk_cache_miss_bytes_total") == 0
     assert nodes.ask("cache", "warm", f"acme/model@{first[:10]}")["target"] == f"acme/model@{first}"
+    directory = f"s3://hub/models/acme/model/{first}/"
+    for target, size in {directory: 3 * MIB, directory + "model": MIB}.items():
+        nodes.adminctl("cache", "warm", target, "--no-wait")
+        wait_ready(nodes, gateway, target, total_bytes=size)
     assert "has no objects" in refused(nodes, "cache", "warm", "acme/model@absent")
     assert "the hub has no acme/other" in refused(nodes, "cache", "warm", "acme/other")
     nodes.adminctl("cache", "forget", "acme/model")
@@ -364,7 +368,7 @@ def test_a_pin_keeps_its_model_in_the_hub_until_it_is_withdrawn(pulling, target)
         return model.commit
 
     def is_kept():
-        return f"models/o/kept/{commit}/w.bin" in keys(nodes, "models/o/kept/")
+        return keys(nodes, "models/o/kept/.files/") != []
 
     commit = pull("o/kept")
     target = target.format(commit=commit)

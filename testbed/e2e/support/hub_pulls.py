@@ -1,6 +1,7 @@
 """Files for pull-through, and what a fetch leaves in the hub's bucket."""
 
 import random
+import re
 from typing import Any
 from urllib.request import Request, urlopen
 
@@ -29,9 +30,13 @@ def keys(cluster: Cluster, prefix: str) -> list[str]:
     return [it["Key"] for kind in kinds for it in found.get(kind, [])]
 
 
+def is_lfs_key(key: str) -> bool:
+    return re.search(r"/\.files/[0-9a-f]{64}$", key) is not None
+
+
 def wait_for_copies(cluster: Cluster, name: str, count: int) -> None:
     def copies() -> list[str]:
-        return [key for key in keys(cluster, f"models/{name}/") if key.endswith("w.bin")]
+        return [key for key in keys(cluster, f"models/{name}/") if is_lfs_key(key)]
 
     until(f"{count} should be left", lambda: len(copies()) == count, details=copies)
 

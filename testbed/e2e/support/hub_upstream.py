@@ -54,7 +54,8 @@ class PullUpstream:
     def add(self, name: str, files: dict[str, bytes], **info: Any) -> Model:
         entries = [Upstream(files).entry(path) for path in files]
         for entry in entries:
-            if entry.pop("xetHash", None):
+            if "lfs" in entry:
+                entry["xetHash"] = entry["lfs"]["oid"][::-1]
                 entry["lfs"] |= {"size": entry["size"], "pointerSize": 134}
         commit = hashlib.sha1(json.dumps(entries).encode()).hexdigest()
         self.models[name.lower()] = Model(name, dict(files), entries, commit, info)

@@ -1,7 +1,7 @@
 //! The revisions of repositories, from a listing of the bucket and each commit's list of files.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -10,7 +10,7 @@ use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use crate::{
-    CommitList, HubListing, HubObject, HubStore, RefKind, RepoStore, Repository, is_commit,
+    CommitList, FILES, HubListing, HubObject, HubStore, RefKind, RepoStore, Repository, is_commit,
     is_file_path, is_revision,
     names::{COMMITS, TAGS},
     read_tag,
@@ -22,7 +22,7 @@ use crate::{
 pub enum RevisionKind {
     /// A published commit.
     Commit,
-    /// A commit whose import, push or removal has not finished. It is not served.
+    /// The files of an import, push or removal that has not finished. They are not served.
     Incomplete,
     /// The files of a removed commit that other commits still use.
     Shared,
@@ -38,7 +38,7 @@ pub struct RevisionSummary {
     pub name: Repository,
     /// `ORG/NAME`, `datasets/ORG/NAME` or `kernels/ORG/NAME`.
     pub repository: String,
-    /// The commit ID, or the name of the directory.
+    /// The commit ID, the name of the directory, or [`FILES`].
     pub revision: String,
     /// How it is stored.
     pub kind: RevisionKind,
@@ -80,10 +80,13 @@ struct RepoCatalog {
     revisions: BTreeMap<String, RevisionSummary>,
     tags: Vec<(String, RefKind)>,
     is_private: bool,
-    /// The ETag that the listing showed for each commit's list, by commit ID.
-    list_etags: BTreeMap<String, String>,
-    /// The objects in the directories of commits, by key.
+    /// What the listing showed of each commit's list, by commit ID.
+    lists: BTreeMap<String, HubObject>,
+    /// The objects that lists can name, by key.
     objects: BTreeMap<String, HubObject>,
+    /// The keys below [`FILES`] that no list has named so far.
+    unused: BTreeSet<String>,
+    unread_lists: usize,
 }
 
 /// Returns the revisions below `prefix`, sorted by repository and then from newest to oldest.
@@ -121,6 +124,16 @@ pub async fn read_catalog(
     Ok(all)
 }
 
+impl RevisionSummary {
+    fn count(&mut self, size: u64, modified: &str) {
+        self.files += 1;
+        self.bytes += size;
+        if modified > self.modified.as_str() {
+            modified.clone_into(&mut self.modified);
+        }
+    }
+}
+
 impl RepoCatalog {
     fn new(repository: Repository) -> Self {
         Self {
@@ -128,27 +141,29 @@ impl RepoCatalog {
             revisions: BTreeMap::new(),
             tags: Vec::new(),
             is_private: false,
-            list_etags: BTreeMap::new(),
+            lists: BTreeMap::new(),
             objects: BTreeMap::new(),
+            unused: BTreeSet::new(),
+            unread_lists: 0,
         }
     }
 
     fn add(&mut self, directory: &str, path: &str, object: HubObject) {
         if directory == COMMITS && is_commit(path) {
             self.summary(path).kind = RevisionKind::Commit;
-            self.list_etags.insert(path.to_owned(), object.etag);
+            self.lists.insert(path.to_owned(), object);
+            self.unread_lists += 1;
+        } else if directory == FILES {
+            let key = self.repository.content_key(path);
+            self.unused.insert(key.clone());
+            self.objects.insert(key, object);
         } else if directory == TAGS && is_revision(path) {
             self.tags.push((path.to_owned(), object.ref_kind.unwrap_or_default()));
         } else if path.is_empty() {
             self.is_private |=
                 self.repository.prefix() + directory == self.repository.private_key();
         } else if is_revision(directory) && is_file_path(path) {
-            let revision = self.summary(directory);
-            revision.files += 1;
-            revision.bytes += object.size;
-            if object.modified > revision.modified {
-                revision.modified.clone_from(&object.modified);
-            }
+            self.summary(directory).count(object.size, &object.modified);
             if is_commit(directory) {
                 self.objects.insert(self.repository.files_prefix(directory) + path, object);
             }
@@ -171,12 +186,12 @@ impl RepoCatalog {
                 _ => {}
             }
         }
-        for (commit, listed) in std::mem::take(&mut self.list_etags) {
+        for (commit, listed) in std::mem::take(&mut self.lists) {
             match repo.read(&repository.commit_key(&commit)).await {
                 // Compare only if the commit's list is unchanged since the bucket was listed. A
                 // newer list can name files that were written later, and they would seem to be
                 // missing.
-                Ok(Some((etag, json))) if etag == listed => match CommitList::parse(&json) {
+                Ok(Some((etag, json))) if etag == listed.etag => match CommitList::parse(&json) {
                     Ok(list) => self.compare(&commit, list),
                     Err(why) => {
                         self.summary(&commit).damage = Some(format!("unreadable file list: {why}"));
@@ -185,13 +200,33 @@ impl RepoCatalog {
                 Err(error) if !error.has_code("AccessDenied") => return Err(error),
                 _ => self.summary(&commit).unchecked = true,
             }
+            let summary = self.summary(&commit);
+            if summary.modified.is_empty() {
+                summary.modified = listed.modified;
+            }
+        }
+        // A list that could not be read may name any file.
+        if self.unread_lists == 0 {
+            for key in std::mem::take(&mut self.unused) {
+                let object = self.objects.remove(&key).unwrap_or_default();
+                self.summary(FILES).count(object.size, &object.modified);
+            }
         }
         let private = self.is_private;
         Ok(self.revisions.into_values().map(|it| RevisionSummary { private, ..it }).collect())
     }
 
     fn compare(&mut self, commit: &str, mut list: CommitList) {
+        self.unread_lists -= 1;
         list.add_fetched(&self.repository, commit, &self.objects);
+        let mut newest = String::new();
+        for file in list.files.values().filter(|file| file.by_content) {
+            let key = self.repository.content_key(file.content_hash());
+            self.unused.remove(&key);
+            if let Some(object) = self.objects.get(&key).filter(|it| it.modified > newest) {
+                newest.clone_from(&object.modified);
+            }
+        }
         let stored = || list.files.iter().filter(|(_, file)| file.is_stored());
         let mut damaged = stored().filter_map(|(path, file)| {
             match self.objects.get(&self.repository.file_key(commit, path, file)) {
@@ -215,6 +250,7 @@ impl RepoCatalog {
         summary.damage = damage;
         list.split_message().0.clone_into(&mut summary.title);
         summary.author.clone_from(&list.author);
+        summary.modified = newest.max(std::mem::take(&mut summary.modified));
         summary.shared_files = shared_files;
         (summary.files, summary.bytes) = list.stored_totals();
         summary.unfetched_files = list.files.len() as u64 - summary.files;
@@ -230,7 +266,11 @@ impl RepoCatalog {
         self.revisions.entry(name.to_owned()).or_insert_with(|| RevisionSummary {
             repository: self.repository.url_path(),
             revision: name.to_owned(),
-            kind: if is_commit(name) { RevisionKind::Incomplete } else { RevisionKind::Directory },
+            kind: if is_commit(name) || name == FILES {
+                RevisionKind::Incomplete
+            } else {
+                RevisionKind::Directory
+            },
             prefix: self.repository.files_prefix(name),
             name: self.repository.clone(),
             tags: Vec::new(),

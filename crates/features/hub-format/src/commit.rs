@@ -44,6 +44,9 @@ pub struct CommitFile {
     /// The hash of the content of a Git LFS file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
+    /// The name of the content in the Xet service of the hub that the file was copied from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub xet_hash: Option<String>,
     /// The S3 ETag, with its quotes, of the object that was verified to have this content. Empty if
     /// the file is not stored. In a stored list it can also be empty for a fetched file, whose
     /// object has [`VERIFIED_HEADER`] instead.
@@ -92,7 +95,8 @@ impl CommitFile {
     /// Whether the hashes are well formed. Clients use them as file names.
     #[must_use]
     pub fn has_valid_hashes(&self) -> bool {
-        is_hex(&self.oid, 40) && self.sha256.as_ref().is_none_or(|hash| is_hex(hash, 64))
+        let mut long_hashes = self.sha256.iter().chain(&self.xet_hash);
+        is_hex(&self.oid, 40) && long_hashes.all(|hash| is_hex(hash, 64))
     }
 
     /// What Git stores in place of a Git LFS file.
@@ -112,6 +116,16 @@ impl Repository {
             return self.content_key(file.content_hash());
         }
         self.files_prefix(file.directory.as_deref().unwrap_or(commit)) + path
+    }
+
+    /// The key to which pull-through fetches a file. It differs from [`Self::file_key`] only for a
+    /// file in another commit's directory.
+    #[must_use]
+    pub fn fetch_key(&self, commit: &str, path: &str, file: &CommitFile) -> String {
+        if file.by_content {
+            return self.content_key(file.content_hash());
+        }
+        self.files_prefix(commit) + path
     }
 }
 
@@ -236,7 +250,11 @@ impl CommitList {
         } else {
             self.on_demand && file.directory.is_none()
         };
-        has_valid_location && file.has_valid_hashes() && file.size <= FILE_BYTES_MAX
+        let has_one_location = !(file.by_content && file.directory.is_some());
+        has_valid_location
+            && has_one_location
+            && file.has_valid_hashes()
+            && file.size <= FILE_BYTES_MAX
     }
 
     /// Whether a prune keeps the commit without a tag. Earlier releases did not record whether an
@@ -245,15 +263,14 @@ impl CommitList {
         self.pinned || (self.created.is_none() && self.fingerprint() != commit)
     }
 
-    /// Two keys for each file: its listed location, and its key in the commit's own directory, to
-    /// which it may be fetched or copied. The two differ only for a shared file.
+    /// Two keys for each file: its listed location, and the key to which it may be fetched.
     pub(crate) fn keys(
         &self,
         repository: &Repository,
         commit: &str,
     ) -> impl Iterator<Item = String> {
         self.files.iter().flat_map(move |(path, file)| {
-            [repository.file_key(commit, path, file), repository.files_prefix(commit) + path]
+            [repository.file_key(commit, path, file), repository.fetch_key(commit, path, file)]
         })
     }
 

@@ -13,7 +13,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
 
 use crate::{
-    CachePins, HubTag, RepoOrigin, RepoStore, Repository,
+    CachePins, HubTag, RepoOrigin, RepoStore, Repository, is_commit,
     locks::{HOLD_SECONDS, SweepLock, read_holds},
 };
 
@@ -49,8 +49,8 @@ impl FetchedFiles<'_> {
         }
         let pins = &self.cache_pins;
         for key in self.keys.iter().filter(|key| !pins.overlaps(key)) {
-            let owner = Repository::split_key(key).map(|(_, commit, _)| commit.to_owned());
-            users.extend(owner.map(|commit| (key.clone(), vec![commit])));
+            let owner = Repository::split_key(key).map(|it| it.1).filter(|it| is_commit(it));
+            users.insert(key.clone(), Vec::from_iter(owner.map(str::to_owned)));
         }
         // Holds are read before tags and lists. A writer releases its hold only after it has stored
         // its list and tag, so one of these reads sees the writer's commit.
@@ -69,10 +69,15 @@ impl FetchedFiles<'_> {
         }
         for commit in names.commits {
             let Some(list) = repo.read_list(&commit).await? else { continue };
-            for (path, file) in list.files.iter().filter(|(_, file)| file.directory.is_some()) {
-                let has_own = self.current.contains(&(repository.files_prefix(&commit) + path));
-                if !(has_own && list.on_demand)
-                    && let Some(commits) = users.get_mut(&repository.file_key(&commit, path, file))
+            for (path, file) in &list.files {
+                let mut key = repository.fetch_key(&commit, path, file);
+                if !(list.on_demand && self.current.contains(&key)) {
+                    key = repository.file_key(&commit, path, file);
+                }
+                if pins.overlaps(&(repository.files_prefix(&commit) + path)) {
+                    users.remove(&key);
+                } else if let Some(commits) = users.get_mut(&key)
+                    && commits.last() != Some(&commit)
                 {
                     commits.push(commit.clone());
                 }

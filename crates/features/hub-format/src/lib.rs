@@ -8,7 +8,8 @@
 //! | `metadata` | the fields of a model's description |
 //! | `reader` | reading and listing the bucket |
 //! | `store` | a repository's file lists and alternative names |
-//! | `locating` | which files of a commit are stored now |
+//! | `objects` | which files of a commit are stored now |
+//! | `placement` | where the files of a new commit are stored |
 //! | `locks` | preventing the deletion of files that a writer needs |
 //! | `publishing`, `removal` | adding and deleting commits and tags |
 //! | `refs`, `history` | telling tags from branches, and the ancestors of a commit |
@@ -22,10 +23,11 @@ mod catalog;
 mod commit;
 mod eviction;
 mod history;
-mod locating;
 mod locks;
 mod metadata;
 mod names;
+mod objects;
+mod placement;
 mod publishing;
 mod reader;
 mod refs;
@@ -46,7 +48,7 @@ pub use self::{
     locks::{CommitHold, HOLD_SECONDS, SWEEP_SECONDS, is_full},
     metadata::ModelMetadata,
     names::{
-        RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_git_path, is_hex,
+        FILES, RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_git_path, is_hex,
         is_inner_path, is_revision, is_tag,
     },
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},

@@ -38,6 +38,8 @@ const SWEEP: &str = "sweep";
 pub struct CommitHold<'a> {
     pub(crate) repo: RepoStore<'a>,
     pub(crate) commit: String,
+    /// For the keys that the writer may replace, the ETag that older lists may record.
+    pub(crate) earlier_etags: BTreeMap<String, String>,
     key: String,
 }
 
@@ -49,7 +51,8 @@ impl<'a> CommitHold<'a> {
         commit: &str,
         list: &CommitList,
     ) -> Result<Self, CallError> {
-        let hold = Self { repo, commit: commit.to_owned(), key: new_key(repo, commit)? };
+        let key = new_key(repo, commit)?;
+        let hold = Self { repo, commit: commit.to_owned(), earlier_etags: BTreeMap::new(), key };
         let keys: BTreeSet<String> = list.keys(repo.repository, commit).collect();
         let prefix = repo.repository.prefix();
         let paths: Vec<&str> = keys.iter().map(|key| &key[prefix.len()..]).collect();

@@ -14,6 +14,10 @@ const PATH_BYTES_MAX: usize = 720;
 /// Stands for the organization in the keys of repositories that have none, such as `gpt2`.
 const NO_ORGANIZATION: &str = "_";
 
+/// The directory of the objects that are named by their content. As a revision in a catalog or a
+/// removal, it stands for those that no commit uses.
+pub const FILES: &str = ".files";
+
 pub(crate) const COMMITS: &str = ".commits";
 pub(crate) const LOCAL: &str = ".local";
 pub(crate) const PIECES: &str = ".fetch";
@@ -107,7 +111,7 @@ impl Repository {
     /// The key of the object that has a content, for all commits and paths of the repository.
     #[must_use]
     pub fn content_key(&self, hash: &str) -> String {
-        self.files_prefix(".files") + hash
+        self.files_prefix(FILES) + hash
     }
 
     /// The key whose presence makes the repository private.
@@ -161,6 +165,11 @@ impl Repository {
         let kind = RepoKind::from_plural(parts.next()?)?;
         let repository = Self::new(kind, &format!("{}/{}", parts.next()?, parts.next()?))?;
         Some((repository, parts.next()?, parts.next()?))
+    }
+
+    /// The key of the object that was written when a tag last left a commit.
+    pub(crate) fn untagged_key(&self, commit: &str) -> String {
+        self.files_prefix(".untagged") + commit
     }
 
     /// The key of a writer's hold, or of a sweep's lock.

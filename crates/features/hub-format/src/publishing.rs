@@ -1,15 +1,20 @@
-//! Adds commits and tags, under a hold (see `locks`) if they rely on files that are stored already.
+//! The one writer of commits and tags, for clients' pushes, `adminctl` and pull-through.
 //!
 //! A commit's *list* is the stored document that names its files. A *hold* is an object that keeps
-//! the files that a writer needs from being deleted.
+//! the files that a writer needs from being deleted (see `locks`).
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
 use http::Method;
 
 use crate::{
     CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, REF_KIND_HEADER, RefKind,
-    RepoStore,
+    RepoStore, is_commit, is_full,
+    placement::{check_files, place_files},
+    read_tag,
     refs::{RefWrite, tag_refusal},
     store::{contended, replacing, was_written},
 };
@@ -18,46 +23,33 @@ use crate::{
 /// by up to this many moves of the tag still finds a complete commit in the history.
 const EARLIER_COMMITS_MAX: usize = 15;
 
-/// A push looks for equal files only in the newest commits. A new file is in none of them, and a
-/// training job can push thousands of times.
-const SEARCHED_COMMITS_MAX: usize = 100;
-
 impl<'a> RepoStore<'a> {
-    /// Takes a hold on a commit that is about to be written. With `share`, each file in `list` that
-    /// is not stored yet gets the location of an equal, intact file of another commit, if there is
-    /// one.
+    /// Takes a hold on a commit that is about to be written, and gives each file its location. A
+    /// file gets an ETag if the list's parent shows that its object is intact.
+    ///
+    /// The caller then stores [`CommitList::unstored`], and calls [`CommitHold::publish`]. If there
+    /// is an object at such a key, the caller must hash it, and replace it only if it is wrong.
     pub async fn hold_commit(
         self,
         commit: &str,
         list: &mut CommitList,
-        share: bool,
     ) -> Result<CommitHold<'a>, CallError> {
-        if !share {
-            return CommitHold::acquire(self, commit, list).await;
-        }
-        point_to_equal_files(self, list, usize::MAX).await?;
-        self.hold_shared_files(commit, list).await
+        place_files(self, commit, list).await?;
+        self.hold_placed_files(commit, list).await
     }
 
-    /// Like [`Self::hold_commit`] with `share`, but searches only the newest commits.
-    pub async fn hold_pushed_commit(
+    async fn hold_placed_files(
         self,
         commit: &str,
         list: &mut CommitList,
     ) -> Result<CommitHold<'a>, CallError> {
-        point_to_equal_files(self, list, SEARCHED_COMMITS_MAX).await?;
-        self.hold_shared_files(commit, list).await
-    }
-
-    async fn hold_shared_files(
-        self,
-        commit: &str,
-        list: &mut CommitList,
-    ) -> Result<CommitHold<'a>, CallError> {
-        let hold = CommitHold::acquire(self, commit, list).await?;
-        if let Err(error) = self.locate(commit, list).await {
-            hold.release().await;
-            return Err(error);
+        let mut hold = CommitHold::acquire(self, commit, list).await?;
+        match check_files(self, commit, list).await {
+            Ok(earlier_etags) => hold.earlier_etags = earlier_etags,
+            Err(error) => {
+                hold.release().await;
+                return Err(error);
+            }
         }
         Ok(hold)
     }
@@ -65,24 +57,25 @@ impl<'a> RepoStore<'a> {
 
 #[dyn_async]
 impl RepoStore<'_> {
-    /// Publishes a commit whose files are fetched on demand, or shared with other commits. Returns
-    /// the stored list, which is another writer's if that writer published the commit first.
+    /// Publishes a commit whose files are fetched on demand. Returns the stored list, which is
+    /// another writer's if that writer published the commit first.
     pub async fn create_commit(
         &self,
         commit: &str,
         list: CommitList,
     ) -> Result<CommitList, CallError> {
         let mut list = list;
-        point_to_equal_files(*self, &mut list, usize::MAX).await?;
-        // Without shared files there is nothing to hold.
+        place_files(*self, commit, &mut list).await?;
+        // Without stored files there is nothing to hold.
         if !list.files.values().any(CommitFile::is_stored) {
+            drop_newer_fields(*self, &mut list);
             let key = self.repository.commit_key(commit);
             if self.replace(&key, None, list.to_json().into()).await? {
                 return Ok(list);
             }
             return self.read_list(commit).await?.ok_or_else(|| contended(&key));
         }
-        let hold = self.hold_shared_files(commit, &mut list).await?;
+        let hold = self.hold_placed_files(commit, &mut list).await?;
         let stored = hold.publish(list).await;
         hold.release().await;
         stored
@@ -118,6 +111,9 @@ impl RepoStore<'_> {
         {
             earlier = format!("{}:0:0", old.commit);
         }
+        if let Some((old, _)) = earlier.split_once(':').filter(|it| it.0 != tag.commit) {
+            self.note_untagged(old).await?;
+        }
         let mut entries = vec![format!("{}:{files}:{bytes}", tag.commit)];
         let others = earlier.split_whitespace().filter(|it| !it.starts_with(&tag.commit));
         entries.extend(others.take(EARLIER_COMMITS_MAX).map(str::to_owned));
@@ -125,6 +121,26 @@ impl RepoStore<'_> {
         let metadata = [(HISTORY_HEADER, history.as_str()), (REF_KIND_HEADER, kind.as_str())];
         let headers = [&metadata, condition.as_slice()].concat();
         self.store.request(Method::PUT, &key, &headers, tag.to_string().into()).await.map(drop)
+    }
+
+    /// Deletes a tag. That counts as a use of its commit.
+    pub async fn delete_tag(&self, name: &str) -> Result<(), CallError> {
+        if let Some(commit) = read_tag(self.store, self.repository, name).await? {
+            self.note_untagged(&commit).await?;
+        }
+        self.delete(&self.repository.tag_key(name)).await
+    }
+
+    /// Must precede the change of the tag, so that a prune sees the tag or this object. A full
+    /// bucket may refuse it, because deleting a tag is the first step to free space.
+    async fn note_untagged(&self, commit: &str) -> Result<(), CallError> {
+        if !is_commit(commit) {
+            return Ok(());
+        }
+        match self.put(&self.repository.untagged_key(commit), Bytes::new()).await {
+            Err(error) if is_full(&error) => Ok(()),
+            written => written,
+        }
     }
 
     /// Points a branch or a tag to a commit on purpose, and returns whether that commit exists. The
@@ -155,9 +171,20 @@ impl RepoStore<'_> {
 
 #[dyn_async]
 impl CommitHold<'_> {
-    /// Stores `list` unless the commit already has a list, and returns the stored list.
+    /// Stores `list`, and returns the stored list. If the commit has a list already, that one only
+    /// gets the new ETags. So do the other commits whose objects the caller has replaced.
     pub async fn publish(&self, list: CommitList) -> Result<CommitList, CallError> {
         let key = self.repo.repository.commit_key(&self.commit);
+        let mut list = list;
+        list.fill_etags(&list.content_etags());
+        drop_newer_fields(self.repo, &mut list);
+        if let Some((path, _)) = list.files.iter().find(|it| !list.on_demand && !it.1.is_stored()) {
+            return Err(CallError::Invalid(format!("{path} was not stored; push it again")));
+        }
+        let replaced = replaced_objects(self, &list);
+        if !replaced.is_empty() {
+            self.repo.replace_etags(&replaced).await?;
+        }
         self.confirm().await?;
         let is_first = self.repo.replace(&key, None, list.to_json().into()).await?;
         if let Err(error) = self.confirm().await {
@@ -170,7 +197,8 @@ impl CommitHold<'_> {
         if is_first {
             return Ok(list);
         }
-        self.repo.read_list(&self.commit).await?.ok_or_else(|| contended(&key))
+        let merge = |published: &mut CommitList| published.merge_files(&list);
+        self.repo.update_list(&self.commit, &merge).await?.ok_or_else(|| contended(&key))
     }
 
     /// Points a branch to the published commit, and fails if the name is that of a tag. The branch
@@ -188,30 +216,24 @@ impl CommitHold<'_> {
     }
 }
 
-#[dyn_async]
-async fn point_to_equal_files(
-    repo: RepoStore<'_>,
-    list: &mut CommitList,
-    commits_max: usize,
-) -> Result<(), CallError> {
-    let mut others = repo.list(&repo.repository.commit_key("")).await?;
-    others.retain(|other| crate::is_commit(&other.path));
-    others.sort_by(|a, b| b.modified.cmp(&a.modified));
-    others.truncate(commits_max);
-    for commit in others.into_iter().map(|other| other.path).collect::<Vec<_>>() {
-        if list.files.values().all(CommitFile::is_stored) {
-            break;
-        }
-        for (path, stored) in repo.read_with_fetched(&commit).await?.unwrap_or_default().files {
-            if let Some(file) = list.files.get_mut(&path)
-                && !file.is_stored()
-                && stored.is_stored()
-                && file.has_same_content(&stored)
-            {
-                file.etag = stored.etag;
-                file.directory = stored.directory.or_else(|| Some(commit.clone()));
-            }
-        }
+/// The stored files for whose objects other lists may record another ETag, by key.
+fn replaced_objects(hold: &CommitHold<'_>, list: &CommitList) -> BTreeMap<String, CommitFile> {
+    let stored = list.files.iter().filter(|(_, file)| file.is_stored());
+    let replaced = stored.filter_map(|(path, file)| {
+        let key = hold.repo.repository.file_key(&hold.commit, path, file);
+        (*hold.earlier_etags.get(&key)? != file.etag).then(|| (key, file.clone()))
+    });
+    replaced.collect()
+}
+
+/// Below cluster level 8, leaves out what release 0.5 would drop when it changes the list.
+fn drop_newer_fields(repo: RepoStore<'_>, list: &mut CommitList) {
+    if repo.store.stores_by_content() {
+        return;
     }
-    Ok(())
+    list.author = None;
+    list.message = None;
+    for file in list.files.values_mut() {
+        file.xet_hash = None;
+    }
 }

@@ -73,6 +73,7 @@ pub async fn read_tag(
 }
 
 /// An object or a common prefix in a listing.
+#[derive(Default)]
 pub struct HubObject {
     /// The key, without the prefix of the listing.
     pub path: String,
@@ -107,18 +108,26 @@ struct HubLister<'a> {
     reader: &'a dyn HubReader,
     is_shallow: bool,
     has_metadata: bool,
+    has_small_pages: bool,
 }
 
 impl<'a> HubListing<'a> {
     /// Lists all objects below `prefix`.
     pub fn new(reader: &'a dyn HubReader, prefix: String) -> Self {
-        let lister = HubLister { reader, is_shallow: false, has_metadata: false };
+        let lister =
+            HubLister { reader, is_shallow: false, has_metadata: false, has_small_pages: false };
         Self(ListingCursor::new(lister, &prefix))
     }
 
     /// Also lists the values of [`VERIFIED_HEADER`] and [`HISTORY_HEADER`].
     pub(crate) fn with_metadata(mut self) -> Self {
         self.0.lister.has_metadata = true;
+        self
+    }
+
+    /// For a caller that needs only the first entries.
+    pub(crate) fn in_small_pages(mut self) -> Self {
+        self.0.lister.has_small_pages = true;
         self
     }
 
@@ -155,6 +164,7 @@ impl PagedLister for HubLister<'_> {
         query.push(("stored", "true"));
         query.extend(self.is_shallow.then_some(("delimiter", "/")));
         query.extend(self.has_metadata.then_some(("metadata", "true")));
+        query.extend(self.has_small_pages.then_some(("max-keys", "8")));
         query.extend((!token.is_empty()).then_some(("continuation-token", token.as_str())));
         let root = expect_root(&self.reader.get("", &query).await?, "ListBucketResult")?;
         let entries = root.children.iter().filter_map(|entry| {

@@ -15,7 +15,7 @@ use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use crate::{
-    CommitUses, RepoStore, is_commit,
+    CommitList, CommitUses, FILES, RepoStore, is_commit,
     locks::{HOLD_SECONDS, SweepLock, clear_locks, is_full, read_holds},
     names::PIECES,
     read_tag,
@@ -41,7 +41,7 @@ pub struct RemovalReport {
 pub struct PruneRules {
     /// The number of most recently used commits to keep.
     pub keep: usize,
-    /// The time for which a commit is kept after it was published, replaced or used.
+    /// The time for which a commit is kept after it was published, replaced, untagged or used.
     pub age_seconds: u64,
     /// The current time, in seconds since 1970.
     pub now_seconds: u64,
@@ -50,7 +50,7 @@ pub struct PruneRules {
 }
 
 /// Deletes commits or plain directories with their tags. An import of one of them that is still
-/// running will fail.
+/// running will fail. [`FILES`] stands for all commits that are not published yet.
 #[dyn_async]
 pub async fn remove_revisions(
     repo: RepoStore<'_>,
@@ -58,7 +58,14 @@ pub async fn remove_revisions(
 ) -> Result<RemovalReport, CallError> {
     let lock = SweepLock::new(repo)?;
     let removing = async {
-        clear_locks(repo, revisions).await?;
+        let mut cancelled = revisions.to_vec();
+        if revisions.iter().any(|it| it == FILES) {
+            let published = repo.list_names().await?.commits;
+            let mut holds = read_holds(repo, 0).await?;
+            holds.retain(|commit, _| !published.contains(commit));
+            cancelled.extend(holds.into_keys());
+        }
+        clear_locks(repo, &cancelled).await?;
         for (tag, commit) in read_tags(repo).await? {
             if revisions.contains(&commit) {
                 repo.delete(&repo.repository.tag_key(&tag)).await?;
@@ -132,6 +139,9 @@ async fn expired_commits(
     let mut in_use: BTreeSet<String> = read_holds(repo, holds_since).await?.into_keys().collect();
     in_use.extend(read_tags(repo).await?.into_values());
     let mut replaced_at = BTreeMap::new();
+    for object in repo.list(&repo.repository.untagged_key("")).await? {
+        replaced_at.insert(object.path.clone(), object.modified_seconds()?);
+    }
     let mut unused = Vec::new();
     for object in repo.list(&repo.repository.commit_key("")).await? {
         if is_commit(&object.path)
@@ -184,20 +194,22 @@ async fn select_pruned(
         let is_old = rules.now_seconds.saturating_sub(written) >= age_seconds;
         // Earlier releases stored a running fetch in pieces. A replica or a restored backup can
         // still have the pieces after the fetch has ended, and no node would clean them up.
-        is_old && (directory == PIECES || (is_commit(directory) && !known.contains(directory)))
+        let has_no_list = is_commit(directory) && !known.contains(directory);
+        is_old && (directory == PIECES || directory == FILES || has_no_list)
     };
     let files = find_files(repo, &commits, &is_abandoned).await?;
     let (report, keys) = select_unused(files, &named_keys(repo, &commits, holds_since).await?);
     Ok((RemovalReport { revisions: commits, ..report }, keys))
 }
 
-/// Returns the key and size of each file of `commits`. Other files are included if `also` returns
-/// true for their directory and modification time.
+/// Returns the size of each file of `commits` by key, and whether it counts as kept if another
+/// commit uses it. Other files are included if `also` returns true for their directory and
+/// modification time.
 async fn find_files(
     repo: RepoStore<'_>,
     commits: &[String],
     also: &(dyn Fn(&str, u64) -> bool + Sync),
-) -> Result<BTreeMap<String, u64>, CallError> {
+) -> Result<BTreeMap<String, (u64, bool)>, CallError> {
     let mut named = BTreeSet::new();
     for commit in commits {
         let list = repo.read_valid_list(commit).await?.unwrap_or_default();
@@ -208,24 +220,25 @@ async fn find_files(
     for object in repo.list(&prefix).await? {
         let Some((directory, _)) = object.path.split_once('/') else { continue };
         let key = format!("{prefix}{}", object.path);
-        if named.contains(&key) || also(directory, object.modified_seconds()?) {
-            files.insert(key, object.size);
+        let is_named = named.contains(&key);
+        if is_named || also(directory, object.modified_seconds()?) {
+            files.insert(key, (object.size, is_named || directory != FILES));
         }
     }
     Ok(files)
 }
 
 fn select_unused(
-    mut files: BTreeMap<String, u64>,
+    mut files: BTreeMap<String, (u64, bool)>,
     named: &BTreeSet<String>,
 ) -> (RemovalReport, Vec<String>) {
-    let count = files.len();
+    let kept = files.iter().filter(|(key, (_, counts))| *counts && named.contains(*key)).count();
     files.retain(|key, _| !named.contains(key));
     let report = RemovalReport {
         revisions: Vec::new(),
         files: files.len() as u64,
-        bytes: files.values().sum(),
-        kept_files: (count - files.len()) as u64,
+        bytes: files.values().map(|(size, _)| size).sum(),
+        kept_files: kept as u64,
     };
     (report, files.into_keys().collect())
 }
@@ -272,9 +285,11 @@ async fn unpublish(
     crate::history::bridge_history(repo, commits).await?;
     let mut unsaved = Vec::new();
     for commit in commits {
-        let fingerprint = repo.read_valid_list(commit).await?.map(|list| list.fingerprint());
-        // The ID of a pushed commit is its fingerprint, and can never stand for other files.
-        if let Some(fingerprint) = fingerprint.filter(|fingerprint| fingerprint != commit) {
+        // The ID of a pushed commit is a hash of its files, and can never stand for others.
+        let has_foreign_id =
+            |list: &CommitList| list.fingerprint() != *commit && list.commit_id() != *commit;
+        let list = repo.read_valid_list(commit).await?.filter(has_foreign_id);
+        if let Some(fingerprint) = list.map(|list| list.fingerprint()) {
             let key = repo.repository.removed_key(commit);
             match repo.put(&key, fingerprint.clone().into()).await {
                 Err(error) if is_full(&error) => unsaved.push((key, fingerprint)),
@@ -282,6 +297,11 @@ async fn unpublish(
             }
         }
         repo.delete(&repo.repository.commit_key(commit)).await?;
+    }
+    for object in repo.list(&repo.repository.untagged_key("")).await? {
+        if commits.contains(&object.path) {
+            repo.delete(&repo.repository.untagged_key(&object.path)).await?;
+        }
     }
     Ok(unsaved)
 }

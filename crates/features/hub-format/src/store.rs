@@ -11,7 +11,8 @@ use holdfast_remote::s3::CallError;
 use http::Method;
 
 use crate::{
-    CommitFile, CommitList, HubListing, HubObject, HubReader, Repository, is_commit, is_revision,
+    CommitFile, CommitList, FILES, HubListing, HubObject, HubReader, Repository, is_commit,
+    is_revision,
 };
 
 /// The most attempts to update a list. An attempt is repeated only if another writer's update has
@@ -32,6 +33,12 @@ pub trait HubStore: HubReader {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<(String, Bytes), CallError>;
+
+    /// Whether the cluster's level allows lists of version 3, whose files are named by their
+    /// content. False is safe at any level.
+    fn stores_by_content(&self) -> bool {
+        false
+    }
 }
 
 /// One repository in the bucket.
@@ -110,7 +117,7 @@ impl RepoStore<'_> {
         Err(contended(&key))
     }
 
-    /// Records that a verified file is now stored in its commit's own directory.
+    /// Records that a verified file is now stored at its [`Repository::fetch_key`].
     pub async fn record_file(
         &self,
         commit: &str,
@@ -159,7 +166,8 @@ impl RepoStore<'_> {
 
     /// Whether the repository has a commit or a directory.
     pub async fn exists(&self) -> Result<bool, CallError> {
-        let mut listing = HubListing::new(self.store, self.repository.prefix()).shallow();
+        let listing = HubListing::new(self.store, self.repository.prefix());
+        let mut listing = listing.shallow().in_small_pages();
         while let Some(entry) = listing.next_entry().await? {
             let name = entry.path.strip_suffix('/').unwrap_or_default();
             if name == crate::names::COMMITS || is_revision(name) {
@@ -173,6 +181,11 @@ impl RepoStore<'_> {
     /// (one that is not named by a commit ID) counts as local, because a fetched tag could hide
     /// that directory.
     pub async fn origin(&self) -> Result<RepoOrigin, CallError> {
+        let has_marker = self.read(&self.repository.upstream_key()).await?.is_some();
+        // This spares each push the listing below, which grows with the number of commits.
+        if !has_marker && self.is_first_commit_local().await? {
+            return Ok(RepoOrigin::Local);
+        }
         let mut listing = HubListing::new(self.store, self.repository.prefix()).shallow();
         let mut first_directory = None;
         let mut has_commits = false;
@@ -187,15 +200,15 @@ impl RepoStore<'_> {
             is_stopped |= entry.path == crate::names::LOCAL;
             if name == crate::names::COMMITS {
                 has_commits = true;
-            } else if is_commit(name) {
+            } else if is_commit(name) || name == FILES {
                 first_directory.get_or_insert_with(|| name.to_owned());
             } else if is_revision(name) {
                 return Ok(RepoOrigin::Local);
             }
         }
-        // The `.upstream` marker is written before the first commit, so it must be read after the
-        // listing.
-        if self.read(&self.repository.upstream_key()).await?.is_some() {
+        // The `.upstream` marker is written before the first commit, so it must be read again after
+        // the listing.
+        if has_marker || self.read(&self.repository.upstream_key()).await?.is_some() {
             return Ok(RepoOrigin::Upstream);
         }
         if !has_commits && first_directory.is_none() {
@@ -203,6 +216,17 @@ impl RepoStore<'_> {
         }
         let is_fetched = !is_stopped && self.has_only_fetched_commits(first_directory).await?;
         Ok(if is_fetched { RepoOrigin::Upstream } else { RepoOrigin::Local })
+    }
+
+    /// Whether the commit with the lowest ID was pushed or imported.
+    async fn is_first_commit_local(&self) -> Result<bool, CallError> {
+        let listing = HubListing::new(self.store, self.repository.commit_key(""));
+        let first = match listing.in_small_pages().next_entry().await {
+            Err(error) if error.has_code("NoSuchBucket") => None,
+            first => first?,
+        };
+        let Some(first) = first.filter(|it| is_commit(&it.path)) else { return Ok(false) };
+        Ok(self.read_valid_list(&first.path).await?.is_some_and(|list| !list.on_demand))
     }
 
     /// Recognizes a repository whose `.upstream` marker was lost, for example to a lifecycle rule.

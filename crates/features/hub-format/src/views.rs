@@ -47,6 +47,8 @@ pub struct FetchView {
     pub commit: String,
     /// The file.
     pub path: String,
+    /// The key that it is fetched to. Release 0.5 does not report it.
+    pub key: String,
     /// The file's size in bytes.
     pub size: u64,
     /// The bytes that have arrived.

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_hub_format::{COMMIT_FILES_MAX, CommitFile, ModelMetadata, Repository, is_commit};
+use holdfast_hub_format::{
+    COMMIT_FILES_MAX, CommitFile, ModelMetadata, Repository, is_commit, is_hex,
+};
 use holdfast_macros::dyn_async;
 use holdfast_remote::{s3::CallError, within};
 use http::{HeaderMap, StatusCode, header};
@@ -60,6 +62,9 @@ impl UpstreamHub {
     ) -> Result<UpstreamRevision, UpstreamError> {
         let url = self.api_url(repository, &format!("revision/{}", revision.replace('/', "%2F")));
         let (info, _) = self.get_json(&url, true).await?;
+        if info["sha"].as_str().is_some_and(|commit| is_hex(commit, 64)) {
+            return Err(unsupported("it is a Git repository with SHA-256 commit IDs"));
+        }
         self.parse_revision(repository, revision, &info).ok_or_else(|| self.malformed(&url).into())
     }
 
@@ -156,6 +161,9 @@ fn admit_page(seen: &mut BTreeSet<String>, query: String) -> bool {
 /// The error for an entry without a valid size or hash. The hub shows the hashes of a gated
 /// repository as asterisks to a caller without access.
 fn unusable(hub: &UpstreamHub, path: &str, entry: &Value) -> UpstreamError {
+    if is_xet_only(entry) {
+        return unsupported(&format!("it is a Xet V2 repository, so {path} has no SHA-256"));
+    }
     let message = format!("{path} has no valid size or hash; {}", hub.token_hint());
     if !entry["lfs"]["oid"].as_str().is_some_and(|hash| hash.starts_with('*')) {
         return CallError::Invalid(message).into();
@@ -164,6 +172,25 @@ fn unusable(hub: &UpstreamHub, path: &str, entry: &Value) -> UpstreamError {
         status: StatusCode::FORBIDDEN,
         code: "GatedRepo".to_owned(),
         message: format!("upstream has not granted access to this gated repository, so {message}"),
+        headers: Vec::new(),
+        wait_seconds: None,
+    }
+}
+
+/// The `oid` of such an entry is the hash of a pointer, so its content cannot be verified.
+fn is_xet_only(entry: &Value) -> bool {
+    entry["xetHash"].is_string() && entry["lfs"]["oid"].is_null()
+}
+
+/// Its status makes clients show the message instead of retrying.
+fn unsupported(why: &str) -> UpstreamError {
+    UpstreamError::Refused {
+        status: StatusCode::BAD_REQUEST,
+        code: String::new(),
+        message: format!(
+            "Holdfast cannot copy this repository, because {why}; download it with `hf download \
+             --local-dir`, and publish that directory with `adminctl hub push`"
+        ),
         headers: Vec::new(),
         wait_seconds: None,
     }
@@ -183,9 +210,10 @@ pub(crate) fn parse_file(entry: &Value) -> Option<CommitFile> {
         size: entry["size"].as_u64().filter(|size| *size <= FILE_BYTES_MAX)?,
         oid: entry["oid"].as_str()?.to_owned(),
         sha256: entry["lfs"]["oid"].as_str().map(str::to_owned),
+        xet_hash: entry["xetHash"].as_str().filter(|it| is_hex(it, 64)).map(str::to_owned),
         ..CommitFile::default()
     };
-    file.has_valid_hashes().then_some(file)
+    (file.has_valid_hashes() && !is_xet_only(entry)).then_some(file)
 }
 
 /// The query of the next page's URL, from the `Link` header. The rest of that URL is ignored,

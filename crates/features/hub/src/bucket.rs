@@ -24,7 +24,7 @@ use holdfast_remote::s3::{
 };
 use holdfast_s3_gateway::{GatewayBody, GatewayService, LocalCaller, local_request};
 use holdfast_sigv4::text;
-use holdfast_types::{OperationId, VersionId, seam::Clock};
+use holdfast_types::{ClusterLevel, OperationId, VersionId, seam::Clock};
 use http::{Method, Request, Response, header};
 use http_body_util::BodyExt as _;
 
@@ -366,6 +366,10 @@ impl HubStore for ServedBucket {
         body: Bytes,
     ) -> Result<(String, Bytes), CallError> {
         self.request_as(None, method, key, headers, body).await
+    }
+
+    fn stores_by_content(&self) -> bool {
+        self.store().level() >= ClusterLevel::RECORDS
     }
 }
 

@@ -159,6 +159,10 @@ impl HubStore for HubClient {
     ) -> Result<(String, Bytes), CallError> {
         self.bucket.request_as(Some(&self.caller), method, key, headers, body).await
     }
+
+    fn stores_by_content(&self) -> bool {
+        self.bucket.stores_by_content()
+    }
 }
 
 pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {

@@ -20,9 +20,11 @@ use crate::{
     range,
     response::{HubBody, HubError, HubResult, is_hidden, set_header},
     revisions::{RepoAccess, RepoSnapshot},
-    route::ROOT,
-    xet,
+    route::{ROOT, api_path},
 };
+
+/// The largest file that `huggingface_hub` downloads without Xet.
+const PLAIN_BYTES_MAX: u64 = 50_000_000_000;
 
 /// The headers of the S3 response that are passed on to the client. All others are dropped. A
 /// stored `Content-Encoding` would make clients change the bytes.
@@ -57,14 +59,23 @@ pub(crate) async fn serve(
         }
         Some(file) => {
             let mut response = read(access, snapshot, path, file).await?;
-            if client.request.method == Method::HEAD {
-                xet::download::offer(access, &snapshot.commit, file, &mut response)?;
+            if client.request.method == Method::HEAD && file.size > PLAIN_BYTES_MAX {
+                // These headers make a client use Xet.
+                let route = format!("xet-read-token/{}", snapshot.commit);
+                let url = client.url(&api_path(access.repository, &route))?;
+                set_header(&mut response, "x-xet-hash", &xet_hash(file));
+                set_header(&mut response, "x-xet-refresh-route", &url);
             }
             response
         }
     };
     set_header(&mut response, "x-repo-commit", &snapshot.commit);
     Ok(response)
+}
+
+/// The file's name in the hub's Xet service. A file of a plain directory has only a shorter hash.
+pub(crate) fn xet_hash(file: &CommitFile) -> String {
+    format!("{:0<64}", file.content_hash())
 }
 
 /// Whether a client asks only for a file's size. The JavaScript client requests one byte for that.
@@ -97,15 +108,16 @@ async fn read(
 ) -> HubResult {
     let client = access.client;
     let mut range = range_of(client, file);
-    let listed_key = snapshot.file_key(access.repository, path);
+    let key = snapshot.named_key(path);
     if !snapshot.list.on_demand {
-        let object = read_object(client, (&listed_key, &file.etag), file, range).await;
-        return object.map_err(|error| explain(error, access, snapshot, &listed_key));
+        let object = read_object(client, (&key, &file.etag), file, range).await;
+        return object.map_err(|error| explain(error, access, snapshot, &key));
     }
     // If a fetch of this file had a wrong hash, a client that resumes gets the whole file, because
     // the bytes that it already has may be wrong.
+    let fetch_key = access.repository.fetch_key(&snapshot.commit, path, file);
     if range.is_some_and(range::is_resumption)
-        && access.node.rejected_at(&format!("{}{path}", snapshot.prefix)).await?.is_some()
+        && access.node.rejected_at(&fetch_key).await?.is_some()
     {
         range = None;
     }
@@ -123,7 +135,7 @@ async fn read(
             return Ok(response);
         }
     }
-    Err(HubError::unavailable(format!("{listed_key} has just changed; try again")))
+    Err(HubError::unavailable(format!("{key} has just changed; try again")))
 }
 
 /// Reads a file of a commit whose files are fetched on demand. `None` if the file is not stored
@@ -136,18 +148,21 @@ async fn read_fetched(
 ) -> HubResult<Option<Response<HubBody>>> {
     let client = access.client;
     let Some(file) = snapshot.list.files.get(path) else { return Ok(None) };
-    let listed_key = snapshot.file_key(access.repository, path);
-    let own_key = file.directory.as_ref().map(|_| format!("{}{path}", snapshot.prefix));
-    for key in own_key.iter().chain([&listed_key]) {
+    let listed_key = access.repository.file_key(&snapshot.commit, path, file);
+    let named = &snapshot.named_key(path);
+    let own_key = file.directory.is_some().then_some(named);
+    for key in own_key.into_iter().chain([&listed_key]) {
         let Some(meta) = client.bucket.describe(key).await? else { continue };
         let etag = format!("\"{}\"", meta.etag);
         if is_verified(&meta, file) || (*key == listed_key && etag == file.etag) {
-            match read_object(client, (key, &etag), file, range).await {
+            match read_object(client, (named, &etag), file, range).await {
                 Err(error) if is_lost_race(&error) => {}
                 // A caller who may not list gets 403 for an object that has just been deleted.
                 Err(error) if is_hidden(&error) && client.bucket.describe(key).await?.is_none() => {
                 }
-                object => return object.map(Some).map_err(|it| explain(it, access, snapshot, key)),
+                object => {
+                    return object.map(Some).map_err(|it| explain(it, access, snapshot, named));
+                }
             }
         }
     }
@@ -189,7 +204,7 @@ async fn read_unstored(
     range: Option<&str>,
 ) -> HubResult<Option<Response<HubBody>>> {
     let RepoAccess { client, repository, .. } = *access;
-    let key = format!("{}{path}", snapshot.prefix);
+    let key = snapshot.named_key(path);
     if !client.may("s3:GetObject", &key).await? {
         return Err(denied(&key));
     }

@@ -48,7 +48,7 @@ pub(crate) async fn fields(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> 
 async fn metadata(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> HubResult<ModelMetadata> {
     let list = &snapshot.list;
     if let Some(card) = list.files.get(CARD).filter(|_| list.created.is_none()) {
-        let key = snapshot.file_key(access.repository, CARD);
+        let key = snapshot.named_key(CARD);
         let headers = [("if-match", &*card.etag), ("range", CARD_RANGE)];
         match access.client.send(Method::GET, &key, &[], &headers).await {
             Ok(response) => {

@@ -35,7 +35,7 @@ use crate::{
 const CACHE_BYTES: usize = 80 << 20;
 
 /// The memory of a cached file or name, beside its path.
-const ENTRY_BYTES: usize = 400;
+const ENTRY_BYTES: usize = 480;
 
 /// Requests for files reuse a directory's listing for a second, plus this long for each file in it.
 /// The share of time that a node spends listing is then the same for directories of any size.
@@ -49,8 +49,7 @@ const NAME_DIGITS: usize = 8;
 #[derive(PartialEq, Eq)]
 pub(crate) struct RepoSnapshot {
     pub(crate) commit: String,
-    /// The key prefix of the revision's own directory. Files that it shares from another commit are
-    /// in that commit's directory instead.
+    /// The key prefix of the revision's directory. A commit's objects can be stored elsewhere.
     pub(crate) prefix: String,
     pub(crate) list: CommitList,
     /// The ETag of the stored list; `None` for a plain directory.
@@ -58,11 +57,10 @@ pub(crate) struct RepoSnapshot {
 }
 
 impl RepoSnapshot {
-    pub(crate) fn file_key(&self, repository: &Repository, path: &str) -> String {
-        match self.list.files.get(path).filter(|file| file.directory.is_some()) {
-            Some(shared) => repository.file_key(&self.commit, path, shared),
-            None => format!("{}{path}", self.prefix),
-        }
+    /// The key by which clients, policies and the audit log name a file. The gateway finds its
+    /// object.
+    pub(crate) fn named_key(&self, path: &str) -> String {
+        format!("{}{path}", self.prefix)
     }
 }
 

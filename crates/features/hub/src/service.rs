@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use holdfast_hub_format::{RepoKind, Repository, is_revision};
+use holdfast_hub_format::{HubStore as _, RepoKind, Repository, is_revision};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{GatewayService, view::BucketView};
 use holdfast_types::seam::Clock;
@@ -150,7 +150,8 @@ impl Hub {
         match (route, path.split('/').collect::<Vec<_>>().as_slice()) {
             (Some(route), _) => request.serve(route, body).await,
             (None, ["api", "holdfast"]) => {
-                let json = json!({ "bucket": bucket.name, "list_version": 2 });
+                let version = if bucket.stores_by_content() { 3 } else { 2 };
+                let json = json!({ "bucket": bucket.name, "list_version": version });
                 Ok(json_response(json.to_string()))
             }
             (None, ["api", "whoami-v2"]) => describe_caller(&client),

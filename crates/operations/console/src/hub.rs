@@ -78,7 +78,7 @@ async fn apply(client: &UserClient, form: HubChangeForm) -> ConsoleResult {
             }
         }
         RevisionChange::Untag { tag } if is_revision(&tag) => {
-            repo.delete(&repository.tag_key(&tag)).await?;
+            repo.delete_tag(&tag).await?;
         }
         RevisionChange::Remove { revision } if is_revision(&revision) => {
             let report = remove_revisions(repo, &[revision]).await?;

@@ -30,8 +30,10 @@ fn random_list(random: &mut ChaCha8Rng) -> CommitList {
             sha256: random.random_bool(0.5).then(|| "ab".repeat(32)),
             etag: format!("\"{}-2\"", random_id(random)),
             directory: random.random_bool(0.3).then(|| random_id(random)),
+            xet_hash: random.random_bool(0.3).then(|| "cd".repeat(32)),
             by_content: false,
         };
+        file.by_content = file.directory.is_none() && random.random_bool(0.2);
         if list.on_demand && random.random() {
             file.clear_location();
         }
@@ -67,7 +69,8 @@ fn check(json: &[u8], seed: u64) -> bool {
     let is_hex = |text: &str| text.len() >= 40 && text.bytes().all(|it| it.is_ascii_hexdigit());
     for (path, file) in &list.files {
         let key = repository.file_key(&"c".repeat(40), path, file);
-        assert!(is_hex(key.split('/').nth(3).unwrap()), "seed {seed}: {key}");
+        let name = key.strip_prefix("models/o/m/").unwrap().trim_start_matches(".files/");
+        assert!(is_hex(name.split('/').next().unwrap()), "seed {seed}: {key}");
         assert!(key.split('/').all(|part| !["", ".", ".."].contains(&part)), "seed {seed}: {key}");
         assert!(is_hex(&file.oid) && is_hex(file.content_hash()), "seed {seed}");
         assert!(!file.etag.contains(['*', ',', '\n']), "seed {seed}");
@@ -85,10 +88,15 @@ fn lists_survive_storing_and_have_the_lowest_version_that_fits() {
         let mut list = random_list(&mut ChaCha8Rng::seed_from_u64(seed));
         let json = String::from_utf8(list.to_json()).unwrap();
         assert_eq!(CommitList::parse(json.as_bytes()).as_ref(), Ok(&list), "seed {seed}");
-        let needs_two = list.on_demand || json.contains("directory");
-        assert_eq!(json.contains("\"version\":2"), needs_two, "seed {seed}");
-        let lowered = json.replace("\"version\":2", "\"version\":1");
-        assert_eq!(CommitList::parse(lowered.as_bytes()).is_err(), needs_two, "seed {seed}");
+        let version = if json.contains("by_content") {
+            3
+        } else {
+            1 + u32::from(list.on_demand || json.contains("directory"))
+        };
+        let field = |version| format!("\"version\":{version}");
+        assert!(json.contains(&field(version)), "seed {seed}");
+        let lowered = json.replace(&field(version), &field(version - 1));
+        assert!(CommitList::parse(lowered.as_bytes()).is_err(), "seed {seed}");
         let fingerprint = list.fingerprint();
         list.files.values_mut().for_each(CommitFile::clear_location);
         assert_eq!(CommitList::new(list.files).fingerprint(), fingerprint, "seed {seed}");

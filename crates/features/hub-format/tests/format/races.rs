@@ -3,7 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -25,6 +28,8 @@ struct MemoryBucket {
     seed: u64,
     random: Mutex<ChaCha8Rng>,
     started: Instant,
+    by_content: bool,
+    requests: AtomicU32,
     repository: Repository,
     objects: Mutex<BTreeMap<String, (Bytes, Duration)>>,
 }
@@ -34,7 +39,7 @@ fn etag_of(body: &[u8]) -> String {
 }
 
 fn refusal(code: &str) -> CallError {
-    let status = StatusCode::BAD_REQUEST;
+    let status = if code == "NoSuchKey" { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST };
     CallError::Refused {
         role: ServerRole::Source,
         status,
@@ -49,22 +54,49 @@ fn unfetched_list() -> CommitList {
     CommitList { on_demand: true, created: Some(0), ..CommitList::new([("w".into(), file)].into()) }
 }
 
+fn child_of_old() -> CommitList {
+    CommitList { parent: Some(short_hash("old")), ..unfetched_list() }
+}
+
 impl MemoryBucket {
-    /// Has the commit `old`, with one stored file and no tag.
+    /// Has the commit `old`, with one stored file and no tag. The seed decides whether that commit
+    /// and the later ones name their files by content.
     async fn new(seed: u64) -> Self {
-        let bucket = Self {
+        let mut bucket = Self {
             seed,
+            by_content: seed % 5 < 3,
+            requests: AtomicU32::new(0),
             random: Mutex::new(ChaCha8Rng::seed_from_u64(seed)),
             started: sleep(Duration::ZERO).deadline(),
             repository: Repository::parse("o/m").unwrap(),
             objects: Mutex::default(),
         };
         let old = short_hash("old");
-        bucket.repo().create_commit(&old, unfetched_list()).await.unwrap();
-        let key = bucket.repository.files_prefix(&old) + "w";
+        let list = bucket.repo().create_commit(&old, unfetched_list()).await.unwrap();
+        let key = bucket.repository.file_key(&old, "w", &list.files["w"]);
         let (etag, _) = bucket.request(Method::PUT, &key, &[], "w".into()).await.unwrap();
         bucket.repo().record_file(&old, "w", &etag).await.unwrap();
+        bucket.by_content = seed % 5 < 4;
         bucket
+    }
+
+    /// Publishes a commit on top of `parent`, and moves `main`. Each file contains its path.
+    async fn push(&self, parent: &str, paths: &[String]) -> String {
+        let file =
+            |path: &str| CommitFile { size: 1, oid: short_hash(path), ..CommitFile::default() };
+        let files = paths.iter().map(|path| (path.clone(), file(path))).collect();
+        let parent = Some(parent.to_owned());
+        let mut list = CommitList { parent, created: Some(0), ..CommitList::new(files) };
+        let commit = list.commit_id();
+        let hold = self.repo().hold_commit(&commit, &mut list).await.unwrap();
+        for (key, (path, _)) in list.unstored(&self.repository, &commit) {
+            let stored = self.request(Method::PUT, &key, &[], path.clone().into()).await;
+            list.files.get_mut(&path).unwrap().etag = stored.unwrap().0;
+        }
+        hold.publish(list).await.unwrap();
+        hold.set_tag("main").await.unwrap();
+        hold.release().await;
+        commit
     }
 
     fn repo(&self) -> RepoStore<'_> {
@@ -73,6 +105,7 @@ impl MemoryBucket {
 
     /// Mostly short, and sometimes as long as many requests.
     async fn delay(&self) {
+        self.requests.fetch_add(1, Relaxed);
         let exponent = self.random.lock().unwrap().random_range(-20..12_i32).max(0);
         sleep(Duration::from_millis(1 << exponent)).await;
     }
@@ -140,12 +173,16 @@ impl HubStore for MemoryBucket {
             }
         }
         match method {
-            Method::GET => return current.ok_or_else(|| refusal("NoSuchKey")),
+            Method::GET | Method::HEAD => return current.ok_or_else(|| refusal("NoSuchKey")),
             Method::PUT => objects.insert(key.to_owned(), (body.clone(), self.started.elapsed())),
             _ => objects.remove(key),
         };
         self.check(&objects);
         Ok((etag_of(&body), Bytes::new()))
+    }
+
+    fn stores_by_content(&self) -> bool {
+        self.by_content
     }
 }
 
@@ -156,7 +193,7 @@ async fn no_deletion_takes_a_file_that_a_new_list_names() {
         let bucket = MemoryBucket::new(seed).await;
         let writing = async {
             sleep(Duration::from_millis(seed * 5)).await;
-            let list = CommitList { pinned: true, ..unfetched_list() };
+            let list = CommitList { pinned: true, ..child_of_old() };
             bucket.repo().create_commit(&short_hash("new"), list).await.unwrap()
         };
         let deleting = async {
@@ -192,36 +229,42 @@ async fn a_commit_is_either_tagged_or_pruned() {
 #[tokio::test(start_paused = true)]
 async fn an_expired_hold_frees_its_files_and_cannot_publish() {
     let bucket = MemoryBucket::new(0).await;
-    let mut list = unfetched_list();
-    let hold = bucket.repo().hold_commit(&short_hash("new"), &mut list, true).await.unwrap();
+    let mut list = child_of_old();
+    let hold = bucket.repo().hold_commit(&short_hash("new"), &mut list).await.unwrap();
     assert_eq!(bucket.prune().await.kept_files, 1);
     sleep(TWO_DAYS).await;
     hold.renew().await.unwrap();
-    assert_eq!(bucket.prune().await.kept_files, 1);
+    assert_eq!(bucket.prune().await.files, 0);
     sleep(TWO_DAYS).await;
     assert_eq!(bucket.prune().await.files, 1);
     assert!(hold.publish(list).await.is_err());
 }
 
-/// Other writers search all commits, so that they store no old file a second time.
+/// The file is stored again if the deletion wins. `check` fails if it is lost in between.
 #[tokio::test(start_paused = true)]
-async fn only_a_push_overlooks_the_files_of_old_commits() {
-    let bucket = MemoryBucket::new(0).await;
-    sleep(TWO_DAYS).await;
-    for number in 0..100 {
-        let key = bucket.repository.commit_key(&short_hash(&number.to_string()));
-        let json = CommitList::default().to_json();
-        bucket.request(Method::PUT, &key, &[], json.into()).await.unwrap();
+async fn no_deletion_takes_a_file_that_a_push_keeps() {
+    for seed in 0..300 {
+        let bucket = MemoryBucket::new(seed).await;
+        let old = [short_hash("old")];
+        let writing = async {
+            sleep(Duration::from_millis(seed * 5)).await;
+            bucket.push(&old[0], &["w".to_owned()]).await
+        };
+        let (commit, removed) = tokio::join!(writing, remove_revisions(bucket.repo(), &old));
+        removed.unwrap();
+        assert!(bucket.repo().read_list(&commit).await.unwrap().is_some(), "seed {seed}");
     }
-    let repo = bucket.repo();
-    let new = short_hash("new");
-    let mut pushed = unfetched_list();
-    let mut published = unfetched_list();
-    repo.hold_pushed_commit(&new, &mut pushed).await.unwrap();
-    repo.hold_commit(&new, &mut published, true).await.unwrap();
-    let pulled = repo.create_commit(&new, unfetched_list()).await.unwrap();
-    let shared = [pushed, published, pulled].map(|list| list.files["w"].is_stored());
-    assert_eq!(shared, [false, true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_with_many_files_stores_only_the_new_one() {
+    let bucket = MemoryBucket::new(0).await;
+    let mut paths: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+    let first = bucket.push(&short_hash("old"), &paths).await;
+    paths.push("new".to_owned());
+    let before = bucket.requests.load(Relaxed);
+    bucket.push(&first, &paths).await;
+    assert!(bucket.requests.load(Relaxed) - before < 25);
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,8 +86,14 @@ impl OwnerCall {
 }
 
 impl FileRequest {
-    /// The key that the file is fetched to.
+    /// The key that the file is fetched to. Equal files of other commits can have the same key, and
+    /// then share the fetch.
     pub(super) fn key(&self) -> String {
+        self.repository.fetch_key(&self.commit, &self.path, &self.file)
+    }
+
+    /// The key by which clients and policies name the file.
+    pub(super) fn named_key(&self) -> String {
         self.repository.files_prefix(&self.commit) + &self.path
     }
 }

@@ -11,14 +11,11 @@ use holdfast_macros::dyn_async;
 
 use super::{
     calls::OwnerCall,
-    lookup, old_fetches,
+    lookup,
     state::{HubNode, StaleTag},
     tags,
 };
-use crate::{
-    bucket::has_status,
-    response::{HubError, HubResult},
-};
+use crate::response::{HubError, HubResult};
 
 /// One round every five minutes.
 const ROUNDS_PER_DAY: u32 = 288;
@@ -50,7 +47,6 @@ impl Worker for FetchCleanup {
             // A standby's objects are deleted only through the primary.
             if self.0.check_writable().await.is_ok() {
                 self.abort_idle_uploads().await?;
-                self.delete_old_records().await?;
             }
             Ok(())
         };
@@ -94,7 +90,7 @@ impl FetchCleanup {
             // retry.
             let is_wanted = status.fetches.iter().any(|it| {
                 it.state != FetchState::Stored
-                    && key.ends_with(&format!("{}/{}", it.commit, it.path))
+                    && (it.key == key || key.ends_with(&format!("{}/{}", it.commit, it.path)))
             });
             if is_wanted {
                 continue;
@@ -106,12 +102,5 @@ impl FetchCleanup {
             }
         }
         Ok(())
-    }
-
-    async fn delete_old_records(&self) -> HubResult<()> {
-        match old_fetches::delete_idle_records(&self.0.bucket).await {
-            Err(error) if !has_status(&error, 404) => Err(HubError::unavailable(error)),
-            _ => Ok(()),
-        }
     }
 }

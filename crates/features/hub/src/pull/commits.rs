@@ -18,6 +18,9 @@ use crate::{
     route::is_commit_prefix,
 };
 
+/// The most that a file's entry in a list grows by its ETag and location.
+const LOCATION_BYTES: usize = 160;
+
 pub(super) async fn resolve(
     hub: &Arc<HubNode>,
     name: &Repository,
@@ -92,8 +95,9 @@ async fn list_files(hub: &HubNode, found: &UpstreamRevision) -> HubResult<Commit
     let problem = match CommitList::parse(&json) {
         Err(why) => why,
         _ if list.files.keys().any(|path| is_git_path(path)) => "it has a .git path".to_owned(),
-        // The list can grow by an ETag for each file.
-        _ if json.len() > DOCUMENT_BYTES_MAX / 2 => "its paths are too long".to_owned(),
+        _ if json.len() + list.files.len() * LOCATION_BYTES > DOCUMENT_BYTES_MAX => {
+            "its paths are too long".to_owned()
+        }
         _ if list.files.len() < found.file_count => {
             format!("it has only {} of {} files", list.files.len(), found.file_count)
         }

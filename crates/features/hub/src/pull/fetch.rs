@@ -36,6 +36,9 @@ pub(super) async fn serve_file(
 ) -> HubResult<HubChunks> {
     let size = request.file.size;
     let fetch = join(hub, request).await?;
+    if fetch.request.file.size != size {
+        return Err(HubError::unavailable("another commit lists this content with another size"));
+    }
     let (left, stop) = match range.filter(|range| range.start < range.end) {
         Some(range) => (range, size.saturating_sub(TAIL_BYTES)),
         None => (0..1, 0),
@@ -58,7 +61,7 @@ pub(super) async fn peek(
     }
     let size = request.file.size;
     let running = hub.fetches.lock().running.get(&request.key()).cloned();
-    let Some(fetch) = running else {
+    let Some(fetch) = running.filter(|fetch| fetch.request.file.size == size) else {
         let file = open_upstream(hub, &request).await?;
         let began_micros = hub.now_micros();
         let chunks = started(reader::read_upstream(hub, &file, range)).await;
@@ -92,7 +95,7 @@ async fn open_upstream(hub: &Arc<HubNode>, request: &FileRequest) -> HubResult<A
     let FileRequest { repository, commit, path, file, .. } = request;
     let upstream = hub.upstream()?.clone();
     let refuse =
-        |why| Err(HubError::forbidden(format!("{} is not stored, and {why}", request.key())));
+        |why| Err(HubError::forbidden(format!("{} is not stored, and {why}", request.named_key())));
     if !hub.allows(repository, false).await? {
         return refuse("its repository is not in HOLDFAST_HUB_ALLOW");
     } else if hub.origin(repository).await? != RepoOrigin::Upstream {

@@ -26,7 +26,6 @@
 //! | `pulls` | fetching many files: for `adminctl hub pull`, and before a tag moves |
 //! | `stream` | the response to a waiting client |
 //! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
-//! | `old_fetches` | deleting what the fetches of release 0.3 have left |
 //! | `space`, `uses` | the keeper's work |
 //! | `cache_pins` | the gateways' pins, which the keeper does not evict |
 //! | `operator` | the admin API's operations |
@@ -39,7 +38,6 @@ mod commits;
 mod documents;
 mod fetch;
 pub(crate) mod lookup;
-mod old_fetches;
 mod operator;
 pub(crate) mod owner;
 mod parts;

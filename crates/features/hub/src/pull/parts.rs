@@ -157,6 +157,7 @@ impl FileFetch {
             repository: self.request.repository.url_path(),
             commit: self.request.commit.clone(),
             path: self.request.path.clone(),
+            key: self.request.key(),
             size: self.request.file.size,
             fetched_bytes: progress.fetched_bytes,
             state: match progress.outcome {

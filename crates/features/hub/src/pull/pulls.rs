@@ -50,10 +50,9 @@ struct CommitPull<'a> {
     commit: String,
     /// The tag that has the revision's name, as it was at the start.
     tag: Option<StoredTag>,
-    /// The paths that must be in the commit's own directory, for `s3://` readers.
+    /// The paths that the command has asked for.
     selected: BTreeSet<String>,
-    /// The paths that must be stored before the tag moves to this commit. They may be shared with
-    /// other commits.
+    /// The paths that must be stored before the tag moves to this commit.
     needed: BTreeSet<String>,
 }
 
@@ -211,16 +210,12 @@ impl CommitPull<'_> {
             self.needed.extend(added);
         }
         let cause = "its files do not stay stored; check the bucket's lifecycle rules, and run \
-                     `adminctl hub verify --repair` and `hub materialize`";
+                     `adminctl hub verify --repair`";
         Err(HubError::bad_request(cause))
     }
 
     fn missing(&self, list: &CommitList) -> Vec<String> {
-        let lacks = |path: &&String| {
-            list.files.get(*path).is_some_and(|file| {
-                !file.is_stored() || (file.directory.is_some() && self.selected.contains(*path))
-            })
-        };
+        let lacks = |path: &&String| list.files.get(*path).is_some_and(|file| !file.is_stored());
         self.selected.union(&self.needed).filter(lacks).cloned().collect()
     }
 
@@ -264,7 +259,7 @@ impl CommitPull<'_> {
         let mut hold = None;
         if self.request.pin || self.tag.as_ref().is_some_and(|tag| tag.served != self.commit) {
             let mut nothing = CommitList::default();
-            let holding = self.repo.hold_commit(&self.commit, &mut nothing, false);
+            let holding = self.repo.hold_commit(&self.commit, &mut nothing);
             hold = Some(holding.await.map_err(HubError::of_store)?);
         }
         let tagging = async {

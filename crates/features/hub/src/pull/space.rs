@@ -13,7 +13,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use holdfast_engine_api::{StoreError, api::ListedVersion};
-use holdfast_hub_format::{FetchedFiles, Repository, VERIFIED_HEADER, is_commit};
+use holdfast_hub_format::{FILES, FetchedFiles, Repository, VERIFIED_HEADER, is_commit};
 use holdfast_remote::s3::CallError;
 use holdfast_types::{
     VersionId,
@@ -229,8 +229,8 @@ async fn scan_bucket(hub: &HubNode) -> HubResult<BucketScan> {
         let key = String::from_utf8_lossy(&object.key).into_owned();
         let attributes = object.attributes.unwrap_or_default();
         let is_fetched = !metadata(&attributes.user, VERIFIED_HEADER).is_empty();
-        let place = Repository::split_key(&key).filter(|it| is_fetched && is_commit(it.1));
-        let Some((repository, ..)) = place else { return };
+        let place = Repository::split_key(&key).filter(|it| it.1 == FILES || is_commit(it.1));
+        let Some((repository, ..)) = place.filter(|_| is_fetched) else { return };
         scan.current.extend(is_latest.then(|| key.clone()));
         let lock = attributes.lock;
         if lock.legal_hold == Some(true) || lock.retention.is_some_and(|it| it.until_micros > now) {

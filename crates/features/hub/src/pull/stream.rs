@@ -74,7 +74,7 @@ impl WantedFile<'_> {
             user: client.access_key().unwrap_or_default().to_owned(),
             is_for_pull: false,
         };
-        let key = request.key();
+        let key = request.named_key();
         let refusal = |why| HubError::forbidden(format!("{key} is not stored, and {why}"));
         let off = || refusal("pull-through is off; set HOLDFAST_HUB_UPSTREAM, or import the file");
         if !hub.can_fetch() {
@@ -85,7 +85,7 @@ impl WantedFile<'_> {
         let mut left = self.range.clone().unwrap_or(0..file.size);
         let is_resumption = client.range().is_some_and(range::is_resumption);
         let is_peek = left.end - left.start <= PEEK_BYTES && file.size > PEEK_BYTES;
-        let rejected_at = hub.rejected_at(&key).await?;
+        let rejected_at = hub.rejected_at(&request.key()).await?;
         let call = match is_peek {
             true => OwnerCall::Peek(request.clone(), left.clone(), is_resumption),
             false => OwnerCall::File(request.clone(), Some(left.clone())),
@@ -145,7 +145,8 @@ impl ClientReader {
             Some(etag) => {
                 let range = format!("bytes={}-{}", self.left.start, self.left.end - 1);
                 let headers = [("if-match", etag.as_str()), ("range", &range)];
-                let response = self.client.send(Method::GET, &key, &[], &headers).await;
+                let named = self.request.named_key();
+                let response = self.client.send(Method::GET, &named, &[], &headers).await;
                 let chunks = chunks_of(response.map_err(HubError::unavailable)?);
                 chunks.map_err(HubError::unavailable).boxed()
             }

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use holdfast_hub_format::{HASH_HEADER, VERIFIED_HEADER, delete_unused, is_commit, replacing};
+use holdfast_hub_format::{CommitFile, HASH_HEADER, VERIFIED_HEADER, delete_unused, replacing};
 use holdfast_hub_source::{ContentStream, HashingReader};
 use holdfast_remote::s3::{CallError, MultipartUpload, S3Call, S3Sender as _, UploadedPart};
 use http::{Method, StatusCode};
@@ -22,16 +22,12 @@ use super::{
     state::{HubNode, NO_RESUMING_MICROS, RATE_LIMITS_MAX},
 };
 use crate::{
-    bucket::{ServedBucket, chunks_of, is_lost_race, metadata},
-    response::{HubChunks, HubError, HubResult},
+    bucket::{ServedBucket, chunks_of, metadata},
+    response::{HubError, HubResult},
 };
 
-/// Files up to this size never queue for memory. For files below it, other commits are not searched
-/// for a copy.
+/// Files up to this size never queue for memory.
 const SMALL_BYTES: u64 = 1 << 20;
-
-/// The most commits that are searched for a copy, the newest first.
-const SEARCHED_COMMITS_MAX: usize = 32;
 
 struct FileTransfer<'a> {
     hub: &'a Arc<HubNode>,
@@ -39,8 +35,6 @@ struct FileTransfer<'a> {
     fetch: &'a Arc<FileFetch>,
     request: &'a FileRequest,
     key: String,
-    /// The key and ETag of an equal file in another commit.
-    original: Option<(String, String)>,
 }
 
 pub(super) fn copy_file<'a>(
@@ -50,11 +44,11 @@ pub(super) fn copy_file<'a>(
     let request = &fetch.request;
     let key = request.key();
     let bucket = &*hub.bucket;
-    Box::pin(FileTransfer { hub, bucket, fetch, request, key, original: None }.run())
+    Box::pin(FileTransfer { hub, bucket, fetch, request, key }.run())
 }
 
 impl FileTransfer<'_> {
-    async fn run(mut self) -> HubResult<()> {
+    async fn run(self) -> HubResult<()> {
         let FileRequest { repository, commit, file, is_for_pull, .. } = self.request;
         if self.bucket.fetched_etag(&self.key, file).await?.is_some() {
             return Ok(());
@@ -66,7 +60,6 @@ impl FileTransfer<'_> {
             Some((etag, true)) => return self.publish(Some(&etag)).await,
             other => other.map(|(etag, _)| etag),
         };
-        self.original = self.find_original().await?;
         let claim = SpaceClaim {
             name: self.key.clone(),
             commit_prefix: repository.files_prefix(commit),
@@ -90,6 +83,12 @@ impl FileTransfer<'_> {
         self.hub.config.counters.stored.fetch_add(outcome.is_ok().into(), Relaxed);
         let needs_entry = outcome.is_err();
         let etag = stored_elsewhere.map_or(outcome, Ok)?;
+        if replaced.is_some() {
+            // An imported commit knows its files only by their ETags.
+            let verified = [(self.key.clone(), CommitFile { etag: etag.clone(), ..file.clone() })];
+            let repo = self.bucket.repository(repository);
+            repo.replace_etags(&verified.into()).await.map_err(HubError::of_store)?;
+        }
         self.publish(needs_entry.then_some(&etag)).await
     }
 
@@ -304,8 +303,8 @@ impl FileTransfer<'_> {
         if left.is_empty() {
             return Ok(());
         }
-        let mut chunks = self.open_source(left.clone()).await?;
-        let mut began_micros = self.original.is_none().then(|| self.hub.now_micros());
+        let mut chunks = reader::read_upstream(self.hub, &self.fetch.upstream, left.clone());
+        let mut began_micros = Some(self.hub.now_micros());
         loop {
             let next = chunks.try_next().await;
             if let Some(began_micros) = began_micros.take() {
@@ -320,52 +319,6 @@ impl FileTransfer<'_> {
                 progress.fetched_bytes += chunk.len() as u64;
             });
         }
-    }
-
-    async fn open_source(&self, range: Range<u64>) -> HubResult<HubChunks> {
-        if let Some((key, etag)) = &self.original {
-            let bytes = format!("bytes={}-{}", range.start, range.end - 1);
-            let headers = [("if-match", etag.as_str()), ("range", &bytes)];
-            match self.bucket.send(Method::GET, key, &[], &headers, Bytes::new()).await {
-                Ok(response) => {
-                    return Ok(chunks_of(response).map_err(HubError::unavailable).boxed());
-                }
-                Err(error) if is_lost_race(&error) => {}
-                Err(error) => return Err(HubError::unavailable(error)),
-            }
-        }
-        Ok(reader::read_upstream(self.hub, &self.fetch.upstream, range))
-    }
-
-    /// Returns the key and ETag of an equal file in another commit. It also finds a file that the
-    /// other commit has fetched since this commit was listed.
-    async fn find_original(&self) -> HubResult<Option<(String, String)>> {
-        let FileRequest { repository, commit, path, file, .. } = self.request;
-        let shared = repository.file_key(commit, path, file);
-        if shared != self.key
-            && self
-                .bucket
-                .describe(&shared)
-                .await?
-                .is_some_and(|it| it.etag == file.etag.trim_matches('"'))
-        {
-            return Ok(Some((shared, file.etag.clone())));
-        }
-        if file.size < SMALL_BYTES {
-            return Ok(None);
-        }
-        let listed = self.bucket.repository(repository).list(&repository.commit_key("")).await;
-        let mut others = listed.map_err(HubError::unavailable)?;
-        others.retain(|other| is_commit(&other.path) && other.path != *commit);
-        others.sort_by(|a, b| b.modified.cmp(&a.modified));
-        others.truncate(SEARCHED_COMMITS_MAX);
-        for other in others {
-            let key = repository.files_prefix(&other.path) + path;
-            if let Some(etag) = self.bucket.fetched_etag(&key, file).await? {
-                return Ok(Some((key, etag)));
-            }
-        }
-        Ok(None)
     }
 
     /// The ETag of the object at the file's key, and whether its content is right.

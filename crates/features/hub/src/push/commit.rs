@@ -130,9 +130,9 @@ async fn attempt(
     }
     changes.parent.iter().try_for_each(|parent| check_parent(head.commit.as_deref(), parent))?;
     list.created = Some(push.client.bucket.now_seconds());
-    let hold = push.repo().hold_pushed_commit(&commit, &mut list).await?;
+    let hold = push.repo().hold_commit(&commit, &mut list).await?;
     let writing = async {
-        write_commit(push, &hold, &commit, list, &sources).await?;
+        write_commit(&hold, &commit, list, &sources).await?;
         Ok::<_, PushError>(hold.move_tag(branch, head.tag_etag.as_deref()).await?)
     };
     let has_moved = writing.await;
@@ -150,7 +150,7 @@ fn next_list(
     sources: &FileSources<'_>,
 ) -> PushResult<CommitList> {
     let mut files = head.list.files.clone();
-    for file in files.values_mut().filter(|file| file.is_stored()) {
+    for file in files.values_mut().filter(|file| file.is_stored() && !file.by_content) {
         file.directory = file.directory.take().or_else(|| head.commit.clone());
     }
     changes.apply(&mut files, sources.large_files())?;
@@ -165,28 +165,12 @@ fn next_list(
 }
 
 async fn write_commit(
-    push: &RepoPush,
     hold: &CommitHold<'_>,
     commit: &str,
     mut list: CommitList,
     sources: &FileSources<'_>,
 ) -> PushResult<()> {
     sources.store_missing(commit, &mut list.files).await?;
-    let files = list.files.clone();
-    let published = hold.publish(list).await?;
-    if published.files == files {
-        return Ok(());
-    }
-    // An earlier commit had the same files. It keeps its list, unless it has lost some of them.
-    let mut intact = published.clone();
-    push.repo().locate(commit, &mut intact).await?;
-    let repair = |stored: &mut CommitList| {
-        for (path, file) in &files {
-            if intact.files.get(path).is_some_and(|it| !it.is_stored()) {
-                stored.files.insert(path.clone(), file.clone());
-            }
-        }
-    };
-    push.repo().update_list(commit, &repair).await?;
+    hold.publish(list).await?;
     Ok(())
 }

@@ -102,7 +102,7 @@ impl FileSources<'_> {
         })
     }
 
-    /// Stores the files that have no location in the commit's directory, and records their ETags.
+    /// Stores the files that are not stored, and records their ETags.
     #[dyn_async]
     pub(super) async fn store_missing(
         &self,
@@ -178,7 +178,10 @@ impl FileSources<'_> {
         pending: &mut Vec<PendingFile>,
     ) -> PushResult<()> {
         let RepoPush { client, repository, .. } = self.push;
-        let key = repository.files_prefix(commit) + path;
+        let key = repository.file_key(commit, path, file);
+        if pending.iter().any(|it| it.key == key) {
+            return Ok(());
+        }
         let present = self.inspect(&key, file).await?;
         if let Some((etag, true)) = present {
             file.etag = etag;

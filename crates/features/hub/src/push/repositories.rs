@@ -79,7 +79,7 @@ pub(super) async fn create(
     }
     let mut list =
         CommitList { created: Some(push.client.bucket.now_seconds()), ..CommitList::default() };
-    let hold = push.repo().hold_commit(&list.fingerprint(), &mut list, false).await?;
+    let hold = push.repo().hold_commit(&list.fingerprint(), &mut list).await?;
     let writing = async {
         hold.publish(list).await?;
         hold.move_tag("main", None).await
@@ -131,7 +131,7 @@ async fn add_name(push: &RepoPush, name: &str, revision: &str) -> PushResult {
         commit = push.repo().list_names().await?.expand(revision).map(str::to_owned);
     }
     let commit = commit.ok_or_else(missing)?;
-    let hold = push.repo().hold_commit(&commit, &mut CommitList::default(), false).await?;
+    let hold = push.repo().hold_commit(&commit, &mut CommitList::default()).await?;
     let adding = async {
         push.repo().read_list(&commit).await?.ok_or_else(missing)?;
         if hold.move_tag(name, None).await? {
@@ -152,6 +152,6 @@ pub(super) async fn delete_name(push: &RepoPush, name: &str) -> PushResult {
     let key = push.repository.tag_key(name);
     let missing = || HubError::no_revision(format!("{} has no {name}", push.repository));
     push.repo().read(&key).await?.ok_or_else(missing)?;
-    push.repo().delete(&key).await?;
+    push.repo().delete_tag(name).await?;
     Ok(json_response("{}".to_owned()))
 }

@@ -15,34 +15,17 @@ use serde_json::{Map, json};
 
 use super::xorb::{CHUNK_BYTES_MAX, HEADER_BYTES, plain_header};
 use crate::{
-    download, range,
+    download::{self, xet_hash},
+    range,
     response::{HubBody, HubError, HubResult, json_response, set_header},
     revisions::{RepoAccess, RepoSnapshot},
     route::api_path,
 };
 
-/// The largest file that `huggingface_hub` downloads without Xet.
-const PLAIN_BYTES_MAX: u64 = 50_000_000_000;
-
 const SLICE_BYTES: u64 = 32 << 20;
 
 /// The most bytes that one response describes. Current clients ask for up to 8 GB.
 const DESCRIBED_BYTES_MAX: u64 = 1 << 40;
-
-/// Adds the headers that make a client use Xet, if the file needs it.
-pub(crate) fn offer(
-    access: &RepoAccess<'_>,
-    commit: &str,
-    file: &CommitFile,
-    response: &mut Response<HubBody>,
-) -> HubResult<()> {
-    if file.size > PLAIN_BYTES_MAX {
-        let route = api_path(access.repository, &format!("xet-read-token/{commit}"));
-        set_header(response, "x-xet-hash", &xet_hash(file));
-        set_header(response, "x-xet-refresh-route", &access.client.url(&route)?);
-    }
-    Ok(())
-}
 
 /// Serves `path` below the URL of a commit's Xet service.
 pub(crate) async fn serve(
@@ -52,7 +35,10 @@ pub(crate) async fn serve(
 ) -> HubResult {
     let find = |hash: &str| {
         let mut files = snapshot.list.files.iter();
-        files.find(|(_, file)| xet_hash(file) == hash).ok_or_else(|| HubError::no_entry(hash))
+        // A client that has listed the commit at the upstream hub uses that hub's hashes.
+        files
+            .find(|(_, file)| xet_hash(file) == hash || file.xet_hash.as_deref() == Some(hash))
+            .ok_or_else(|| HubError::no_entry(hash))
     };
     match path.split('/').collect::<Vec<_>>()[..] {
         ["v1", "reconstructions", hash] | ["reconstructions" | "reconstruction", hash] => {
@@ -66,11 +52,6 @@ pub(crate) async fn serve(
         }
         _ => Err(HubError::no_route()),
     }
-}
-
-/// A file of a plain directory has only a shorter hash.
-fn xet_hash(file: &CommitFile) -> String {
-    format!("{:0<64}", file.content_hash())
 }
 
 fn describe(access: &RepoAccess<'_>, commit: &str, file: &CommitFile) -> HubResult {

@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{GetObject, ListObjects},
 };
-use holdfast_hub_format::{CommitFile, CommitList, HubTag, Repository};
+use holdfast_hub_format::{CommitFile, CommitList, FILES, HubTag, Repository, is_commit};
 use holdfast_s3_gateway::admin::Permissions;
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +77,7 @@ impl WarmTarget {
         enough: usize,
     ) -> Result<TargetKeys, StoreError> {
         let Some((name, revision)) = &self.revision else {
-            return self.list(store, self.prefix.clone(), enough).await;
+            return self.keys_of_prefix(store, enough).await;
         };
         let invalid = |message| StoreError::InvalidRequest { message };
         let repository = Repository::parse(name);
@@ -93,6 +93,25 @@ impl WarmTarget {
         self.keys_of_commit(store, &repository, commit, &list).await
     }
 
+    /// A prefix in a commit's directory stands for files of its list, which are stored elsewhere.
+    async fn keys_of_prefix(
+        &self,
+        store: &dyn ObjectStore,
+        enough: usize,
+    ) -> Result<TargetKeys, StoreError> {
+        let key = format!("{}/", self.prefix);
+        if let Some((repository, commit, _)) = Repository::split_key(&key)
+            && is_commit(commit)
+            && let Some(json) = self.read(store, repository.commit_key(commit)).await?
+            && let Ok(mut list) = CommitList::parse(&json)
+        {
+            let directory = repository.files_prefix(commit);
+            list.files.retain(|path, _| format!("{directory}{path}").starts_with(&self.prefix));
+            return self.keys_of_commit(store, &repository, commit, &list).await;
+        }
+        self.list(store, self.prefix.clone(), enough).await
+    }
+
     /// The commit's stored files.
     async fn keys_of_commit(
         &self,
@@ -103,18 +122,19 @@ impl WarmTarget {
     ) -> Result<TargetKeys, StoreError> {
         // Only the objects show which files pull-through has fetched, and which it has evicted.
         let mut existing = BTreeSet::new();
-        for directory in list.directories(commit).into_iter().filter(|_| list.on_demand) {
+        let mut directories = list.directories(commit);
+        directories.insert(FILES.to_owned());
+        for directory in directories.into_iter().filter(|_| list.on_demand) {
             let prefix = repository.files_prefix(&directory);
             existing.extend(self.list(store, prefix, usize::MAX).await?.keys);
         }
-        let own_prefix = repository.files_prefix(commit);
         let mut keys = BTreeSet::new();
         let mut unfetched = Vec::new();
         let mut has_weights = false;
         for (path, file) in &list.files {
             let listed = repository.file_key(commit, path, file);
             let stored = match list.on_demand {
-                true => [own_prefix.clone() + path, listed]
+                true => [repository.fetch_key(commit, path, file), listed]
                     .into_iter()
                     .find(|key| existing.contains(key)),
                 false => Some(listed),
