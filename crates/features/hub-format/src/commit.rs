@@ -172,6 +172,9 @@ pub struct CommitList {
     /// commit's files is evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub imported: bool,
+    /// The paths of an `on_demand` commit that the operator's pulls have not selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<BTreeSet<String>>,
     /// The fields that the hub returns in the model's description.
     #[serde(default)]
     pub metadata: ModelMetadata,
@@ -335,6 +338,30 @@ impl CommitList {
         let has_weights = self.files.iter().any(|(path, file)| file.is_weights(path));
         stored().all(|(path, _)| !unfinished.contains(&split_of(path)))
             && stored().any(|(path, file)| !has_weights || file.is_weights(path))
+    }
+
+    /// Whether a pull or an import has left a file out on purpose. S3 listings of the commit show
+    /// all other files, even those that are not fetched.
+    #[must_use]
+    pub fn is_left_out(&self, path: &str, file: &CommitFile) -> bool {
+        let is_unselected = self.left_out.as_ref().map_or(self.imported, |it| it.contains(path));
+        is_unselected && !file.is_stored()
+    }
+
+    /// Records the result of a pull. `located` is this list with the files that are stored now. A
+    /// selection that cannot be loaded, such as a model without weights, leaves nothing out.
+    pub fn record_pull(&mut self, located: &Self) {
+        if !located.looks_loadable() {
+            return;
+        }
+        let absent = located.files.iter().filter(|(_, file)| !file.is_stored());
+        let mut left_out: BTreeSet<String> = absent.map(|(path, _)| path.clone()).collect();
+        if let Some(earlier) = &self.left_out {
+            left_out.retain(|path| earlier.contains(path));
+        } else if left_out.is_empty() && !self.imported {
+            return;
+        }
+        self.left_out = Some(left_out);
     }
 
     /// The [`split_of`] of each file that is not stored.

@@ -267,6 +267,10 @@ impl CommitPull<'_> {
             let needed = read_needed(self.repo, self.tag.as_ref(), &self.commit, &list).await?;
             let is_whole = self.missing(&list).is_empty()
                 && needed.iter().all(|path| list.files[path].is_stored());
+            if is_whole && !self.selected.is_empty() {
+                let record = |stored: &mut CommitList| stored.record_pull(&list);
+                self.repo.update_list(&self.commit, &record).await.map_err(HubError::of_store)?;
+            }
             if is_whole {
                 self.write_tag().await?;
             }

@@ -1,6 +1,6 @@
 //! The pages of listings that come from commit lists.
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::ops::Bound;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::{ListObjects, ListedObject, ObjectInfo, ObjectPage},
 };
-use holdfast_hub_format::{CommitFile, Repository, is_commit};
+use holdfast_hub_format::{CommitList, Repository, is_commit};
 use holdfast_types::VersionId;
 
 use super::commits::{CommitReader, split_repository};
@@ -21,7 +21,7 @@ const LOOKUPS_AT_ONCE: usize = 64;
 const UNAVAILABLE_ETAG: &str = "unavailable";
 
 /// The names in one page of a directory.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Default)]
 struct PageNames<'a> {
     paths: Vec<&'a str>,
     prefixes: Vec<Bytes>,
@@ -36,7 +36,7 @@ pub(super) async fn list_files(
     snapshot: &RepoSnapshot,
     list: &ListObjects,
 ) -> Result<ObjectPage, StoreError> {
-    let PageNames { paths, prefixes, next } = select(&snapshot.list.files, &snapshot.prefix, list);
+    let PageNames { paths, prefixes, next } = select(&snapshot.list, &snapshot.prefix, list);
     let mut objects = Vec::new();
     for batch in paths.chunks(LOOKUPS_AT_ONCE) {
         let mut lookups = Vec::new();
@@ -83,18 +83,15 @@ async fn describe(
 }
 
 /// Applies a listing's prefix, delimiter, marker and limit to the files in `directory`.
-fn select<'a>(
-    files: &'a BTreeMap<String, CommitFile>,
-    directory: &str,
-    list: &ListObjects,
-) -> PageNames<'a> {
+fn select<'a>(commit: &'a CommitList, directory: &str, list: &ListObjects) -> PageNames<'a> {
     let start = list.prefix.clone().max(list.after.clone());
     let start = start.strip_prefix(directory.as_bytes()).unwrap_or_default();
     let start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let mut page = PageNames::default();
     let mut last = list.after.clone();
     let mut key = directory.as_bytes().to_vec();
-    for (path, _) in files.range::<str, _>((Bound::Included(start), Bound::Unbounded)) {
+    let files = commit.files.range::<str, _>((Bound::Included(start), Bound::Unbounded));
+    for (path, _) in files.filter(|(path, file)| !commit.is_left_out(path, file)) {
         key.truncate(directory.len());
         key.extend_from_slice(path.as_bytes());
         let Some(rest) = key.strip_prefix(&list.prefix[..]) else { continue };
