@@ -169,6 +169,8 @@ impl CommitGuard {
         repository: &Repository,
         with_tags: bool,
     ) -> Result<NeededKeys, StoreError> {
+        // Loading many lists takes long, and a hold that is taken meanwhile must be seen.
+        self.listed_files(repository).await?;
         let mut held = self.held_keys(repository).await?;
         let listed = self.listed_files(repository).await?;
         held.retain(|_, commit| !listed.commits.contains(commit));
