@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `names` | repositories, revisions, paths and their keys |
 //! | `commit` | the list of a commit's files |
+//! | `chunk_lists` | the keys of the hints that spare Xet clients an upload |
 //! | `metadata` | the fields of a model's description |
 //! | `reader` | reading and listing the bucket |
 //! | `store` | a repository's file lists and alternative names |
@@ -20,6 +21,7 @@
 //! | `token` | the values of `HF_TOKEN` |
 
 mod catalog;
+mod chunk_lists;
 mod commit;
 mod eviction;
 mod history;
@@ -39,6 +41,7 @@ mod views;
 
 pub use self::{
     catalog::{RevisionKind, RevisionSummary, read_catalog},
+    chunk_lists::CHUNK_DIGITS,
     commit::{
         COMMIT_FILES_MAX, CommitFile, CommitList, CommitUpstream, HASH_HEADER, VERIFIED_HEADER,
         short_hash,

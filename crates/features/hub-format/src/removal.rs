@@ -327,6 +327,7 @@ async fn finish_removal(
 /// after an error.
 async fn delete_all(lock: &SweepLock<'_>, mut keys: Vec<String>) -> Result<(), CallError> {
     let repo = lock.repo;
+    repo.delete_chunk_lists(&keys).await?;
     while !keys.is_empty() {
         let mut batch_size = DELETES_AT_ONCE;
         if lock.retry_if_refused().await? {

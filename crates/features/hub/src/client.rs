@@ -109,6 +109,11 @@ impl HubClient {
         Ok(self.may("s3:FetchModel", key).await? && self.may("s3:GetObject", key).await?)
     }
 
+    pub(crate) fn user_agent(&self) -> &str {
+        let agent = self.request.headers.get(header::USER_AGENT);
+        agent.and_then(|it| it.to_str().ok()).unwrap_or_default()
+    }
+
     pub(crate) fn range(&self) -> Option<&str> {
         self.request.headers.get(header::RANGE)?.to_str().ok()
     }

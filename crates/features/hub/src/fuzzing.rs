@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use holdfast_hub_format::{HubTag, is_file_path, is_hex};
+use holdfast_hub_xet::{chunk::CHUNK_BYTES_MAX, shard, xorb};
 use http::{HeaderMap, Method};
 
 use crate::{
@@ -13,7 +14,6 @@ use crate::{
     range,
     route::RepoRoute,
     service,
-    xet::{shard, xorb},
 };
 
 /// Parses the parts of a request, and returns whether all are valid.
@@ -54,7 +54,7 @@ pub fn parse_xorb(bytes: &[u8]) -> bool {
     let mut received = BytesMut::from(bytes);
     loop {
         match xorb::take_chunk(&mut received) {
-            Ok(Some(chunk)) => assert!((1..=xorb::CHUNK_BYTES_MAX).contains(&chunk.len())),
+            Ok(Some(chunk)) => assert!((1..=CHUNK_BYTES_MAX).contains(&chunk.len())),
             end => return end.is_ok() && received.is_empty(),
         }
     }
@@ -65,7 +65,7 @@ pub fn parse_xorb(bytes: &[u8]) -> bool {
 /// # Panics
 /// If a hash, which becomes part of a key, is not hexadecimal, or a term leaves its xorb.
 pub fn parse_shard(bytes: &[u8]) -> bool {
-    let Ok(files) = shard::parse(bytes) else { return false };
+    let Ok(shard::XetShard { files, .. }) = shard::parse(bytes) else { return false };
     assert!(files.iter().all(|file| is_hex(&file.sha256, 64)));
     files.iter().flat_map(|file| &file.terms).all(|term| {
         assert!(is_hex(&term.xorb, 64));

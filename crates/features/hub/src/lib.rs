@@ -20,7 +20,7 @@
 //! | `view` | the directories of commits, as S3 clients see them |
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `push` | uploads and commits of clients |
-//! | `xet` | the formats of Xet, and downloads above 50 GB |
+//! | `xet` | the access to Xet's services, and downloads above 50 GB |
 //! | `listing` | the list of repositories |
 //! | `retry` | the status that makes a client retry |
 //! | `info`, `tree` | the JSON that describes repositories, files and directories |

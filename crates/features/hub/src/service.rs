@@ -11,7 +11,6 @@ use http::{Method, Request, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
 use crate::{
     bucket::ServedBucket,
@@ -24,7 +23,7 @@ use crate::{
         state::{HubConfig, HubNode},
         uses,
     },
-    push::{self, discard_body, expiry::PushExpiry, limits::MEMORY_MIB, route::PushRoute},
+    push::{self, discard_body, expiry::PushExpiry, memory::PushMemory, route::PushRoute},
     response::{HubBody, HubError, HubResult, json_response, set_header},
     revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
     route::{ROOT, RepoOperation, RepoRoute, form_values, is_set},
@@ -45,8 +44,7 @@ pub struct Hub {
     /// `None` if the hub is off.
     view: Option<Arc<dyn BucketView>>,
     cache: Arc<SnapshotCache>,
-    /// A permit for each MiB that pushes may use.
-    push_memory: Arc<Semaphore>,
+    push_memory: PushMemory,
 }
 
 /// A request about a repository.
@@ -66,6 +64,7 @@ impl Hub {
     /// Creates the hub. If `config` names no bucket, every response says how to turn the hub on.
     #[must_use]
     pub fn new(gateway: GatewayService, clock: Arc<dyn Clock>, config: HubConfig) -> Self {
+        let push_memory = PushMemory::new(config.memory_bytes);
         let node = config.bucket.clone().map(|name| {
             let workers = gateway.services().workers.clone();
             let has_drives = !config.is_gateway;
@@ -79,7 +78,6 @@ impl Hub {
             }
             node
         });
-        let push_memory = Arc::new(Semaphore::new(MEMORY_MIB as usize));
         let cache = Arc::<SnapshotCache>::default();
         let view = node.as_ref().map(|node| {
             let view: Arc<dyn BucketView> = Arc::new(CommitView::new(node, cache.clone()));
@@ -190,7 +188,7 @@ impl RepoRequest<'_> {
             RepoOperation::File => download::serve(&access, &snapshot, revision, path).await,
             RepoOperation::XetToken => {
                 let route = format!("xet-read/{}", snapshot.commit);
-                xet::describe_access(self.client, repository, &route)
+                xet::describe_access(self.client, repository, &route, xet::READ_SECONDS)
             }
             RepoOperation::Xet => Box::pin(xet::download::serve(&access, &snapshot, path)).await,
             RepoOperation::Tree => tree::list(snapshot, path, is_set(query, "recursive")),

@@ -13,10 +13,15 @@ pub(crate) async fn bucket_usage(
     admin: &Admin,
     only: Option<&str>,
 ) -> AdminResult<Vec<BucketUsageView>> {
-    let buckets = match only {
+    let mut buckets: BTreeMap<String, BucketReport> = match only {
         Some(only) => [(only.to_owned(), admin.store.bucket_usage(only).await?)].into(),
         None => admin.store.usage().await?,
     };
+    if let Some(hub) = &admin.hub {
+        for (bucket, report) in &mut buckets {
+            report.usage.bytes += hub.staged_bytes(bucket).await?;
+        }
+    }
     let view = |(bucket, BucketReport { usage, quota, .. })| BucketUsageView {
         bucket,
         objects: usage.objects,

@@ -46,7 +46,7 @@ mod pulls;
 mod reader;
 pub(crate) mod settings;
 mod shared_calls;
-mod space;
+pub(crate) mod space;
 pub(crate) mod state;
 pub(crate) mod stream;
 pub(crate) mod tags;

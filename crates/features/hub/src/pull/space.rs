@@ -130,7 +130,7 @@ pub(super) async fn with_space<T>(
 /// Fails if no erasure set has space for this many bytes of one file.
 pub(super) async fn check_drives(hub: &HubNode, bytes: u64) -> HubResult<()> {
     let viewing = (hub.config.view_cluster)();
-    let work = async move { Ok(most_free_bytes(&viewing.await)) };
+    let work = async move { Ok(free_bytes(&viewing.await, u64::max)) };
     match hub.drive_space.run(String::new(), Box::pin(work)).await {
         Ok(free) if free < bytes => {
             Err(no_space(bytes, free, "the drives' free space", "delete objects or add drives"))
@@ -139,16 +139,23 @@ pub(super) async fn check_drives(hub: &HubNode, bytes: u64) -> HubResult<()> {
     }
 }
 
-/// The most free space in any set. It errs on the high side, so that no file that fits is refused.
-/// A set whose capacity is unknown counts as unlimited.
-fn most_free_bytes(view: &ClusterView) -> u64 {
+/// The free space of all sets together; `None` if the drives do not report it in time.
+pub(crate) async fn free_drive_bytes(hub: &HubNode) -> Option<u64> {
+    let viewing = (hub.config.view_cluster)();
+    let work = async move { Ok(free_bytes(&viewing.await, u64::saturating_add)) };
+    hub.drive_space.run("sum".to_owned(), Box::pin(work)).await.ok()
+}
+
+/// Combines the free space of each set. It errs on the high side, so that no file that fits is
+/// refused. A set whose capacity is unknown counts as unlimited.
+fn free_bytes(view: &ClusterView, combine: fn(u64, u64) -> u64) -> u64 {
     let free = |set: &SetView| {
         let raw = view.capacity_of(|it| it.set == set.set);
         let of_drive = raw.free_bytes / u64::from(set.drives.max(1));
         let usable = of_drive.saturating_mul(set.quorum().data().into());
         if raw.capacity_bytes == 0 { u64::MAX } else { usable.max(raw.usable_free_bytes) }
     };
-    view.sets.iter().map(free).max().unwrap_or(u64::MAX)
+    view.sets.iter().map(free).reduce(combine).unwrap_or(u64::MAX)
 }
 
 /// The bytes that the bucket uses. They include old versions, but not the parts of open uploads.

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use holdfast_hub_format::{PullView, RepoOrigin, Repository};
 use holdfast_hub_source::{UpstreamHub, UpstreamRevision};
 use holdfast_remote::{Connector, HttpClient};
-use holdfast_types::view::ClusterView;
+use holdfast_types::{OperationId, view::ClusterView};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
@@ -156,6 +156,8 @@ pub struct HubNode {
     /// For the history of a replicated tag: the newest commit whose files are all here, and whether
     /// that is the commit that the tag names.
     pub(super) replica_tags: SharedCalls<(Option<String>, bool)>,
+    /// The sizes of the whole pieces that pushes have staged, by upload.
+    pub(crate) piece_sizes: Mutex<BTreeMap<OperationId, u64>>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
@@ -242,6 +244,7 @@ impl HubNode {
                 Ok((_, true)) => RECHECK_SECONDS,
                 _ => BURST_SECONDS,
             }),
+            piece_sizes: Mutex::default(),
             unsent_uses: Mutex::default(),
             execute,
             upstream,

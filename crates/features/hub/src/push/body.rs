@@ -8,7 +8,10 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::limits::{DOCUMENT_TIMEOUT, IDLE_TIMEOUT, JSON_BYTES_MAX};
+use super::{
+    limits::{DOCUMENT_BYTES_MAX, DOCUMENT_TIMEOUT, IDLE_TIMEOUT, JSON_BYTES_MAX},
+    memory::MemoryLease,
+};
 use crate::response::{HubError, HubResult};
 
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,28 +25,44 @@ pub(super) async fn next_bytes(body: &mut Incoming) -> HubResult<Option<Bytes>> 
     }
 }
 
-pub(super) async fn read_whole(body: &mut Incoming, bytes_max: usize) -> HubResult<Vec<u8>> {
-    let late = |_| HubError::unavailable("the request took too long; push fewer files at once");
-    timeout(DOCUMENT_TIMEOUT, read_to_end(body, bytes_max)).await.map_err(late)?
-}
-
-async fn read_to_end(body: &mut Incoming, bytes_max: usize) -> HubResult<Vec<u8>> {
-    let mut whole = Vec::new();
-    while let Some(bytes) = next_bytes(body).await? {
-        if whole.len() + bytes.len() > bytes_max {
-            return Err(HubError::too_large(format!(
-                "the request is larger than {} MiB; push fewer files at once",
-                bytes_max >> 20
-            )));
-        }
-        whole.extend_from_slice(&bytes);
-    }
-    Ok(whole)
+/// Reads a commit or a shard. It takes the memory for the document as it was sent, and parsed.
+pub(super) async fn read_document(
+    body: &mut Incoming,
+    memory: &mut MemoryLease,
+) -> HubResult<Vec<u8>> {
+    read_whole(body, DOCUMENT_BYTES_MAX, Some(memory)).await
 }
 
 pub(super) async fn read_json<T: DeserializeOwned>(body: &mut Incoming) -> HubResult<T> {
-    serde_json::from_slice(&read_whole(body, JSON_BYTES_MAX).await?)
+    serde_json::from_slice(&read_whole(body, JSON_BYTES_MAX, None).await?)
         .map_err(|why| HubError::bad_request(format!("the request's JSON is not valid: {why}")))
+}
+
+async fn read_whole(
+    body: &mut Incoming,
+    bytes_max: usize,
+    mut memory: Option<&mut MemoryLease>,
+) -> HubResult<Vec<u8>> {
+    let mut whole = Vec::new();
+    let reading = async {
+        while let Some(bytes) = next_bytes(body).await? {
+            let length = whole.len() + bytes.len();
+            if length > bytes_max {
+                return Err(HubError::too_large(format!(
+                    "the request is larger than {} MiB; push fewer files at once",
+                    bytes_max >> 20
+                )));
+            }
+            if let Some(memory) = &mut memory {
+                memory.grow_to(2 * length).await;
+            }
+            whole.extend_from_slice(&bytes);
+        }
+        Ok(())
+    };
+    let late = |_| HubError::unavailable("the request took too long; push fewer files at once");
+    timeout(DOCUMENT_TIMEOUT, reading).await.map_err(late)??;
+    Ok(whole)
 }
 
 /// Reads what is left of a body. Closing the connection with an unread body could keep the response

@@ -8,7 +8,7 @@ use holdfast_hub_format::{COMMIT_FILES_MAX, CommitFile, is_git_path, is_hex, is_
 use holdfast_hub_source::blob_hash;
 use serde::Deserialize;
 
-use super::limits::{BATCH_FILES_MAX, FILE_BYTES_MAX, PATHS_BYTES_MAX};
+use super::limits::{BATCH_FILES_MAX, FILE_BYTES_MAX, MESSAGE_BYTES_MAX, PATHS_BYTES_MAX};
 use crate::{
     response::{HubError, HubResult},
     route::is_commit_prefix,
@@ -20,6 +20,8 @@ pub(crate) type CommitFiles = BTreeMap<String, CommitFile>;
 pub(crate) struct CommitChanges {
     /// The start of the commit ID that the branch must have.
     pub(super) parent: Option<String>,
+    /// The title, and after an empty line the description.
+    pub(super) message: Option<String>,
     /// The deletions, which apply before the additions. A directory's path ends with `/`.
     pub(super) deleted: Vec<String>,
     /// Files that were sent inside the commit.
@@ -38,12 +40,24 @@ struct CommitLine {
 #[serde(default, rename_all = "camelCase")]
 struct LineFields {
     parent_commit: Option<String>,
+    summary: Option<String>,
+    description: Option<String>,
     path: String,
     content: Option<String>,
     encoding: Option<String>,
     algo: Option<String>,
     oid: String,
     size: Option<u64>,
+}
+
+impl LineFields {
+    /// A message that is too long is cut off, because that is no reason to refuse a model.
+    fn message(&self) -> Option<String> {
+        let [title, text] = [&self.summary, &self.description].map(Option::as_deref);
+        let message = format!("{}\n\n{}", title.unwrap_or_default(), text.unwrap_or_default());
+        let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].trim();
+        (!message.is_empty()).then(|| message.to_owned())
+    }
 }
 
 impl CommitChanges {
@@ -66,6 +80,7 @@ impl CommitChanges {
         let invalid = |why: &str| HubError::bad_request(format!("{key} {path:?} {why}"));
         match &*key {
             "header" => {
+                self.message = value.message();
                 self.parent = value.parent_commit.as_deref().map(str::to_ascii_lowercase);
                 if !self.parent.as_deref().is_none_or(is_commit_prefix) {
                     return Err(HubError::bad_request("parentCommit is not a commit ID"));

@@ -3,30 +3,29 @@
 //! The branch moves only if it still points to the parent. Otherwise the changes are applied again
 //! to the new parent, and the files of the first attempt are shared.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use futures::{FutureExt as _, stream};
-use holdfast_hub_format::{CommitFile, CommitHold, CommitList, ModelMetadata};
+use holdfast_hub_format::{CommitFile, CommitList, FILES, ModelMetadata, delete_unused};
 use holdfast_macros::dyn_async;
-use holdfast_remote::StreamFailure;
-use http::Response;
-use http_body_util::StreamBody;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Incoming;
 use serde_json::json;
-use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use super::{
-    body::read_whole,
+    body::read_document,
     changes::CommitChanges,
-    files::FileSources,
-    limits::DOCUMENT_BYTES_MAX,
+    chunk_lists::{self, LISTED_BYTES_MIN},
+    files::{CommitProgress, FileWriter, PUSH_HEADER},
+    memory::MemoryLease,
     request::{BranchHead, PushError, PushResult, RepoPush, check_parent},
-    staging::StagedUploads,
+    sessions::{self, FinishedWork},
+    slow,
+    sources::{self, FileSources},
+    staging::{RepoObject, StagedUploads, abort_all},
 };
 use crate::{
+    bucket::metadata,
     info::{CARD, parse_card},
-    response::{HubBody, HubError, json_response, set_header},
+    response::HubError,
 };
 
 /// An attempt is lost only to a push that succeeds, so this many can run at once.
@@ -35,57 +34,48 @@ const ATTEMPTS_MAX: usize = 100;
 /// The attempts after a fault, such as a staged file that an equal push has just released.
 const RETRIES_MAX: usize = 2;
 
-/// A slow commit sends a space every 30 seconds, because proxies end a silent response after 60.
-const SPACES_PER_DAY: u32 = 2_880;
+/// The memory for the lists of a commit and of its parent.
+const LIST_BYTES: usize = 4 << 20;
 
 #[dyn_async]
 pub(super) async fn serve(
     push: RepoPush,
     branch: String,
     body: &mut Incoming,
-    memory: OwnedSemaphorePermit,
+    memory: MemoryLease,
 ) -> PushResult {
-    let changes = CommitChanges::parse(&read_whole(body, DOCUMENT_BYTES_MAX).await?)?;
-    let pause = push.node.day() / SPACES_PER_DAY;
-    let url = push.url();
+    let mut memory = memory;
+    let changes = CommitChanges::parse(&read_document(body, &mut memory).await?)?;
+    let node = push.node.clone();
     let name = format!("{}@{branch}", push.repository.url_path());
-    // The commit continues if its client leaves, so that it releases its hold and its uploads.
-    let task = tokio::spawn(async move {
-        let _memory = memory;
-        publish(&push, &branch, &changes).await.map_err(|error| error.0)
-    });
-    let mut outcome = Box::pin(task.map(move |joined| {
-        let commit = joined.map_err(HubError::unavailable)??;
-        let json = json!({ "commitOid": commit, "commitUrl": format!("{url}/commit/{commit}") });
-        Ok::<_, HubError>(json.to_string())
-    }));
-    if let Ok(json) = timeout(pause, &mut outcome).await {
-        return Ok(json_response(json?));
-    }
-    // Once the status is sent, only a broken response can tell the client of a failure.
-    let frames = stream::unfold(Some((outcome, name)), move |state| async move {
-        let (mut outcome, name) = state?;
-        Some(match timeout(pause, &mut outcome).await {
-            Err(_) => (Ok(Frame::data(Bytes::from_static(b" "))), Some((outcome, name))),
-            Ok(Ok(json)) => (Ok(Frame::data(Bytes::from(json))), None),
-            Ok(Err(error)) => {
-                tracing::warn!(%error, revision = name, "a push to the hub has failed");
-                (Err(StreamFailure::from(error)), None)
-            }
-        })
-    });
-    let mut response = Response::new(HubBody::new(StreamBody::new(frames)));
-    set_header(&mut response, "content-type", "application/json");
-    Ok(response)
+    let work = async move {
+        memory.grow_to(memory.held_bytes() + LIST_BYTES).await;
+        let used = FinishedWork::default();
+        let mut progress = CommitProgress { used, written: BTreeMap::new(), memory };
+        let outcome = publish(&push, &branch, &changes, &mut progress).await;
+        match &outcome {
+            Ok(_) => release(&push, &changes, &progress.used).await,
+            Err(error) if error.is_final() => discard(&push, &changes, progress).await,
+            Err(_) => {}
+        }
+        let commit = outcome.map_err(|error| error.0)?;
+        let url = format!("{}/commit/{commit}", push.url());
+        Ok::<_, HubError>(json!({ "commitOid": commit, "commitUrl": url }).to_string())
+    };
+    Ok(slow::respond(&node, name, Box::pin(work)).await?)
 }
 
 /// Returns the commit's ID.
 #[dyn_async]
-async fn publish(push: &RepoPush, branch: &str, changes: &CommitChanges) -> PushResult<String> {
+async fn publish(
+    push: &RepoPush,
+    branch: &str,
+    changes: &CommitChanges,
+    progress: &mut CommitProgress,
+) -> PushResult<String> {
     let mut retries = 0;
-    let mut used = BTreeSet::new();
     for _ in 0..ATTEMPTS_MAX {
-        match attempt(push, branch, changes, &mut used).await {
+        match attempt(push, branch, changes, progress).await {
             Ok(Some(commit)) => return Ok(commit),
             Ok(None) => {}
             Err(PushError(error)) if error.is_transient() && retries < RETRIES_MAX => retries += 1,
@@ -95,56 +85,65 @@ async fn publish(push: &RepoPush, branch: &str, changes: &CommitChanges) -> Push
     Err(HubError::unavailable(format!("too many pushes are changing {branch}; try again")).into())
 }
 
-/// `None` if another push has moved the branch. `used` collects the keys of the recipes.
+/// `None` if another push has moved the branch.
 #[dyn_async]
 async fn attempt(
     push: &RepoPush,
     branch: &str,
     changes: &CommitChanges,
-    used: &mut BTreeSet<String>,
+    progress: &mut CommitProgress,
 ) -> PushResult<Option<String>> {
-    // A push releases its staged files after it has published them. Listing them before the commits
-    // are read therefore finds each file in one of the two.
+    // A push releases its staged files after it has published them. Listing them before the branch
+    // is read therefore finds each file in one of the two.
     let staged = StagedUploads::list(push, "").await?;
     let head = push.head(branch).await?;
-    let sources = FileSources::find(push, branch, &staged, changes).await?;
-    let mut list = next_list(&head, changes, &sources)?;
-    if used.is_empty() {
-        used.extend(sources.recipe_keys());
-        // Clients also send unchanged files, and then leave them out of the commit.
-        let unchanged = list.files.values().filter(|file| file.is_stored());
-        used.extend(unchanged.flat_map(|file| staged.recipe_keys(file.content_hash())).cloned());
+    let sources = sources::find(push, &head, &staged, changes).await?;
+    for recipe in sources.values().filter_map(|source| source.recipe) {
+        progress.used.add_recipe(recipe);
     }
-    let commit = list.fingerprint();
+    let mut list = next_list(push, &head, changes, &sources)?;
+    let mut commit = list.commit_id();
     // Without a change there is no new commit, so a client can repeat one whose response was lost.
-    if let Some(current) = &head.commit
-        && head.list.fingerprint() == commit
-        && list.files.values().all(CommitFile::is_stored)
-    {
-        let only_deletes = changes.inline.is_empty() && changes.large.is_empty();
-        if let Some(path) = changes.deleted.first().filter(|_| only_deletes) {
-            return Err(HubError::no_entry(path).into());
+    match head.commit.as_ref().filter(|_| head.list.fingerprint() == list.fingerprint()) {
+        Some(current) if list.files.values().all(CommitFile::is_stored) => {
+            let only_deletes = changes.inline.is_empty() && changes.large.is_empty();
+            if let Some(path) = changes.deleted.first().filter(|_| only_deletes) {
+                return Err(HubError::no_entry(path).into());
+            }
+            note_recipes(&staged, &list, &mut progress.used);
+            return Ok(Some(current.clone()));
         }
-        staged.release(used).await;
-        return Ok(Some(current.clone()));
+        // The push repairs the branch's commit.
+        Some(current) => {
+            commit.clone_from(current);
+            list.parent.clone_from(&head.list.parent);
+        }
+        None => {}
     }
     changes.parent.iter().try_for_each(|parent| check_parent(head.commit.as_deref(), parent))?;
-    list.created = Some(push.client.bucket.now_seconds());
+    list.author = push.author().await?;
     let hold = push.repo().hold_commit(&commit, &mut list).await?;
+    let writer = FileWriter { push, branch, changes, staged: &staged, sources: &sources };
     let writing = async {
-        write_commit(&hold, &commit, list, &sources).await?;
-        Ok::<_, PushError>(hold.move_tag(branch, head.tag_etag.as_deref()).await?)
+        // The repository may have been deleted or moved before the hold was taken.
+        if push.read_branch(branch).await?.map(|it| it.0) != head.tag_etag {
+            return Ok(None);
+        }
+        writer.store_missing(&commit, &mut list, progress).await?;
+        let published = hold.publish(list).await?;
+        let has_moved = hold.move_tag(branch, head.tag_etag.as_deref()).await?;
+        Ok::<_, PushError>(has_moved.then_some(published))
     };
-    let has_moved = writing.await;
+    let published = writing.await;
     hold.release().await;
-    if !has_moved? {
-        return Ok(None);
-    }
-    staged.release(used).await;
+    let Some(published) = published? else { return Ok(None) };
+    record_chunks(&writer, &commit, &published).await;
+    note_recipes(&staged, &published, &mut progress.used);
     Ok(Some(commit))
 }
 
 fn next_list(
+    push: &RepoPush,
     head: &BranchHead,
     changes: &CommitChanges,
     sources: &FileSources<'_>,
@@ -153,7 +152,7 @@ fn next_list(
     for file in files.values_mut().filter(|file| file.is_stored() && !file.by_content) {
         file.directory = file.directory.take().or_else(|| head.commit.clone());
     }
-    changes.apply(&mut files, sources.large_files())?;
+    changes.apply(&mut files, sources::describe(changes, sources)?)?;
     let metadata = match changes.inline.get(CARD) {
         Some((_, text)) => parse_card(&String::from_utf8_lossy(text)),
         None if files.contains_key(CARD) => {
@@ -161,16 +160,78 @@ fn next_list(
         }
         None => ModelMetadata::default(),
     };
-    Ok(CommitList { parent: head.commit.clone(), metadata, ..CommitList::new(files) })
+    Ok(CommitList {
+        created: Some(push.client.bucket.now_seconds()),
+        parent: head.commit.clone(),
+        message: changes.message.clone(),
+        metadata,
+        ..CommitList::new(files)
+    })
 }
 
-async fn write_commit(
-    hold: &CommitHold<'_>,
-    commit: &str,
-    mut list: CommitList,
-    sources: &FileSources<'_>,
-) -> PushResult<()> {
-    sources.store_missing(commit, &mut list.files).await?;
-    hold.publish(list).await?;
-    Ok(())
+/// Adds all recipes of the files that are stored, which other sessions may have staged too.
+fn note_recipes(staged: &StagedUploads<'_>, list: &CommitList, used: &mut FinishedWork) {
+    for sha256 in list.files.values().filter_map(|file| file.sha256.as_ref()) {
+        for recipe in staged.recipes(sha256) {
+            used.add_recipe(recipe);
+        }
+    }
+}
+
+/// Keeps the chunks of the files that were staged, so that no client sends them again.
+#[dyn_async]
+async fn record_chunks(writer: &FileWriter<'_>, commit: &str, list: &CommitList) {
+    let FileWriter { push, staged, sources, .. } = *writer;
+    let mut recorded = BTreeSet::new();
+    for (path, file) in &list.files {
+        if file.size >= LISTED_BYTES_MIN
+            && let Some(recipe) = sources.get(file.content_hash()).and_then(|it| it.recipe)
+            && recorded.insert(recipe.id)
+            && let Ok(chunks) = staged.read_chunks(recipe).await
+        {
+            let key = push.repository.file_key(commit, path, file);
+            chunk_lists::record(push, &RepoObject::new(push, &key, &file.etag), &chunks).await;
+        }
+    }
+}
+
+/// Deletes what was staged for the commit, and the copies that failed attempts have left open.
+#[dyn_async]
+async fn release(push: &RepoPush, changes: &CommitChanges, used: &FinishedWork) {
+    sessions::release(push, used).await;
+    if changes.large.is_empty() {
+        return;
+    }
+    let RepoPush { client, repository, .. } = push;
+    let keys: BTreeSet<String> =
+        changes.large.values().map(|(sha256, _)| repository.content_key(sha256)).collect();
+    let mut copies = Vec::new();
+    let uploads = client.bucket.uploads_below(&repository.files_prefix(FILES)).await;
+    for upload in uploads.unwrap_or_default() {
+        let key = String::from_utf8_lossy(&upload.key).into_owned();
+        if keys.contains(&key) && !metadata(&upload.attributes.user, PUSH_HEADER).is_empty() {
+            copies.push((key, upload.upload.to_string()));
+        }
+    }
+    abort_all(&client.bucket, copies).await;
+}
+
+/// Deletes everything of a commit that was refused for good. What remains expires or is pruned.
+#[dyn_async]
+async fn discard(push: &RepoPush, changes: &CommitChanges, progress: CommitProgress) {
+    let CommitProgress { mut used, written, .. } = progress;
+    if used.recipes.is_empty()
+        && let Ok(staged) = StagedUploads::list(push, "").await
+    {
+        for (sha256, _) in changes.large.values() {
+            if let Some(recipe) = staged.recipes(sha256).first() {
+                used.add_recipe(recipe);
+            }
+        }
+    }
+    release(push, changes, &used).await;
+    let repo = push.client.bucket.repository(&push.repository);
+    if let Err(error) = delete_unused(repo, written.into_keys().collect()).await {
+        tracing::debug!(%error, "cannot delete the files of a refused push");
+    }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use holdfast_macros::dyn_async;
 use http::StatusCode;
-use hyper::body::{Body as _, Incoming};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use hyper::{body::Incoming, ext::ReasonPhrase};
 
 use super::{
     commit, lfs,
-    limits::{DOCUMENT_BYTES_MAX, MEMORY_MIB},
+    memory::PushMemory,
     preupload, repositories,
     request::{PushResult, RepoPush},
     route::{PushOperation, PushRoute},
+    sessions::{self, FinishedWork},
     staging, xet,
 };
 use crate::{
@@ -22,15 +22,14 @@ use crate::{
     route::is_set,
 };
 
-/// The memory of a request that stages a piece, and of a commit beside its body.
-const PIECE_MIB: u32 = 16;
-const COMMIT_MIB: u32 = 48;
+/// The other requests of a refused session end within a minute.
+const REFUSAL_PAUSES_PER_DAY: u32 = 1_440;
 
-/// Serves one request of a push. `memory` has a permit for each MiB.
+/// Serves one request of a push.
 #[dyn_async]
 pub(crate) async fn serve(
     node: &Arc<HubNode>,
-    memory: &Arc<Semaphore>,
+    memory: &PushMemory,
     client: HubClient,
     route: PushRoute,
     body: &mut Incoming,
@@ -72,7 +71,7 @@ async fn check_may_write(client: &HubClient) -> HubResult<()> {
 #[dyn_async]
 async fn dispatch(
     push: RepoPush,
-    memory: &Arc<Semaphore>,
+    memory: &PushMemory,
     operation: PushOperation,
     body: &mut Incoming,
 ) -> PushResult {
@@ -81,26 +80,39 @@ async fn dispatch(
         return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message).into());
     }
     // A user who may only read must not hold the memory that all pushes share.
-    if matches!(operation, PushOperation::Commit { .. } | PushOperation::Shard { .. }) {
+    if matches!(
+        operation,
+        PushOperation::Commit { .. }
+            | PushOperation::Shard { .. }
+            | PushOperation::XetChunks { .. }
+    ) {
         staging::check_permission(&push).await?;
     }
-    let permit = reserve(memory, &operation, body.size_hint().exact()).await;
+    let mut memory = memory.lease();
     match operation {
         PushOperation::Preupload { branch } => preupload::describe(&push, &branch, body).await,
-        PushOperation::Commit { branch } => commit::serve(push, branch, body, permit).await,
+        PushOperation::Commit { branch } => commit::serve(push, branch, body, memory).await,
         PushOperation::CreateBranch { name } => repositories::add_branch(&push, &name, body).await,
         PushOperation::CreateTag { revision } => {
             repositories::add_tag(&push, &revision, body).await
         }
         PushOperation::DeleteName { name } => repositories::delete_name(&push, &name).await,
-        PushOperation::XetToken => xet::begin(&push),
-        PushOperation::Xorb { session, hash } => {
-            xet::stage_xorb(&push, &session, &hash, body).await
+        PushOperation::XetToken { branch } => xet::begin(&push, &branch),
+        PushOperation::XetChunks { session, hash } => {
+            xet::offer_chunks(&push, &session, &hash, &mut memory).await
         }
-        PushOperation::Shard { session } => xet::stage_shard(&push, &session, body).await,
+        PushOperation::Xorb { session, hash } => {
+            let staged = xet::stage_xorb(&push, &session, &hash, body, memory).await;
+            end_if_refused(&push, &session, staged).await
+        }
+        PushOperation::Shard { session } => {
+            let staged = xet::stage_shard(&push, &session, body, &mut memory).await;
+            end_if_refused(&push, &session, staged).await
+        }
         PushOperation::LfsBatch => lfs::begin(&push, body).await,
         PushOperation::LfsPart { session, sha256, number } => {
-            lfs::stage_part(&push, &session, (&sha256, number), body).await
+            let staged = lfs::stage_part(&push, &session, (&sha256, number), body, memory).await;
+            end_if_refused(&push, &session, staged).await
         }
         PushOperation::LfsEnd { session, sha256, size } => {
             lfs::stage_file(&push, &session, &sha256, size).await
@@ -108,19 +120,19 @@ async fn dispatch(
     }
 }
 
-/// Waits for the memory of a request. A document is held as it was sent, and parsed.
-async fn reserve(
-    memory: &Arc<Semaphore>,
-    operation: &PushOperation,
-    length: Option<u64>,
-) -> OwnedSemaphorePermit {
-    let document_mib = (length.unwrap_or(u64::MAX).min(DOCUMENT_BYTES_MAX as u64) >> 19) as u32;
-    let mib = match operation {
-        PushOperation::Xorb { .. } | PushOperation::LfsPart { .. } => PIECE_MIB,
-        PushOperation::Shard { .. } => 1 + document_mib,
-        PushOperation::Commit { .. } => COMMIT_MIB + document_mib,
-        _ => 0,
+/// Deletes what a session has staged, if one of its requests was refused for good.
+async fn end_if_refused(push: &RepoPush, session: &str, outcome: PushResult) -> PushResult {
+    let error = match outcome {
+        Err(error) if error.is_final() => error.0,
+        outcome => return outcome,
     };
-    let permit = memory.clone().acquire_many_owned(mib.min(MEMORY_MIB)).await;
-    permit.expect("the semaphore is never closed")
+    sessions::release(push, &FinishedWork::of_session(session)).await;
+    sessions::release_later(push, session, push.node.day() / REFUSAL_PAUSES_PER_DAY);
+    // Xet's client shows only the status line.
+    let reason = ReasonPhrase::try_from(error.to_string());
+    let mut response = error.into_response();
+    if let Ok(reason) = reason {
+        response.extensions_mut().insert(reason);
+    }
+    Ok(response)
 }

@@ -1,7 +1,7 @@
 //! Receives files by Git LFS, as `huggingface_hub` 0.x and clients without Xet send them. They send
 //! no token with the parts, so each part has a signed URL.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use holdfast_hub_format::is_hex;
 use holdfast_macros::dyn_async;
@@ -10,11 +10,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    body::{next_bytes, read_json},
+    body::read_json,
     changes::{check_count, check_size},
     limits::{BATCH_PARTS_MAX, PIECE_BYTES_MAX},
+    memory::MemoryLease,
+    pieces::{self, NewPiece, PieceFormat},
     request::{PushResult, RepoPush},
-    staging::{self, PieceRange, StagedUploads, StagedWriter, json_of, staged_key},
+    space::{CountedPushes, check_space},
+    staging::{self, RangeSource, SourceRange, StagedUploads},
 };
 use crate::{
     response::{HubError, HubResult, json_response, set_header},
@@ -40,13 +43,19 @@ struct LfsObject {
 pub(super) async fn begin(push: &RepoPush, body: &mut Incoming) -> PushResult {
     let batch: LfsBatch = read_json(body).await?;
     check_batch(&batch)?;
+    // Rust's hf-hub cannot send parts, and would put each file inside its commit.
+    if push.client.user_agent().starts_with("hf-hub/") {
+        return Ok(json_response(r#"{"transfer":"xet","objects":[]}"#.to_owned()));
+    }
     let head = push.head(batch.branch["name"].as_str().unwrap_or("main")).await?;
-    let stored = head.list.files.values().filter(|file| file.is_stored());
-    let present: BTreeSet<&str> = stored.filter_map(|file| file.sha256.as_deref()).collect();
+    let present = staging::stored_files(push, &head);
+    let new = batch.objects.iter().filter(|it| !present.contains_key(&it.oid));
+    let sizes: BTreeMap<&str, u64> = new.map(|it| (&*it.oid, it.size)).collect();
+    check_space(push, sizes.into_values().sum(), CountedPushes::All).await?;
     let mut objects = Vec::new();
     for LfsObject { oid, size } in batch.objects {
         let mut object = json!({ "oid": oid, "size": size });
-        if !present.contains(&*oid) {
+        if !present.contains_key(&oid) {
             let path =
                 api_path(&push.repository, &format!("lfs/{}/{oid}", staging::new_session()?));
             let mut header = json!({ "chunk_size": PIECE_BYTES_MAX.to_string() });
@@ -81,16 +90,11 @@ pub(super) async fn stage_part(
     session: &str,
     (sha256, number): (&str, u32),
     body: &mut Incoming,
+    memory: MemoryLease,
 ) -> PushResult {
-    let mut writer = StagedWriter::create(push, session, &format!("{sha256}.{number}")).await?;
-    let writing = async {
-        while let Some(bytes) = next_bytes(body).await? {
-            writer.write(&bytes).await?;
-        }
-        writer.finish(json_of(&[writer.written_bytes])).await
-    };
-    let written = writing.await;
-    writer.abort_on_error(written).await?;
+    let name = format!("{sha256}.{number}");
+    let piece = NewPiece { session: session.to_owned(), name, format: PieceFormat::Plain };
+    pieces::receive(push, piece, body, memory).await?;
     let mut response = json_response("{}".to_owned());
     // Clients need one, but the file's SHA-256 is what checks the parts.
     set_header(&mut response, "etag", &format!("\"{number}\""));
@@ -109,13 +113,12 @@ pub(super) async fn stage_file(
     let mut ranges = Vec::new();
     for number in 1..=size.div_ceil(PIECE_BYTES_MAX) {
         let length = PIECE_BYTES_MAX.min(size - (number - 1) * PIECE_BYTES_MAX);
-        let key = staged_key(push, session, &format!("{sha256}.{number}"));
-        let found = staged.find::<[u64; 1]>(&key).await?.filter(|(_, ends)| *ends == [length]);
-        let (id, _) = found.ok_or_else(|| {
+        let found = staged.find_piece(session, &format!("{sha256}.{number}")).await?;
+        let (piece, _) = found.filter(|(_, ends)| *ends == [length as u32]).ok_or_else(|| {
             HubError::bad_request(format!("part {number} is missing or has the wrong size"))
         })?;
-        ranges.push(PieceRange(id, 0..length));
+        ranges.push(SourceRange(RangeSource::Piece(piece.id.to_string()), 0..length));
     }
-    staging::write_recipe(push, session, sha256, &ranges).await?;
+    staging::write_recipe(push, session, sha256, (&ranges, &[])).await?;
     Ok(json_response("{}".to_owned()))
 }

@@ -23,11 +23,11 @@ pub(super) const PIECE_BYTES_MAX: u64 = 64 << 20;
 /// The most URLs of parts in one response. They are enough for 3 TB.
 pub(super) const BATCH_PARTS_MAX: u64 = 50_000;
 
+/// The longest message that a commit keeps.
+pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 10;
+
 /// The size of all paths of a commit, with which its list still fits in a node's cache.
 pub(super) const PATHS_BYTES_MAX: usize = 16 << 20;
-
-/// The memory that a node's pushes use together. Further requests wait.
-pub(crate) const MEMORY_MIB: u32 = 256;
 
 /// The longest time for sending a commit or a shard, whose memory other pushes may wait for.
 pub(super) const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(300);

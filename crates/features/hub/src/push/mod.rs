@@ -7,28 +7,40 @@
 //! | module | holds |
 //! |---|---|
 //! | `route` | parsing of paths |
-//! | `dispatch` | the checks that every write passes, and the memory that it may use |
+//! | `dispatch` | the checks that every write passes |
+//! | `memory`, `space` | the memory of pushes, and their share of the quota and the drives |
 //! | `request` | the caller, the repository and the errors of a push |
 //! | `limits`, `body` | the limits, and reading a request's body within them |
 //! | `repositories` | creating repositories, branches and tags |
 //! | `preupload`, `gitignore` | telling a client how to send each file |
 //! | `xet`, `lfs` | the two ways to send large files |
-//! | `staging`, `expiry` | keeping those files until their commit, and no longer than a day |
-//! | `changes`, `commit`, `files` | parsing a commit, publishing it, and storing its files |
+//! | `pieces`, `staging` | receiving those files, and keeping them until their commit |
+//! | `sessions`, `expiry` | deleting what was staged once it is not needed, or after a day |
+//! | `chunk_lists` | the chunks of stored files, which clients need not send |
+//! | `changes`, `commit`, `slow` | parsing a commit, publishing it, and keeping its connection |
+//! | `sources`, `files`, `assembly` | finding its files, storing them, and copying a large one |
 
+mod assembly;
 mod body;
 pub(crate) mod changes;
+mod chunk_lists;
 mod commit;
 pub(crate) mod dispatch;
 pub(crate) mod expiry;
 mod files;
 pub(crate) mod gitignore;
 mod lfs;
-pub(crate) mod limits;
+mod limits;
+pub(crate) mod memory;
+mod pieces;
 mod preupload;
 mod repositories;
 mod request;
 pub(crate) mod route;
+mod sessions;
+mod slow;
+mod sources;
+mod space;
 mod staging;
 mod xet;
 

@@ -1,5 +1,7 @@
 //! Tells a client which files to send ahead of its commit, and which the branch has already.
 
+use std::collections::BTreeSet;
+
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use holdfast_hub_format::{CommitFile, HubStore as _};
 use holdfast_macros::dyn_async;
@@ -14,6 +16,7 @@ use super::{
     gitignore::{GITIGNORE_BYTES_MAX, IgnoreRules},
     limits::INLINE_BYTES_MAX,
     request::{BranchHead, PushResult, RepoPush},
+    space::{CountedPushes, check_space},
 };
 use crate::{info::CARD, response::json_response};
 
@@ -45,20 +48,29 @@ pub(super) async fn describe(push: &RepoPush, branch: &str, body: &mut Incoming)
         Some(text) => IgnoreRules::parse(&text)?,
         None => IgnoreRules::parse(&stored_gitignore(push, &head).await?)?,
     };
+    // Only a file whose size is new is certain to need space.
+    let sizes: BTreeSet<u64> = head.list.files.values().map(|file| file.size).collect();
+    let mut new_files = BTreeSet::new();
     let mut files = Vec::new();
     for file in planned.files {
         check_path(&file.path)?;
         check_size(&file.path, file.size)?;
         let present = head.list.files.get(&file.path).filter(|it| it.is_stored());
+        let is_ignored = present.is_none() && rules.excludes(&file.path);
         files.push(json!({
             "path": file.path,
             "uploadMode": if is_inline(&file, present) { "regular" } else { "lfs" },
-            "shouldIgnore": present.is_none() && rules.excludes(&file.path),
+            "shouldIgnore": is_ignored,
             "oid": present.map(CommitFile::content_hash),
         }));
+        if !is_ignored && !sizes.contains(&file.size) {
+            new_files.insert((file.size, file.sample));
+        }
         // Many rules and deep paths take a while.
         tokio::task::yield_now().await;
     }
+    let bytes = new_files.iter().map(|(size, _)| size).sum();
+    check_space(push, bytes, CountedPushes::OfOtherRepositories).await?;
     Ok(json_response(json!({ "files": files }).to_string()))
 }
 

@@ -65,6 +65,15 @@ impl RepoPush {
         RepoStore { store: &self.client, repository: &self.repository }
     }
 
+    /// The user to whom the token's access key belongs.
+    pub(super) async fn author(&self) -> PushResult<Option<String>> {
+        let users = self.client.bucket.gateway.users().directory().await?;
+        Ok(self
+            .client
+            .access_key()
+            .map(|name| users.key(name).map_or(name, |key| users.name_of(&key.parent)).to_owned()))
+    }
+
     /// The repository's name in the form that all clients parse, whatever their endpoint is.
     pub(super) fn url(&self) -> String {
         format!("hf://{}", self.repository.url_path())
@@ -133,6 +142,14 @@ pub(super) fn check_name(name: &str) -> HubResult<()> {
     is_tag(name).then_some(()).ok_or_else(invalid)
 }
 
+impl PushError {
+    /// Whether a caller who may write was refused for good. After a 412, `datasets` commits the
+    /// same staged files again.
+    pub(super) fn is_final(&self) -> bool {
+        matches!(self.0.status().as_u16(), 400 | 404 | 409 | 413)
+    }
+}
+
 impl From<HubError> for PushError {
     fn from(error: HubError) -> Self {
         Self(error)
@@ -141,7 +158,12 @@ impl From<HubError> for PushError {
 
 impl From<StoreError> for PushError {
     fn from(error: StoreError) -> Self {
-        Self(error.into())
+        Self(match error {
+            StoreError::QuotaExceeded { .. } | StoreError::Full { .. } => {
+                HubError::too_large(error.to_string())
+            }
+            _ => error.into(),
+        })
     }
 }
 

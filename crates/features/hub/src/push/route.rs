@@ -21,7 +21,8 @@ pub(crate) enum PushOperation {
     CreateBranch { name: String },
     CreateTag { revision: String },
     DeleteName { name: String },
-    XetToken,
+    XetToken { branch: String },
+    XetChunks { session: String, hash: String },
     Xorb { session: String, hash: String },
     Shard { session: String },
     LfsBatch,
@@ -56,14 +57,18 @@ impl PushRoute {
 impl PushOperation {
     fn parse(method: &str, parts: &[&str]) -> Option<Self> {
         let hex = |text: &str, digits| is_hex(text, digits).then(|| text.to_owned());
-        let session = || hex(parts[1], SESSION_DIGITS);
+        // The name of a branch may follow the ID.
+        let session = || hex(parts[1], parts[1].len().clamp(SESSION_DIGITS, 256));
         Some(match (method, parts) {
             ("POST", &["preupload", branch]) => Self::Preupload { branch: branch.into() },
             ("POST", &["commit", branch]) => Self::Commit { branch: branch.into() },
             ("POST", &["branch", name]) => Self::CreateBranch { name: name.into() },
             ("POST", &["tag", revision]) => Self::CreateTag { revision: revision.into() },
             ("DELETE", &["branch" | "tag", name]) => Self::DeleteName { name: name.into() },
-            ("GET", ["xet-write-token", _]) => Self::XetToken,
+            ("GET", &["xet-write-token", branch]) => Self::XetToken { branch: branch.into() },
+            ("GET", ["xet-write", _, "v1", "chunks", _, hash]) => {
+                Self::XetChunks { session: session()?, hash: hex(hash, 64)? }
+            }
             ("POST", ["xet-write", _, "v1", "xorbs", "default", hash]) => {
                 Self::Xorb { session: session()?, hash: hex(hash, 64)? }
             }

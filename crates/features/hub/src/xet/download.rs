@@ -6,6 +6,10 @@ use std::{ops::Range, sync::Arc};
 use bytes::Bytes;
 use futures::{TryStreamExt as _, stream};
 use holdfast_hub_format::CommitFile;
+use holdfast_hub_xet::{
+    chunk::CHUNK_BYTES_MAX,
+    xorb::{HEADER_BYTES, plain_header},
+};
 use holdfast_remote::s3::CONTENT_ID_HEADER;
 use holdfast_sigv4::sign::sha256_hex;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -13,7 +17,6 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use serde_json::{Map, json};
 
-use super::xorb::{CHUNK_BYTES_MAX, HEADER_BYTES, plain_header};
 use crate::{
     download::{self, xet_hash},
     range,

@@ -7,9 +7,13 @@
 use bytes::{Buf as _, BytesMut};
 use lz4_flex::block::decompress_into_with_dict;
 
-pub(crate) const CHUNK_BYTES_MAX: usize = 128 << 10;
-pub(crate) const CHUNKS_MAX: usize = 8_192;
-pub(crate) const HEADER_BYTES: usize = 8;
+use crate::chunk::CHUNK_BYTES_MAX;
+
+/// The most chunks of a xorb.
+pub const CHUNKS_MAX: usize = 8_192;
+
+/// The size of a chunk's header.
+pub const HEADER_BYTES: usize = 8;
 
 /// The start of the index that some clients append. The hub does not need it.
 const FOOTER_MAGIC: &[u8] = b"XETBLOB";
@@ -26,18 +30,24 @@ const LZ4_CONTENT_SIZE: u8 = 0x08;
 const LZ4_UNCOMPRESSED: u32 = 1 << 31;
 
 /// The header of an uncompressed chunk.
-pub(crate) fn plain_header(length: usize) -> [u8; HEADER_BYTES] {
+#[must_use]
+pub fn plain_header(length: usize) -> [u8; HEADER_BYTES] {
     let [a, b, c, _] = (length as u32).to_le_bytes();
     [0, a, b, c, PLAIN, a, b, c]
 }
 
-pub(crate) fn is_footer(received: &[u8]) -> bool {
+/// Whether the bytes that follow the last chunk are a footer.
+#[must_use]
+pub fn is_footer(received: &[u8]) -> bool {
     received.starts_with(FOOTER_MAGIC) && received.len() <= FOOTER_BYTES_MAX
 }
 
 /// Takes the first chunk off `received`, and returns its content. `None` if more bytes are needed,
 /// or only the footer is left.
-pub(crate) fn take_chunk(received: &mut BytesMut) -> Result<Option<Vec<u8>>, &'static str> {
+///
+/// # Errors
+/// What is wrong with the chunk.
+pub fn take_chunk(received: &mut BytesMut) -> Result<Option<Vec<u8>>, &'static str> {
     let header = received.first_chunk::<HEADER_BYTES>().filter(|_| !is_footer(received));
     let Some(mut header) = header.map(<[u8; HEADER_BYTES]>::as_slice) else { return Ok(None) };
     let version = header.get_u8();
@@ -88,13 +98,36 @@ fn decompress(frame: &[u8], length: usize) -> Option<Vec<u8>> {
     }
 }
 
+/// The first groups have one more byte each if the length is not a multiple of 4.
 fn ungroup(grouped: &[u8]) -> Vec<u8> {
+    let mut rest = grouped;
+    let groups: [&[u8]; 4] = std::array::from_fn(|index| {
+        let group;
+        (group, rest) = rest.split_at((grouped.len() + 3 - index) / 4);
+        group
+    });
     let mut content = vec![0; grouped.len()];
-    let mut source = grouped.iter();
-    for group in 0..4 {
-        for (place, byte) in content.iter_mut().skip(group).step_by(4).zip(&mut source) {
-            *place = *byte;
-        }
+    let (words, tail) = content.as_chunks_mut::<4>();
+    let [first, second, third, fourth] = groups;
+    // In this form, the compiler uses vector instructions.
+    for ((((word, a), b), c), d) in words.iter_mut().zip(first).zip(second).zip(third).zip(fourth) {
+        *word = [*a, *b, *c, *d];
+    }
+    for (place, group) in tail.iter_mut().zip(groups) {
+        *place = group[fourth.len()];
     }
     content
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grouped_bytes_of_any_length_return_to_their_places() {
+        for length in 0..40 {
+            let grouped: Vec<u8> = (0..4).flat_map(|group| (group..length).step_by(4)).collect();
+            assert_eq!(ungroup(&grouped), Vec::from_iter(0..length));
+        }
+    }
 }

@@ -1,0 +1,49 @@
+//! The keys of *chunk lists*. Such an object tells Xet clients the chunks of one stored file, so
+//! that they do not send them again. It is only a hint, and is deleted with its file.
+
+use std::collections::BTreeSet;
+
+use holdfast_macros::dyn_async;
+use holdfast_remote::s3::CallError;
+
+use crate::{RepoStore, Repository, short_hash};
+
+/// A list's name has this many digits of the hash of the file's first chunk, and then
+/// `KEY_DIGITS` of a hash of the file's key.
+pub const CHUNK_DIGITS: usize = 24;
+const KEY_DIGITS: usize = 32;
+
+impl Repository {
+    /// The key of the chunk list with this name.
+    #[must_use]
+    pub fn chunk_list_key(&self, name: &str) -> String {
+        self.files_prefix(".chunks") + name
+    }
+
+    /// The name of the chunk list of the file at `key`, which starts with `first_chunk`.
+    #[must_use]
+    pub fn chunk_list_name(&self, first_chunk: &str, key: &str) -> String {
+        format!("{first_chunk:.CHUNK_DIGITS$}{}", self.hash_key(key))
+    }
+
+    fn hash_key(&self, key: &str) -> String {
+        short_hash(key.strip_prefix(&self.prefix()).unwrap_or(key))[..KEY_DIGITS].to_owned()
+    }
+}
+
+#[dyn_async]
+impl RepoStore<'_> {
+    /// Deletes the chunk lists of the files at `keys`.
+    pub async fn delete_chunk_lists(&self, keys: &[String]) -> Result<(), CallError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let hashes: BTreeSet<String> = keys.iter().map(|it| self.repository.hash_key(it)).collect();
+        for list in self.list(&self.repository.chunk_list_key("")).await? {
+            if list.path.get(CHUNK_DIGITS..).is_some_and(|hash| hashes.contains(hash)) {
+                self.delete(&self.repository.chunk_list_key(&list.path)).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,48 @@
+//! Keeps the connection of a slow request open, by sending spaces ahead of its JSON.
+
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use holdfast_remote::StreamFailure;
+use http::Response;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use tokio::time::timeout;
+
+use crate::{
+    pull::state::HubNode,
+    response::{HubBody, HubError, HubResult, json_response, set_header},
+};
+
+/// A space every 5 seconds, because `huggingface_hub` 1.0 to 1.4 give up after 10.
+const SPACES_PER_DAY: u32 = 17_280;
+
+/// Responds with the JSON that `work` returns. The work continues if the client leaves, so that it
+/// releases what it holds. `name` identifies it in the log.
+pub(super) async fn respond(
+    node: &HubNode,
+    name: String,
+    work: BoxFuture<'static, HubResult<String>>,
+) -> HubResult {
+    let pause = node.day() / SPACES_PER_DAY;
+    let mut outcome = tokio::spawn(work).map(|joined| joined.map_err(HubError::unavailable)?);
+    if let Ok(json) = timeout(pause, &mut outcome).await {
+        return Ok(json_response(json?));
+    }
+    let space = || Ok::<_, StreamFailure>(Frame::data(Bytes::from_static(b" ")));
+    // Once the status is sent, only a broken response can tell the client of a failure.
+    let frames = stream::unfold(Some((outcome, name)), move |state| async move {
+        let (mut outcome, name) = state?;
+        Some(match timeout(pause, &mut outcome).await {
+            Err(_) => (space(), Some((outcome, name))),
+            Ok(Ok(json)) => (Ok(Frame::data(Bytes::from(json))), None),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, revision = name, "a push to the hub has failed");
+                (Err(StreamFailure::from(error)), None)
+            }
+        })
+    });
+    let frames = stream::iter([space()]).chain(frames);
+    let mut response = Response::new(HubBody::new(StreamBody::new(frames)));
+    set_header(&mut response, "content-type", "application/json");
+    Ok(response)
+}
