@@ -15,6 +15,7 @@
 //! | `publishing`, `removal` | adding and deleting commits and tags |
 //! | `refs`, `history` | telling tags from branches, and the ancestors of a commit |
 //! | `repositories` | finding repositories |
+//! | `conditional` | changing a tag only if it is as the caller has seen it |
 //! | `eviction` | deleting files that can be fetched again from another hub |
 //! | `views` | the documents of the admin API |
 //! | `catalog` | repositories with their revisions, sizes and damage |
@@ -23,6 +24,7 @@
 mod catalog;
 mod chunk_lists;
 mod commit;
+mod conditional;
 mod eviction;
 mod history;
 mod locks;
@@ -56,7 +58,10 @@ pub use self::{
     },
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
     refs::{REF_KIND_HEADER, RefKind, tag_refusal},
-    removal::{PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions},
+    removal::{
+        PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions,
+        remove_untagged,
+    },
     repositories::{RepositoryView, list_directories, list_repository_names},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore, replacing},
     token::{HubToken, TokenScope},

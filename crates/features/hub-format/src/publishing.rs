@@ -133,7 +133,7 @@ impl RepoStore<'_> {
 
     /// Must precede the change of the tag, so that a prune sees the tag or this object. A full
     /// bucket may refuse it, because deleting a tag is the first step to free space.
-    async fn note_untagged(&self, commit: &str) -> Result<(), CallError> {
+    pub(crate) async fn note_untagged(&self, commit: &str) -> Result<(), CallError> {
         if !is_commit(commit) {
             return Ok(());
         }

@@ -56,6 +56,24 @@ pub async fn remove_revisions(
     repo: RepoStore<'_>,
     revisions: &[String],
 ) -> Result<RemovalReport, CallError> {
+    Ok(remove(repo, revisions, true).await?.unwrap_or_default())
+}
+
+/// Like [`remove_revisions`], but returns `None` instead of deleting a revision that has a tag.
+#[dyn_async]
+pub async fn remove_untagged(
+    repo: RepoStore<'_>,
+    revision: &str,
+) -> Result<Option<RemovalReport>, CallError> {
+    remove(repo, &[revision.to_owned()], false).await
+}
+
+#[dyn_async]
+async fn remove(
+    repo: RepoStore<'_>,
+    revisions: &[String],
+    deletes_tags: bool,
+) -> Result<Option<RemovalReport>, CallError> {
     let lock = SweepLock::new(repo)?;
     let removing = async {
         let mut cancelled = revisions.to_vec();
@@ -68,6 +86,9 @@ pub async fn remove_revisions(
         clear_locks(repo, &cancelled).await?;
         for (tag, commit) in read_tags(repo).await? {
             if revisions.contains(&commit) {
+                if !deletes_tags {
+                    return Ok(None);
+                }
                 repo.delete(&repo.repository.tag_key(&tag)).await?;
             }
         }
@@ -76,7 +97,7 @@ pub async fn remove_revisions(
         let unsaved = unpublish(repo, revisions).await?;
         let (report, keys) = select_unused(files, &named_keys(repo, &[], 0).await?);
         finish_removal(&lock, keys, unsaved).await?;
-        Ok(RemovalReport { revisions: revisions.to_vec(), ..report })
+        Ok(Some(RemovalReport { revisions: revisions.to_vec(), ..report }))
     };
     lock.run(removing).await
 }

@@ -161,7 +161,8 @@ impl CachePins {
     }
 
     /// Whether a pinned prefix covers `prefix`, or some keys below it.
-    pub(crate) fn overlaps(&self, prefix: &str) -> bool {
+    #[must_use]
+    pub fn overlaps(&self, prefix: &str) -> bool {
         self.prefixes.iter().any(|it| it.starts_with(prefix) || prefix.starts_with(it.as_str()))
     }
 }
