@@ -1,4 +1,4 @@
-"""The model hub as Hugging Face's clients see it: serving, access, and the console."""
+"""The model hub as Hugging Face's clients see it: serving and access."""
 
 import json
 import os
@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
-from console import add_user, allow, console_url, root_keys
+from console import add_user, allow
 from harness import free_port, shared, until, wait_ready
 from huggingface_hub import HfApi, HfFileSystem, errors
 from support.hub_models import download_original, embed, push, put, read_files
@@ -230,33 +230,6 @@ def test_downloads_and_wrong_tokens_are_audited(cluster, folder):
     assert (line["user"], line["action"]) == ("watched", "s3:GetObject")
     assert line["resource"].endswith(f"hub/models/o/audited/{commit}/w")
     assert user.token not in log.read_text() + cluster.log(2)
-
-
-def test_the_console_lists_models_and_issues_tokens(tabs, cluster, hub, folder):
-    commit = push(cluster, folder, "shown/model", {"w": b"x" * 2048})
-    tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
-    tab.page.get_by_role("link", name="Models").click()
-    row = tab.page.get_by_role("row").filter(has_text="shown/model")
-    assert re.search(rf"{commit[:8]}\s+main\s+1\s+2.0 KiB", row.inner_text())
-    tab.check_accessibility()
-    row.get_by_role("button", name="Load").click()
-    tab.sees(f'revision="{commit}"')
-    tab.check_accessibility()
-
-    listing = allow("s3:ListBucket", "hub", Condition={"StringLike": {"s3:prefix": "models/shown/*"}})
-    keys = add_user(cluster, "viewer", listing, allow("s3:GetObject", "hub/models/shown/*"))
-    tab = tabs(console_url(cluster.log(1))).sign_in(*keys)
-    tab.open("models")
-    tab.click("Show one organization")
-    tab.field("Organization").fill("shown")
-    tab.submit("Show")
-    tab.sees("shown/model")
-    tab.click("Create token")
-    tab.submit("Create")
-    user = HubClient(hub.node, tab.field("HF_TOKEN").input_value())
-    assert user.files("shown/model") == {"w": b"x" * 2048}
-    cluster.adminctl("accesskey", "remove", json.loads(user.get("api/whoami-v2").body)["name"])
-    assert user.get("api/models/shown/model").status == 401
 
 
 def test_a_missing_or_wrong_setting_is_explained(start):

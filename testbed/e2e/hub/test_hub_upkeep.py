@@ -339,38 +339,6 @@ def test_a_policy_for_one_organization_is_enough_to_manage_it(cluster, folder):
     assert cluster.ask("hub", "list", "kernels/") == []
 
 
-def test_the_console_tags_and_removes_revisions_and_shows_damage(tabs, cluster, hub, push):
-    first, second = (push("web/m", model(number), "--share") for number in range(2))
-    cluster.s3().delete_object(Bucket="hub", Key=f"models/web/m/{first}/README.md")
-    tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
-    tab.open("models", organization="web")
-    tab.sees("README.md is missing")
-    tab.check_accessibility()
-    old, new = (tab.page.get_by_role("row").filter(has_text=it[:8]) for it in (first, second))
-    new.get_by_role("button", name="Tag").click()
-    tab.field("Tag name").fill("../x")
-    tab.click("Set tag")
-    tab.sees("tag is made of")
-    tab.field("Tag name").fill("v1")
-    tab.submit("Set tag")
-    expect(new).to_contain_text("v1")
-    new.get_by_role("button", name="Remove").click()
-    tab.field("What to remove").select_option("main")
-    tab.submit("Remove")
-    expect(new).not_to_contain_text("main")
-    old.get_by_role("button", name="Remove").click()
-    tab.submit("Remove")
-    expect(old).to_contain_text("shared")
-    assert listed(cluster, "web/m", "tags") == {first: [], second: ["v1"]}
-    assert hub.files("web/m", "v1") == model(1)
-
-    keys = add_user(cluster, "lister", allow("s3:ListBucket", "hub"))
-    tab = tabs(console_url(cluster.log(1))).sign_in(*keys)
-    tab.open("models", organization="web")
-    tab.sees("not checked")
-    expect(tab.button("Remove")).to_have_count(0)
-
-
 def test_a_pulled_through_model_is_shown_completed_and_repaired(tabs):
     with running_upstream({"a": b"1", "b": b"2", "c": b"3"}) as upstream:
         settings = {"HOLDFAST_HUB_UPSTREAM": upstream.url, "HOLDFAST_HUB_ALLOW": "o/*"}

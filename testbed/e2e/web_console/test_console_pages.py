@@ -18,7 +18,9 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("models", "overview", "drives", "pools", "caches", "repair", "jobs", "trace")},
+    "models": {},
+    "model": {"name": "acme/encoder"},
+    **{name: {} for name in ("overview", "drives", "pools", "caches", "repair", "jobs", "trace")},
     **{name: {} for name in ("events", "replication", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
@@ -27,7 +29,7 @@ DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user", 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with shared(3, 2) as made:
+    with shared(3, 2, env={"HOLDFAST_HUB_BUCKET": "hub"}) as made:
         made.s3(1).create_bucket(Bucket="docs")
         made.s3(1).put_object(Bucket="docs", Key="table.csv", Body=b"a,b\n1,2\n")
         yield made
@@ -238,7 +240,7 @@ def test_users_groups_policies_and_keys(tab, tabs, cluster):
         tab.sees(re.compile(verdict))
 
     ann = tabs(console_url(cluster.log(2))).sign_in("ann", secret)
-    expect(ann.page.locator("nav a")).to_have_text(["Buckets", "Access keys"])
+    expect(ann.page.locator("nav a")).to_have_text(["Buckets", "Models", "Access keys"])
     ann.open("keys")
     ann.click("Create access key")
     ann.click("Create")

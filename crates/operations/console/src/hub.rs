@@ -1,13 +1,16 @@
 //! The model hub's repositories and tokens.
+//!
+//! Each change names the state that the page showed, and is refused if that is out of date.
 
 use bytes::Bytes;
 use holdfast_hub_format::{
-    HubReader, HubStore, HubToken, RepoStore, Repository, TAG_RANGE, TAG_RULE, TokenScope,
-    is_commit, is_revision, is_tag, read_catalog, remove_revisions,
+    COMMIT_FILES_MAX, CachePins, CommitUses, HubListing, HubReader, HubStore, HubToken, RefKind,
+    RepoStore, Repository, RevisionSummary, TAG_RANGE, TAG_RULE, TokenScope, is_commit,
+    is_file_path, is_revision, is_tag, read_catalog, remove_untagged,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
-use http::{HeaderValue, Method, header, request::Parts};
+use http::{HeaderValue, Method, StatusCode, header, request::Parts};
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
 use serde_json::json;
@@ -27,12 +30,14 @@ pub(crate) struct HubChangeForm {
     change: RevisionChange,
 }
 
+/// `shown` is the commit that the page showed for the tag.
 #[derive(Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
 enum RevisionChange {
-    Tag { revision: String, tag: String },
-    Untag { tag: String },
-    Remove { revision: String },
+    Tag { tag: String, revision: String, kind: RefKind },
+    Move { tag: String, revision: String, shown: String },
+    Untag { tag: String, shown: String },
+    Remove { revision: String, tags: Vec<String>, modified: String },
 }
 
 /// The access key for which a hub token is issued. The page creates a new key for each token, so
@@ -42,24 +47,72 @@ pub(crate) struct HubTokenForm {
     access_key: String,
     secret_key: String,
     expires_at: u64,
+    #[serde(default)]
+    may_write: bool,
 }
 
 /// Issues a hub token. Pages cannot sign one themselves, because browsers have no HMAC on plain
 /// HTTP.
 pub(crate) fn issue_token(form: &HubTokenForm) -> ConsoleResult {
-    let token =
-        HubToken::issue(&form.access_key, &form.secret_key, form.expires_at, TokenScope::Read);
+    let scope = if form.may_write { TokenScope::Write } else { TokenScope::Read };
+    let token = HubToken::issue(&form.access_key, &form.secret_key, form.expires_at, scope);
     Ok(json_response(&json!({ "token": token })))
 }
 
-/// The revisions whose keys start with the query's `prefix`.
-pub(crate) async fn list_revisions(client: &UserClient, parts: &Parts) -> ConsoleResult {
+/// The revisions of the repository `name` and, with `pins=true`, what caches pin of them.
+pub(crate) async fn describe_repository(client: &UserClient, parts: &Parts) -> ConsoleResult {
     let query = FormValues::parse(parts.uri.query().unwrap_or_default());
-    let revisions = read_catalog(&UserBucket::open(client)?, query.require("prefix")?).await?;
-    Ok(json_response(&json!(revisions)))
+    let repository = parse_repository(query.require("name")?)?;
+    let revisions = read_catalog(&UserBucket::open(client)?, &repository.prefix()).await?;
+    let pins = if query.get("pins") == Some("true") && !revisions.is_empty() {
+        read_pins(client, &repository).await
+    } else {
+        Ok(CachePins::default())
+    };
+    let pins_error = pins.as_ref().err().map(|error| error.message.clone());
+    let pins = pins.unwrap_or_default();
+    let pinned = revisions.iter().filter(|it| is_pinned(&pins, it));
+    let pinned: Vec<&str> = pinned.map(|it| it.revision.as_str()).collect();
+    Ok(json_response(&json!({
+        "name": repository.url_path(),
+        "prefix": repository.prefix(),
+        "revisions": revisions,
+        "pinned_names": pins.revisions,
+        "pinned_revisions": pinned,
+        "pins_error": pins_error,
+    })))
 }
 
-/// Adds or removes a tag, or removes a revision. The change continues if the browser disconnects,
+/// All files of a commit, also those that pull-through has not fetched, or of a plain directory.
+pub(crate) async fn list_files(client: &UserClient, parts: &Parts) -> ConsoleResult {
+    let query = FormValues::parse(parts.uri.query().unwrap_or_default());
+    let repository = &parse_repository(query.require("name")?)?;
+    let revision = query.require("revision")?;
+    let store = &UserBucket::open(client)?;
+    let entry = |path: &str, size: u64, is_stored: bool| json!({ "path": path, "size": size, "is_stored": is_stored });
+    let mut files = Vec::new();
+    if is_commit(revision) {
+        let list = RepoStore { store, repository }.read_with_fetched(revision).await?;
+        let list = list.ok_or_else(|| out_of_date(revision))?;
+        files.extend(list.files.iter().map(|(path, it)| entry(path, it.size, it.is_stored())));
+    } else if is_revision(revision) {
+        let mut listing = HubListing::new(store, repository.files_prefix(revision));
+        while let Some(object) = listing.next_entry().await? {
+            if files.len() == COMMIT_FILES_MAX {
+                let message = format!("it has over {COMMIT_FILES_MAX} files; open it in Buckets");
+                return Err(ConsoleError::invalid(message));
+            }
+            if is_file_path(&object.path) {
+                files.push(entry(&object.path, object.size, true));
+            }
+        }
+    } else {
+        return Err(ConsoleError::invalid("the revision's name is not valid"));
+    }
+    Ok(json_response(&files.into()))
+}
+
+/// Changes a tag, or removes a revision. The change continues if the browser disconnects,
 /// because it may hold the repository's lock, and abandoning that lock would delay other writers.
 pub(crate) async fn change_revision(client: UserClient, form: HubChangeForm) -> ConsoleResult {
     let task = tokio::spawn(async move { apply(&client, form).await });
@@ -67,29 +120,82 @@ pub(crate) async fn change_revision(client: UserClient, form: HubChangeForm) -> 
 }
 
 async fn apply(client: &UserClient, form: HubChangeForm) -> ConsoleResult {
-    let repository = &Repository::parse(&form.repository)
-        .ok_or_else(|| ConsoleError::invalid("the repository's name is not valid"))?;
+    let repository = &parse_repository(&form.repository)?;
     let repo = RepoStore { store: &UserBucket::open(client)?, repository };
-    match form.change {
-        RevisionChange::Tag { revision, tag } if is_tag(&tag) => {
-            if !(is_commit(&revision) && repo.tag_commit(&tag, &revision).await?) {
-                let message = format!("{repository} has no commit {revision}; reload the page");
-                return Err(ConsoleError::invalid(message));
+    let (tag, is_done) = match &form.change {
+        RevisionChange::Tag { tag, revision, kind } if is_tag(tag) && is_commit(revision) => {
+            (tag, repo.create_ref(tag, revision, *kind).await?)
+        }
+        RevisionChange::Move { tag, revision, shown } if is_tag(tag) && is_commit(revision) => {
+            (tag, repo.move_ref(tag, shown, revision).await?)
+        }
+        RevisionChange::Untag { tag, shown } if is_revision(tag) => {
+            if read_pins(client, repository).await?.revisions.contains(tag) {
+                return Err(pinned_error(repository, tag));
             }
+            (tag, repo.delete_ref(tag, shown).await?)
         }
-        RevisionChange::Untag { tag } if is_revision(&tag) => {
-            repo.delete_tag(&tag).await?;
-        }
-        RevisionChange::Remove { revision } if is_revision(&revision) => {
-            let report = remove_revisions(repo, &[revision]).await?;
-            return Ok(json_response(&json!(report)));
-        }
-        RevisionChange::Remove { .. } => {
-            return Err(ConsoleError::invalid("the revision's name is not valid"));
+        RevisionChange::Remove { revision, tags, modified } => {
+            return remove(client, repo, revision, (tags, modified)).await;
         }
         _ => return Err(ConsoleError::invalid(TAG_RULE)),
+    };
+    if is_done { Ok(json_response(&json!({}))) } else { Err(out_of_date(tag)) }
+}
+
+/// Removes a revision with its tags, if those and its time are as the page showed them.
+async fn remove(
+    client: &UserClient,
+    repo: RepoStore<'_>,
+    revision: &str,
+    (tags, modified): (&[String], &str),
+) -> ConsoleResult {
+    let revisions = read_catalog(repo.store, &repo.repository.prefix()).await?;
+    let current = revisions.iter().find(|it| it.revision == revision);
+    let current = current.filter(|it| it.tags == tags && it.modified == modified);
+    let current = current.ok_or_else(|| out_of_date(revision))?;
+    if is_pinned(&read_pins(client, repo.repository).await?, current) {
+        return Err(pinned_error(repo.repository, revision));
     }
-    Ok(json_response(&json!({})))
+    for tag in tags {
+        if !repo.delete_ref(tag, revision).await? {
+            return Err(out_of_date(tag));
+        }
+    }
+    let report = remove_untagged(repo, revision).await?.ok_or_else(|| out_of_date(revision))?;
+    Ok(json_response(&json!(report)))
+}
+
+async fn read_pins(client: &UserClient, repository: &Repository) -> ConsoleResult<CachePins> {
+    let name = repository.url_path();
+    let request = StoreRequest::new(Method::GET, "/_admin/v1/hub/uses", &[("repository", &name)]);
+    let uses = serde_json::from_str::<CommitUses>(&client.fetch(request, Bytes::new()).await?);
+    Ok(uses.map_err(|why| ConsoleError::unavailable(format!("read the pins: {why}")))?.cache_pins)
+}
+
+/// Whether caches pin a revision by its name, by a tag, or by a prefix of keys.
+fn is_pinned(pins: &CachePins, revision: &RevisionSummary) -> bool {
+    let mut names = revision.tags.iter().chain([&revision.revision]);
+    names.any(|name| pins.revisions.contains(name)) || pins.overlaps(&revision.prefix)
+}
+
+fn parse_repository(name: &str) -> ConsoleResult<Repository> {
+    let invalid = || ConsoleError::invalid("the repository's name is not valid");
+    Repository::parse(name).ok_or_else(invalid)
+}
+
+fn out_of_date(name: &str) -> ConsoleError {
+    let message = format!("{name} has changed since this page was loaded; reload the page");
+    ConsoleError::new(StatusCode::CONFLICT, "PageOutOfDate", message)
+}
+
+fn pinned_error(repository: &Repository, name: &str) -> ConsoleError {
+    let message = format!(
+        "caches pin {}@{name}; first withdraw the pin on the Caches page, or with `adminctl cache \
+         forget`",
+        repository.url_path()
+    );
+    ConsoleError::new(StatusCode::CONFLICT, "PinnedByCaches", message)
 }
 
 struct UserBucket<'a> {

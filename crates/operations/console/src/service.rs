@@ -8,8 +8,8 @@
 //! | any method, `request` | session, CSRF token | passes an S3 or admin request on |
 //! | `POST permissions`, `policy-check`, `share` | session, CSRF token | see their modules |
 //! | `GET overview`, `health` | session, CSRF token | returns the cluster's state and traffic |
-//! | `POST hub-revisions` | session, CSRF token | tags or removes a revision |
-//! | `GET hub-revisions`, `POST hub-token` | session, CSRF token | lists models; signs a token |
+//! | `GET hub-repository`, `hub-files` | session, CSRF token | describes a model |
+//! | `POST hub-revisions`, `hub-token` | session, CSRF token | changes a model; signs a token |
 //! | `GET object` | session | downloads an object |
 //! | `POST zip` | session, CSRF token in the form | downloads several objects as a zip file |
 //!
@@ -174,7 +174,8 @@ impl Console {
                 let form = read_json(body, BODY_BYTES_MAX).await?;
                 objects::share(&client, &form, session.expires_at).await
             }
-            ("GET", "hub-revisions") => hub::list_revisions(&client, &parts).await,
+            ("GET", "hub-repository") => hub::describe_repository(&client, &parts).await,
+            ("GET", "hub-files") => hub::list_files(&client, &parts).await,
             ("POST", "hub-revisions") => {
                 hub::change_revision(client, read_json(body, BODY_BYTES_MAX).await?).await
             }

@@ -2,13 +2,13 @@
 
 import { command, getJson, hasCode } from "./api.js";
 import { conflict, requireUnchanged } from "./conflicts.js";
-import { copyable, notify, openDialog, sentence } from "./dialogs.js";
-import { badge, choice, fill, h, input, muted, table, visible } from "./dom.js";
+import { copyField, notify, openDialog, sentence } from "./dialogs.js";
+import { badge, choice, h, input, muted, refill, table, textButton, visible } from "./dom.js";
 import { number, plural } from "./format.js";
 import { showPage } from "./router.js";
 
 export const IAM = "/minio/admin/holdfast/v1/";
-const ROWS_MAX = 500;
+const ROWS_AT_ONCE = 500;
 
 /**
  * Sends a `UserOrder`, and returns the response's message, or its JSON with a new secret key.
@@ -98,12 +98,7 @@ export function confirmChange(title, effect, kind, fields) {
  */
 export function showSecret(response) {
   const { access_key, secret_key } = JSON.parse(response);
-  const fields = [
-    ["Access key", access_key],
-    ["Secret key", secret_key],
-  ].map(([label, value]) =>
-    h("div", { class: "field" }, h("span", {}, label), copyable(label, value)),
-  );
+  const fields = [copyField("Access key", access_key), copyField("Secret key", secret_key)];
   const note = h("p", {}, "Copy the secret key now. It is not shown again.");
   openDialog("New credentials", [note, ...fields]).dialog.addEventListener("close", showPage);
 }
@@ -154,27 +149,32 @@ export function nameList(names) {
  * @template T
  * @param {string} noun @param {T[]} items @param {(item: T) => string} searchText
  * @param {import("./dom.js").Column[]} columns @param {(item: T) => Content[]} cells
+ * @param {number} [rowsAtOnce]
  */
-export function filteredTable(noun, items, searchText, columns, cells) {
+export function filteredTable(noun, items, searchText, columns, cells, rowsAtOnce = ROWS_AT_ONCE) {
   const filter = input({
     type: "search",
     placeholder: "Filter",
     "aria-label": "Filter",
-    oninput: draw,
+    oninput: () => draw(rowsAtOnce),
   });
   const rows = h("div");
-  function draw() {
+  /** @param {number} shown */
+  function draw(shown) {
     const matches = items.filter((item) =>
       searchText(item).toLowerCase().includes(filter.value.toLowerCase()),
     );
-    const more = matches.length > ROWS_MAX && `; the first ${number(ROWS_MAX)} are shown`;
-    const count = plural(matches.length, noun).replace("policys", "policies");
-    fill(
+    const more = matches.length > shown && [
+      `; the first ${number(shown)} are shown`,
+      textButton("Show more", () => draw(shown + rowsAtOnce)),
+    ];
+    const count = plural(matches.length, noun).replace(/([cr])ys$/, "$1ies");
+    refill(
       rows,
-      table(columns, matches.slice(0, ROWS_MAX).map(cells)),
+      table(columns, matches.slice(0, shown).map(cells)),
       h("p", { class: "status" }, count, more),
     );
   }
-  draw();
+  draw(rowsAtOnce);
   return [h("div", { class: "toolbar" }, filter), rows];
 }

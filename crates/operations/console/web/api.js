@@ -57,10 +57,11 @@ async function send(method, url, { headers, body, signal }) {
 
 /**
  * Calls a route of the console: GET, or POST with a body.
- * @param {string} route @param {unknown} [body]
+ * @param {string} route @param {unknown} [body] @param {AbortSignal} [signal]
  */
-export async function call(route, body) {
-  return (await send(body ? "POST" : "GET", `api/${route}`, { body: JSON.stringify(body) })).json();
+export async function call(route, body, signal) {
+  const options = { body: JSON.stringify(body), signal };
+  return (await send(body ? "POST" : "GET", `api/${route}`, options)).json();
 }
 
 /**

@@ -114,6 +114,10 @@ export function copyable(label, value) {
   return h("div", { class: "joined" }, box, control);
 }
 
+/** @param {string} label @param {string} value */
+export const copyField = (label, value) =>
+  h("div", { class: "field" }, h("span", {}, label), copyable(label, value));
+
 /**
  * Shows the parts of a document that a form saves without having fields for them.
  * @param {XmlNode[]} nodes

@@ -119,6 +119,13 @@ export const textButton = (label, onclick) => button(label, onclick, undefined, 
  */
 export const badge = (level, word) => h("span", { class: `badge ${level}` }, word);
 
+/**
+ * The items that are present, with spaces between them.
+ * @param {Leaf[]} items
+ */
+export const spaced = (items) =>
+  items.filter(Boolean).flatMap((item, at) => (at ? [" ", item] : [item]));
+
 /** @param {Content[]} content */
 export const warning = (...content) =>
   h("div", { class: "callout warn" }, icon("alert"), h("p", {}, ...content));

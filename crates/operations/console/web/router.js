@@ -26,6 +26,7 @@ export const PAGES = {
   deleted: { title: "Deleted objects", parent: "buckets" },
   settings: { title: "Bucket settings", parent: "buckets" },
   models: { title: "Models", group: "Storage", icon: "layers" },
+  model: { title: "Model", parent: "models" },
   overview: { title: "Overview", group: "Cluster", icon: "pulse", action: "admin:ServerInfo" },
   drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
   pools: { title: "Pools", group: "Cluster", icon: "layers", action: "admin:ServerInfo" },

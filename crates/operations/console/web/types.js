@@ -20,6 +20,19 @@
  * @property {AbortSignal} signal Aborts when the user leaves the page.
  */
 
+/**
+ * The model hub's documents, which are defined in ../src/hub.rs. `readRepository` adds `tags`.
+ * @typedef {{repository: string, revision: string, tags: string[], prefix: string, files: number,
+ *   kind: "commit" | "incomplete" | "shared" | "directory", bytes: number, modified: string,
+ *   unfetched_files: number, damage: string | null, unchecked: boolean, pinned: boolean,
+ *   branches: string[], title: string, author: string | null, private: boolean}} HubRevision
+ * @typedef {{name: string, commit: string, is_branch: boolean}} HubTag
+ * @typedef {{path: string, size: number, is_stored: boolean}} HubFile
+ * @typedef {{name: string, prefix: string, revisions: HubRevision[],
+ *   tags: HubTag[], pinned_names: string[], pinned_revisions: string[],
+ *   pins_error: string | null}} HubRepository
+ */
+
 /** @typedef {{id: string, label: string}} SignInProvider */
 
 /**

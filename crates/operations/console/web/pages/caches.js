@@ -1,9 +1,11 @@
-// The disks of caches and gateways, and their progress with the requests of `adminctl cache warm`.
+// The disks of caches and gateways, and their progress with the requests to warm them.
 
-import { command, getJson, may } from "../api.js";
-import { notify, openDialog, sentence } from "../dialogs.js";
+import { getJson, may } from "../api.js";
+import { requireUnchanged } from "../conflicts.js";
+import { sentence } from "../dialogs.js";
 import {
   badge,
+  button,
   emptyState,
   fill,
   h,
@@ -16,7 +18,8 @@ import {
   textButton,
 } from "../dom.js";
 import { bytes, duration, plural } from "../format.js";
-import { poll, showPage } from "../router.js";
+import { poll } from "../router.js";
+import { CACHE, warm, withdraw } from "../warming.js";
 
 /**
  * Defined in crates/operations/diagnosis.
@@ -27,8 +30,6 @@ import { poll, showPage } from "../router.js";
  *   miss_bytes: number, requests: Record<string, WarmProgress>}} Gateway
  * @typedef {{target: string, pinned: boolean}} WarmRequest
  */
-
-const CACHE = "/_admin/v1/cache";
 
 /** @type {import("../dom.js").Column[]} */
 const COLUMNS = [
@@ -42,23 +43,20 @@ const COLUMNS = [
 
 /** @param {Page} page */
 export default async function render(page) {
-  const allowed = await may({ forget: ["admin:CancelBatchJob"] });
+  const allowed = await may({ warm: ["admin:StartBatchJob"], forget: ["admin:CancelBatchJob"] });
   const content = h("div");
-  fill(page.main, heading("Caches"), content);
+  const add = allowed.warm && button("Warm", () => warm(), "plus", "primary");
+  fill(page.main, heading("Caches", add), content);
   await poll(page, 3, async () => {
     /** @type {{gateways: Gateway[], requests: WarmRequest[]}} */
     const { gateways, requests } = await getJson(CACHE, { signal: page.signal });
-    const hint = [
-      "Start one on each GPU node, and fill it with ",
-      mono("adminctl cache warm"),
-      ".",
-    ];
+    const hint = "Start one on each GPU node, and warm it with the models that it serves.";
     refill(
       content,
       gateways.length
         ? section("Machines", null, table(COLUMNS, gateways.map(gatewayRow)))
         : emptyState("drive", "No caches or gateways", hint),
-      requests.map((request) => requestSection(request, gateways, allowed.forget)),
+      requests.map((request) => requestSection(request, gateways, allowed)),
     );
   });
 }
@@ -84,8 +82,11 @@ function gatewayRow(gateway) {
   ];
 }
 
-/** @param {WarmRequest} request @param {Gateway[]} gateways @param {boolean} mayForget */
-function requestSection({ target, pinned }, gateways, mayForget) {
+/**
+ * @param {WarmRequest} request @param {Gateway[]} gateways
+ * @param {{warm: boolean, forget: boolean}} allowed
+ */
+function requestSection({ target, pinned }, gateways, allowed) {
   const chosen = gateways.filter(({ requests }) => target in requests);
   const rows = chosen.map(({ name, requests }) => {
     const { state, cached_bytes, total_bytes, small_objects, error, notes } = requests[target];
@@ -98,19 +99,19 @@ function requestSection({ target, pinned }, gateways, mayForget) {
     const cached = `${bytes(cached_bytes)} of ${bytes(total_bytes)}`;
     return [named(name, error || notes?.[0] || small), states[state], cached];
   });
+  async function check() {
+    /** @type {{requests: WarmRequest[]}} */
+    const { requests } = await getJson(CACHE);
+    requireUnchanged("This request", pinned, requests.find((it) => it.target === target)?.pinned);
+  }
+  const [, data = target, machines] = target.match(/^(.*) on (\S+)$/s) ?? [];
+  const pin = () => warm({ target: data, machines, pin: true, check });
   return section(
     pinned ? `${target} (pinned)` : target,
-    mayForget && textButton("Withdraw", () => withdraw(target)),
+    [
+      allowed.warm && !pinned && textButton("Pin", pin),
+      allowed.forget && textButton("Withdraw", () => withdraw(target, check)),
+    ],
     table([["Machine", "grow"], ["State"], ["Cached", "end"]], rows),
   );
-}
-
-/** @param {string} target */
-function withdraw(target) {
-  async function submit() {
-    notify(await command(`${CACHE}/forget`, { query: { target } }));
-    showPage();
-  }
-  const content = h("p", {}, "Machines may then evict ", mono(target), ", and new ones skip it.");
-  openDialog("Withdraw request", content, { label: "Withdraw", submit });
 }
