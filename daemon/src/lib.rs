@@ -45,3 +45,7 @@ pub mod run;
 pub mod salvage;
 pub mod server;
 pub mod system;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&run::minio_import::FINISHED];

@@ -6,7 +6,7 @@
 pub mod cache;
 mod disk_cache;
 mod gateway;
-mod minio_import;
+pub(crate) mod minio_import;
 mod minio_source;
 mod opening;
 mod provisioning;

@@ -88,3 +88,7 @@ pub use proxies::{ClientOrigin, TrustedProxies};
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};
 pub use sse::bucket_kms_key;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&lifecycle::calendar::DOCUMENT, &lifecycle::scans::DOCUMENT];

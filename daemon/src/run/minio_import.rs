@@ -7,10 +7,9 @@
 use std::{env, fmt::Display, io, process::Stdio, time::Duration};
 
 use holdfast_admin::{import_marks, provision};
-use holdfast_engine_api::{ObjectStore as _, api::Document};
+use holdfast_engine_api::documents::DocumentFormat;
 use holdfast_node::failure::FatalError;
 use holdfast_providers::ldap;
-use holdfast_types::OperationId;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
     process::Command,
@@ -21,10 +20,10 @@ use super::{
     minio_source::{MinioSourceState, find_deployment},
 };
 
-/// The document that exists once the import is finished. It contains a [`MinioSourceState`] as
-/// JSON. Earlier releases stored the value of `HOLDFAST_IMPORT_FROM` in it, and they check only
-/// that the document exists.
-const FINISHED_DOCUMENT: &str = "minio-import";
+/// The document that exists once the import is finished, with MinIO's state if that was readable.
+/// Earlier releases stored the value of `HOLDFAST_IMPORT_FROM` instead.
+pub(crate) const FINISHED: DocumentFormat<Option<MinioSourceState>> =
+    DocumentFormat::json("minio-import").replacing_corrupt(Option::default);
 
 /// The time between two checks of whether an operator has run `adminctl import finish`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,10 +40,9 @@ enum ImportStage {
 pub(super) async fn import_once(process: &Process, running: &Running) -> Result<(), FatalError> {
     let Some(drives) = &process.config.import_from else { return Ok(()) };
     let store = &running.engine.store;
-    let absent = OperationId::NIL;
-    let document = store.document(FINISHED_DOCUMENT, absent).await.map_err(store_failure)?;
-    if let Document::Changed(_, record) = document {
-        return check_source(drives, &record).await;
+    let record = FINISHED.read(&**store).await.map_err(store_failure)?;
+    if record.exists() {
+        return check_source(drives, record.content).await;
     }
     let Some(deployment) = find_deployment(drives).await.transpose() else {
         tracing::warn!(
@@ -61,12 +59,11 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
     }
     Box::pin(check_ldap_users(process, running)).await;
     let state = MinioSourceState::read(drives).await;
-    let record = serde_json::to_vec(&state.as_ref().ok()).expect("the value serializes to JSON");
-    let recording = store.replace_document(FINISHED_DOCUMENT, absent, record.into());
-    recording.await.map_err(store_failure)?;
-    match state {
-        Ok(_) => log_finished(),
-        Err(why) => log_unchecked(drives, &why),
+    let why_unchecked = state.as_ref().err().cloned();
+    FINISHED.replace(&**store, &record, &state.ok()).await.map_err(store_failure)?;
+    match why_unchecked {
+        None => log_finished(),
+        Some(why) => log_unchecked(drives, &why),
     }
     Ok(())
 }
@@ -74,8 +71,8 @@ pub(super) async fn import_once(process: &Process, running: &Running) -> Result<
 /// Fails if MinIO's data has changed since the import. Serving the imported data would ignore the
 /// later writes and revoked permissions in MinIO. Importing again would undo the changes made in
 /// Holdfast. Removed buckets and unreadable drives cause only a warning.
-async fn check_source(drives: &str, record: &[u8]) -> Result<(), FatalError> {
-    let Ok(imported) = serde_json::from_slice::<MinioSourceState>(record) else {
+async fn check_source(drives: &str, imported: Option<MinioSourceState>) -> Result<(), FatalError> {
+    let Some(imported) = imported else {
         log_unchecked(drives, "its state was not recorded");
         return Ok(());
     };

@@ -12,7 +12,7 @@ const NAMED_MAX: usize = 10;
 
 /// A MinIO deployment's ID, with a hash of each bucket and a hash of its users and policies.
 #[derive(Serialize, Deserialize)]
-pub(super) struct MinioSourceState {
+pub(crate) struct MinioSourceState {
     deployment_id: String,
     buckets: BTreeMap<String, String>,
     users: Option<String>,

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use holdfast_engine_api::{ObjectStore, StoreError, api::Document};
-use holdfast_types::{OperationId, seam::Clock};
+use holdfast_engine_api::{ObjectStore, StoreError, documents::DocumentFormat};
+use holdfast_types::seam::Clock;
 use serde::{Deserialize, Serialize};
 
-/// The name of the cluster document.
-const DOCUMENT: &str = "lifecycle-calendar";
+/// A corrupt document does not confirm the clock, so it counts as a check long ago.
+pub(crate) const DOCUMENT: DocumentFormat<Calendar> = DocumentFormat::json("lifecycle-calendar")
+    .replacing_corrupt(|| Calendar { seen: 1, closed_until: 0 });
 
 /// A gap of more than this many days between two checks pauses expiration.
 const SILENT_DAYS: u64 = 2;
@@ -23,17 +23,12 @@ const WRITES_MAX: u32 = 8;
 /// The time of the last check and the end of the pause, in microseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Calendar {
+pub(crate) struct Calendar {
     seen: u64,
     closed_until: u64,
 }
 
 impl Calendar {
-    /// An unreadable document does not confirm the clock, so it counts as a check long ago.
-    fn read(bytes: &[u8]) -> Self {
-        serde_json::from_slice(bytes).unwrap_or(Self { seen: 1, closed_until: 0 })
-    }
-
     /// The calendar after a check at `now`.
     fn seen_at(self, now: u64, day: u64) -> Self {
         let has_jumped = self.seen > 0 && now > self.seen.saturating_add(SILENT_DAYS * day);
@@ -59,13 +54,10 @@ pub(super) async fn check_clock(
 ) -> Result<Option<u64>, StoreError> {
     for _ in 0..WRITES_MAX {
         let now = clock.wall_micros();
-        let (id, kept) = match store.document(DOCUMENT, OperationId::NIL).await? {
-            Document::Changed(id, bytes) => (id, Calendar::read(&bytes)),
-            Document::Absent | Document::Unchanged => (OperationId::NIL, Calendar::default()),
-        };
+        let stored = DOCUMENT.read(&**store).await?;
+        let kept = stored.content;
         let seen = kept.seen_at(now, day);
-        let text = serde_json::to_vec(&seen).expect("numbers serialize to JSON");
-        match store.replace_document(DOCUMENT, id, Bytes::from(text)).await {
+        match DOCUMENT.replace(&**store, &stored, &seen).await {
             Ok(true) => {}
             // Another node may be checking at the same time.
             Ok(false) | Err(StoreError::Unknown { .. } | StoreError::ConditionalConflict) => {
@@ -91,7 +83,7 @@ mod tests {
 
     #[test]
     fn unreadable_calendar_pauses_expiration_for_a_day() {
-        assert_eq!(Calendar::read(b"{").seen_at(1000, 10).closed_until, 1010);
+        assert_eq!(DOCUMENT.decode(Some(b"{")).unwrap().seen_at(1000, 10).closed_until, 1010);
     }
 
     /// A clock jump pauses expiration for a day, and correcting the clock ends the pause at once.

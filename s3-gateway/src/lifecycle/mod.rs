@@ -26,7 +26,7 @@
 
 mod abandoned;
 mod audit;
-mod calendar;
+pub(crate) mod calendar;
 pub(crate) mod configuration;
 mod deletion;
 mod expiry;
@@ -36,7 +36,7 @@ mod parts;
 mod planner;
 mod rule;
 pub(crate) mod rules;
-mod scans;
+pub(crate) mod scans;
 mod schedule;
 mod scheduler;
 #[cfg(test)]

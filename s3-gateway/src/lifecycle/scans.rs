@@ -26,9 +26,10 @@ use std::{
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::BucketReport,
+    documents::{DocumentFormat, JsonDocument},
     settings::{BucketSettings, Versioning},
 };
-use holdfast_jobs::{JsonDocument, bucket_names};
+use holdfast_jobs::bucket_names;
 use holdfast_macros::dyn_async;
 use holdfast_types::{seam::Clock, view::NextScan};
 use parking_lot::Mutex;
@@ -37,8 +38,8 @@ use serde::{Deserialize, Serialize};
 use super::{parts::ScanPart, schedule::Schedule};
 use crate::identity::rules::names;
 
-/// The name of the cluster document.
-const DOCUMENT: &str = "lifecycle-scans";
+pub(crate) const DOCUMENT: DocumentFormat<BTreeMap<String, LastScan>> =
+    DocumentFormat::json("lifecycle-scans");
 
 /// A bucket is scanned after this many days even if nothing can be due.
 const SKIPPED_DAYS_MAX: u64 = 30;
@@ -68,7 +69,7 @@ pub(super) struct FinishedScan {
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct LastScan {
+pub(crate) struct LastScan {
     /// See [`scan_basis`].
     basis: String,
     started_micros: u64,

@@ -49,7 +49,7 @@ mod xet;
 
 pub use self::{
     pull::{
-        cache_pins::CACHE_PLANS,
+        cache_pins::cache_plan_format,
         settings::PullSettings,
         state::{HubConfig, HubNode, HubPeers, PullConfig, PullCounters},
     },
@@ -58,3 +58,7 @@ pub use self::{
     route::{is_hub_path, note_scheme},
     service::Hub,
 };
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&pull::documents::RULES, &pull::documents::USES];

@@ -30,3 +30,14 @@ pub use self::{
     removal::discard_destination,
     send::{Replicator, SendCounters},
 };
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] = &[
+    &send::saved_uploads::DOCUMENT,
+    &site::history::DOCUMENT,
+    &site::term_status::DOCUMENT,
+    &verify::identity::DOCUMENT,
+    &verify::ledger::DOCUMENT,
+    &verify::spot_check::DOCUMENT,
+    &verify::waits::DOCUMENT,
+];

@@ -85,3 +85,7 @@ pub use replication::watch_destinations;
 #[doc(hidden)]
 pub use sealed::fuzzing;
 pub use service::install;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&cache::documents::PLAN, &cache::documents::REPORTS, &provision::ledger::FORMAT];

@@ -52,3 +52,7 @@ mod zip;
 pub use config::{ConsoleConfig, PeerGateways};
 pub use message::ConsoleBody;
 pub use service::Console;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&sign_outs::DOCUMENT, &stored_tokens::DOCUMENTS];

@@ -15,10 +15,9 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use holdfast_engine_api::{
-    ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentOwner},
+    StoreError,
+    documents::{DocumentFormat, JsonDocument},
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
@@ -32,7 +31,8 @@ use crate::{
 /// at least this old.
 pub(crate) const SESSION_MICROS_MAX: u64 = 7 * 86_400 * 1_000_000;
 
-const DOCUMENT: &str = "console-sign-outs";
+pub(crate) const DOCUMENT: DocumentFormat<EndedSessions> =
+    DocumentFormat::json("console-sign-outs");
 
 /// How long a node uses its copy of the document before it reads the document again.
 const FRESH: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ const PER_USER_MAX: usize = 32;
 
 /// Ended sessions by user. A session is known by the microsecond at which it began.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct EndedSessions(BTreeMap<String, EndedOfUser>);
+pub(crate) struct EndedSessions(BTreeMap<String, EndedOfUser>);
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct EndedOfUser {
@@ -111,13 +111,13 @@ impl LocalSignOuts {
 
 pub(crate) struct SignOuts {
     config: Arc<ConsoleConfig>,
-    document: CachedDocument<Arc<EndedSessions>>,
+    document: JsonDocument<EndedSessions>,
     local: Mutex<LocalSignOuts>,
 }
 
 impl SignOuts {
     pub(crate) fn new(config: Arc<ConsoleConfig>) -> Self {
-        let document = CachedDocument::new(DOCUMENT, config.clock.clone());
+        let document = JsonDocument::new(DOCUMENT, config.store.clone(), config.clock.clone());
         Self { config, document, local: Mutex::default() }
     }
 
@@ -129,7 +129,7 @@ impl SignOuts {
 
     pub(crate) async fn state(&self, user: &str, began: u64) -> SessionState {
         let local = self.refresh().await;
-        let stored = self.document.last_read().map(|copy| copy.content).unwrap_or_default();
+        let stored = self.document.last_read().unwrap_or_default();
         if stored.contains(user, began) || local.ended.contains(user, began) {
             SessionState::SignedOut
         } else if began < local.complete_from_micros {
@@ -159,7 +159,7 @@ impl SignOuts {
         }
         let is_recent = local.was_tried_within(RECENT, now);
         let timeout = if is_recent { READ_TIMEOUT } else { FIRST_READ_TIMEOUT };
-        if let Ok(Ok(_)) = tokio::time::timeout(timeout, self.document.read(self)).await {
+        if let Ok(Ok(_)) = tokio::time::timeout(timeout, self.document.read()).await {
             local.complete_from_micros = 0;
             local.tried_micros = Some(now);
             return local;
@@ -177,11 +177,11 @@ impl SignOuts {
     pub(crate) async fn add(&self, user: &str, began: u64) -> ConsoleResult<()> {
         let now = self.config.clock.wall_micros();
         self.local.lock().await.ended.add(user, began, now);
-        let add = |ended: &mut Arc<EndedSessions>| {
-            Arc::make_mut(ended).add(user, began, now);
+        let add = |ended: &mut EndedSessions| {
+            ended.add(user, began, now);
             Ok(())
         };
-        let written: Result<(), StoreError> = self.document.change(self, add).await;
+        let written: Result<(), StoreError> = self.document.try_change(add).await;
         written.map_err(|error| {
             ConsoleError::unavailable(format!(
                 "this browser is signed out, but other nodes could not be notified: {error}"
@@ -189,23 +189,6 @@ impl SignOuts {
         })?;
         tokio::time::sleep(FRESH).await;
         Ok(())
-    }
-}
-
-impl DocumentOwner<Arc<EndedSessions>> for SignOuts {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.config.store.clone())
-    }
-
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<EndedSessions>, StoreError> {
-        let Some(bytes) = bytes else { return Ok(Arc::default()) };
-        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
-            message: format!("read the console's sign-outs: {error}"),
-        })
-    }
-
-    async fn encode(&self, ended: &Arc<EndedSessions>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**ended).expect("the entries serialize to JSON"))
     }
 }
 

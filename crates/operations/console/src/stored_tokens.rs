@@ -5,19 +5,19 @@
 //! changes, so it can be read from an outdated copy of its document. Expired entries are dropped at
 //! the next write.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use holdfast_engine_api::{
-    ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+    StoreError,
+    documents::{DocumentFormat, JsonDocument},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConsoleConfig;
 
-static DOCUMENTS: LazyLock<Vec<String>> =
-    LazyLock::new(|| (0..64).map(|number| format!("console-tokens-{number}")).collect());
+pub(crate) const DOCUMENTS: DocumentFormat<Vec<TokenEntry>> =
+    DocumentFormat::json("console-tokens-");
+const DOCUMENT_COUNT: usize = 64;
 
 /// The most entries for one user. A further sign-in replaces that user's oldest entry, whose
 /// session then ends.
@@ -42,26 +42,28 @@ pub(crate) struct TokenEntry {
     pub(crate) encrypted: String,
 }
 
-type TokenEntries = Arc<Vec<TokenEntry>>;
-
 pub(crate) struct StoredTokens {
-    store: Arc<dyn ObjectStore>,
-    documents: Vec<CachedDocument<TokenEntries>>,
+    documents: Vec<JsonDocument<Vec<TokenEntry>>>,
 }
 
 impl StoredTokens {
     pub(crate) fn new(config: &ConsoleConfig) -> Self {
-        let documents =
-            DOCUMENTS.iter().map(|name| CachedDocument::new(name, config.clock.clone()));
-        Self { store: config.store.clone(), documents: documents.collect() }
+        let open = |number: usize| {
+            JsonDocument::new(DOCUMENTS, config.store.clone(), config.clock.clone())
+                .with_suffix(number.to_string())
+        };
+        Self { documents: (0..DOCUMENT_COUNT).map(open).collect() }
     }
 
     pub(crate) async fn add(&self, entry: TokenEntry, now: u64) -> Result<(), StoreError> {
-        let edit = |entries: &mut TokenEntries| {
-            add_entry(Arc::make_mut(entries), entry.clone(), now);
-            Ok::<_, StoreError>(())
+        let edit = |entries: &mut Vec<TokenEntry>| {
+            add_entry(entries, entry.clone(), now);
+            if serde_json::to_vec(entries).is_ok_and(|json| json.len() <= DOCUMENT_BYTES_MAX) {
+                return Ok(());
+            }
+            Err(StoreError::Overloaded { message: "too many console sessions".to_owned() })
         };
-        self.document_of(&entry.session).change(self, edit).await
+        self.document_of(&entry.session).try_change(edit).await
     }
 
     /// The encrypted tokens of a session; `None` if they were dropped.
@@ -70,38 +72,17 @@ impl StoredTokens {
         session: &BrowserSessionId,
     ) -> Result<Option<String>, StoreError> {
         let document = self.document_of(session);
-        let find = |copy: DocumentCopy<TokenEntries>| {
-            copy.content.iter().find(|it| it.session == *session).map(|it| it.encrypted.clone())
+        let find = |entries: Arc<Vec<TokenEntry>>| {
+            entries.iter().find(|it| it.session == *session).map(|it| it.encrypted.clone())
         };
         match document.last_read().and_then(find) {
-            None => document.read(self).await.map(find),
+            None => document.read().await.map(find),
             cached => Ok(cached),
         }
     }
 
-    fn document_of(&self, session: &BrowserSessionId) -> &CachedDocument<TokenEntries> {
-        &self.documents[crc32fast::hash(session.account.as_bytes()) as usize % DOCUMENTS.len()]
-    }
-}
-
-impl DocumentOwner<TokenEntries> for StoredTokens {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
-    }
-
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<TokenEntries, StoreError> {
-        let Some(bytes) = bytes else { return Ok(Arc::default()) };
-        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
-            message: format!("read the console's tokens: {error}"),
-        })
-    }
-
-    async fn encode(&self, entries: &TokenEntries) -> Result<Vec<u8>, StoreError> {
-        let bytes = serde_json::to_vec(&**entries).expect("the entries serialize to JSON");
-        if bytes.len() > DOCUMENT_BYTES_MAX {
-            return Err(StoreError::Overloaded { message: "too many console sessions".to_owned() });
-        }
-        Ok(bytes)
+    fn document_of(&self, session: &BrowserSessionId) -> &JsonDocument<Vec<TokenEntry>> {
+        &self.documents[crc32fast::hash(session.account.as_bytes()) as usize % DOCUMENT_COUNT]
     }
 }
 

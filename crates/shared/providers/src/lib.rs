@@ -17,3 +17,7 @@
 pub mod ldap;
 pub mod openid;
 pub mod vault;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&vault::approle::HISTORIES];

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_engine_api::{
     StoreError,
     api::Document,
-    cached_document::{ATTEMPTS_MAX, DocumentCopy, DocumentOwner as _},
+    documents::{ATTEMPTS_MAX, DocumentCopy},
 };
 use holdfast_iam::directory::{ChangeError, Directory, DirectoryError, change_log};
 use holdfast_macros::dyn_async;
@@ -173,8 +173,8 @@ impl Users {
         if let Some(first) = change_log::open_slot(&directory) {
             self.log.create(first).await?;
         }
-        let directory = Arc::new(directory);
-        let is_stored = self.document.replace(self, version, &directory).await?;
+        let bytes = self.encode(&directory).await?;
+        let is_stored = self.store.replace_document(DOCUMENT, version, bytes.into()).await?;
         if is_stored
             && has_old_key
             && let Err(error) = Box::pin(self.log.erase_before(&directory)).await

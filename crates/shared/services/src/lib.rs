@@ -46,3 +46,13 @@ pub use credentials::{ClusterSecrets, CredentialSource, NodeSecret, RootCredenti
 pub use external::LdapDirectory;
 pub use services::Services;
 pub use users::Users;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] = &[
+    &destinations::registry::DOCUMENT,
+    &events::targets::FORMAT,
+    &site::DELETIONS_DOCUMENT,
+    &site::DOCUMENT,
+    &site::revocations::DOCUMENT,
+    &token_order::DOCUMENTS,
+];

@@ -4,22 +4,20 @@
 //! times are therefore kept in many small documents, so that a sign-in does not rewrite the user
 //! directory. A token's *grant* is a hash of the permissions that it gives.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    documents::{DocumentFormat, JsonDocument},
+};
 use holdfast_iam::directory::{ExternalUser, limits};
-use holdfast_jobs::JsonDocument;
 use holdfast_types::seam::Clock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The names of the documents. The first byte of a user's hash selects one. With 20,000 users, each
-/// document has about 10 kB.
-static NAMES: LazyLock<Vec<String>> =
-    LazyLock::new(|| (0..=u8::MAX).map(|byte| format!("sign-ins-{byte:02x}")).collect());
+/// The first byte of a user's hash selects one of these documents. With 20,000 users, each has
+/// about 10 kB.
+pub(crate) const DOCUMENTS: DocumentFormat<NewestTokens> = DocumentFormat::json("sign-ins-");
 
 /// The most grants that are recorded for one issue time. Beyond this limit, a token with yet
 /// another grant ranks as older.
@@ -30,7 +28,7 @@ type NewestTokens = BTreeMap<String, NewestToken>;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct NewestToken {
+pub(crate) struct NewestToken {
     issued_micros: u64,
     /// The grants of the tokens with that issue time, in the order of their first use.
     grants: Vec<String>,
@@ -57,8 +55,11 @@ pub(crate) struct TokenOrder {
 
 impl TokenOrder {
     pub(crate) fn new(store: &Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
-        let open = |name: &'static String| JsonDocument::new(name, store.clone(), clock.clone());
-        Self { documents: NAMES.iter().map(open).collect(), clock }
+        let open = |byte: u8| {
+            JsonDocument::new(DOCUMENTS, store.clone(), clock.clone())
+                .with_suffix(format!("{byte:02x}"))
+        };
+        Self { documents: (0..=u8::MAX).map(open).collect(), clock }
     }
 
     /// Records the token that `user` was built from, and returns its rank. `first` is the user's

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::Document,
-    cached_document::{CachedDocument, DocumentOwner},
+    documents::{CachedDocument, DocumentCopy, DocumentSource},
 };
 use holdfast_iam::directory::{
     ChangeError, ConfiguredProviders, Directory, DirectoryError, SealingKey, SealingKeys,
@@ -106,7 +106,7 @@ impl Users {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Arc<Self> {
-        let document = CachedDocument::new(DOCUMENT, clock.clone());
+        let document = CachedDocument::new(clock.clone());
         let keys = OnceCell::new();
         let site = SiteDocument::new(store.clone(), clock.clone(), random.clone());
         Arc::new(Self {
@@ -416,12 +416,26 @@ impl Users {
     }
 }
 
-impl DocumentOwner<Arc<Directory>> for Users {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
+impl DocumentSource<Arc<Directory>> for Users {
+    async fn fetch(
+        &self,
+        last: Option<DocumentCopy<Arc<Directory>>>,
+    ) -> Result<DocumentCopy<Arc<Directory>>, StoreError> {
+        let known = last.as_ref().map_or(OperationId::NIL, |copy| copy.version);
+        let (version, mut directory) = match (self.store.document(DOCUMENT, known).await?, last) {
+            (Document::Changed(version, bytes), _) => (version, self.decode(Some(bytes)).await?),
+            (Document::Unchanged, Some(last)) => (known, last.content),
+            _ => (OperationId::NIL, self.decode(None).await?),
+        };
+        if change_log::slot(&directory).is_some() {
+            directory = Box::pin(self.apply_log(directory)).await?;
+        }
+        Ok(DocumentCopy::new(version, directory))
     }
+}
 
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<Directory>, StoreError> {
+impl Users {
+    pub(crate) async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<Directory>, StoreError> {
         let roots = [self.root()];
         let providers = self.providers.get().cloned();
         let Some(bytes) = bytes else {
@@ -446,14 +460,7 @@ impl DocumentOwner<Arc<Directory>> for Users {
         Ok(Arc::new(directory.with_providers(providers)))
     }
 
-    async fn complete(&self, directory: Arc<Directory>) -> Result<Arc<Directory>, StoreError> {
-        match change_log::slot(&directory) {
-            Some(_) => Box::pin(self.apply_log(directory)).await,
-            None => Ok(directory),
-        }
-    }
-
-    async fn encode(&self, directory: &Arc<Directory>) -> Result<Vec<u8>, StoreError> {
+    pub(crate) async fn encode(&self, directory: &Directory) -> Result<Vec<u8>, StoreError> {
         let keys = self.keys().await?;
         Ok(directory.to_bytes(keys, self.store.level(), &mut |buffer| fill(&*self.random, buffer)))
     }

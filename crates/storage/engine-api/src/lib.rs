@@ -16,7 +16,7 @@
 //! | [`shared_settings`] | the settings that two sites share |
 //! | [`events`] | the events of writes, and the interface of their targets |
 //! | [`replication`] | which destinations get a write, and the interface of their sender |
-//! | [`cached_document`] | a node's copy of a cluster document |
+//! | [`documents`] | the formats of cluster documents, and a node's copies of them |
 //! | [`keys`] | the key ring and its root keys |
 //! | [`wait_queue`], [`fair_pool`] | limits on requests and memory, and their queues |
 //! | [`waits`] | how long a request has waited for drives |
@@ -24,9 +24,9 @@
 pub mod api;
 pub mod attributes;
 pub mod bucket_lock;
-pub mod cached_document;
 pub mod checksum;
 pub mod conditions;
+pub mod documents;
 pub mod error;
 pub mod events;
 pub mod fair_pool;
@@ -45,3 +45,6 @@ pub mod waits;
 pub use error::StoreError;
 pub use meta::ObjectMeta;
 pub use object_store::ObjectStore;
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn documents::AnyDocumentFormat] = &[&keys::ring::DOCUMENT];

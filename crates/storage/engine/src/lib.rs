@@ -88,3 +88,14 @@ pub use repair::{
 };
 pub use seams::Connect;
 pub use set::{documents::LayoutChange, membership::ReplacedDriveData};
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] = &[
+    &bucket::move_document::DOCUMENT,
+    &moves::restore::DOCUMENT,
+    &moves::tasks::TASKS,
+    &repair::comparison_record::DOCUMENT,
+    &repair::rebuild::plan::PLAN,
+    &repair::rebuild::plan::RANGES,
+    &set::backup_gate::DOCUMENT,
+];

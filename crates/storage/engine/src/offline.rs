@@ -6,11 +6,8 @@ use holdfast_register::bucket::Ownership;
 use holdfast_types::{BucketStamp, Entry, RegisterKey};
 
 use crate::{
-    bucket::{
-        move_document::{DOCUMENT, MoveDocument},
-        record::BucketRecord,
-    },
-    set::backup_gate::{self, BackupRecord},
+    bucket::{move_document::DOCUMENT, record::BucketRecord},
+    set::backup_gate,
 };
 pub use crate::{encryption::whole_body::BodyDecryptor, object::document::embedded_document};
 
@@ -43,27 +40,27 @@ impl OfflineBucket {
 /// The register that records whether a backup is in progress.
 #[must_use]
 pub fn backup_register() -> RegisterKey {
-    RegisterKey::document(DOCUMENT)
+    RegisterKey::document(DOCUMENT.name)
 }
 
 /// The time limit of the backup in progress, read from an entry of [`backup_register`]. `None` if
 /// the entry shows no backup.
 #[must_use]
 pub fn backup_limit_micros(entry: &Entry) -> Option<u64> {
-    let document = MoveDocument::from_bytes(&entry.metadata).ok()?;
+    let document = DOCUMENT.decode(Some(&entry.metadata[..])).ok()?.upgraded();
     document.has_unfinished_backup().then_some(document.backup_until_micros)
 }
 
 /// The register in which each set records a backup until `adminctl backup finish`.
 #[must_use]
 pub fn set_backup_register() -> RegisterKey {
-    RegisterKey::document(backup_gate::DOCUMENT)
+    RegisterKey::document(backup_gate::DOCUMENT.name)
 }
 
 /// The time limit of a backup whose copies cannot be accepted, read from an entry of
 /// [`set_backup_register`]. `None` if the entry shows no such backup.
 #[must_use]
 pub fn void_backup_limit_micros(entry: &Entry) -> Option<u64> {
-    let record: BackupRecord = serde_json::from_slice(&entry.metadata).ok()?;
+    let record = backup_gate::DOCUMENT.decode(Some(&entry.metadata[..])).ok()?;
     (!record.refusal.is_empty()).then_some(record.until_micros)
 }

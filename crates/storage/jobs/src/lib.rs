@@ -24,16 +24,13 @@
 //! | `pages` | the versions of a bucket from a job's position on |
 //! | `run` | [`JobRun`]: the position, counters and pace of a running job |
 //! | `records` | the rules for changes of the stored list |
-//! | `document` | [`JsonDocument`] |
 
-mod document;
 mod pages;
 mod records;
 mod run;
 mod runner;
 mod workers;
 
-pub use document::JsonDocument;
 pub use pages::{VersionPages, bucket_names, retry_outages};
 pub use records::PART_OF;
 pub use run::{JobError, JobRun, JobWork};
@@ -42,3 +39,7 @@ pub use workers::{
     PeerWorkers, RoundGate, RuntimeRotation, Worker, WorkerError, WorkerPeers, WorkerRunner,
     WorkerScope, WorkerTask,
 };
+
+/// The formats of this crate's cluster documents.
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
+    &[&runner::DOCUMENT];

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, documents::JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     seam::Clock,
@@ -13,7 +13,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{document::JsonDocument, records};
+use crate::records;
 
 /// The most findings (descriptions of problems) that a job keeps. They are limited because they are
 /// written each time that the job's position is stored.

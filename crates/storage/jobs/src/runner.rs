@@ -7,7 +7,10 @@
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    documents::{DocumentFormat, JsonDocument},
+};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     seam::{Clock, Random},
@@ -17,15 +20,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    document::JsonDocument,
     pages::bucket_names,
     records::{self, PART_OF, UNFINISHED_MAX},
     run::{JobError, JobRun, JobWork},
     workers::{Worker, WorkerError, WorkerRunner, panic_message},
 };
 
-/// The name of the cluster document that lists the jobs.
-const DOCUMENT: &str = "jobs";
+/// The cluster document that lists the jobs.
+pub(crate) const DOCUMENT: DocumentFormat<JobsView> = DocumentFormat::json("jobs");
 
 /// The name of the worker that resumes jobs. Stalled jobs are also reported under this name.
 const WORKER: &str = "jobs";

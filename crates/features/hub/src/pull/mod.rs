@@ -35,7 +35,7 @@ pub(crate) mod cache_pins;
 mod calls;
 pub(crate) mod cleanup;
 mod commits;
-mod documents;
+pub(crate) mod documents;
 mod fetch;
 pub(crate) mod lookup;
 mod operator;

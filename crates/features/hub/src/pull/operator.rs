@@ -88,7 +88,7 @@ impl HubNode {
         self.check_writable().await?;
         let allowed = repository.to_lowercase().url_path();
         if !self.rules.read().await?.allowed.contains(&allowed) {
-            self.rules.change(|rules| _ = rules.allowed.insert(allowed.clone())).await?;
+            self.rules.change(&|rules| _ = rules.allowed.insert(allowed.clone())).await?;
         }
         let view = self.ask(OwnerCall::Pull(repository.clone(), request)).await?;
         match self.bucket.repository(repository).add_alias(name).await {
@@ -101,13 +101,13 @@ impl HubNode {
     pub async fn disallow(self: &Arc<Self>, repository: &Repository) -> Result<bool, HubError> {
         let name = repository.to_lowercase().url_path();
         let was_allowed = self.rules.read().await?.allowed.contains(&name);
-        self.rules.change(|rules| _ = rules.allowed.remove(&name)).await?;
+        self.rules.change(&|rules| _ = rules.allowed.remove(&name)).await?;
         Ok(was_allowed)
     }
 
     /// Sets the size of the bucket above which fetched files are evicted.
     pub async fn set_limit(self: &Arc<Self>, bytes: Option<u64>) -> Result<(), StoreError> {
-        self.rules.change(|rules| rules.limit_bytes = bytes).await
+        self.rules.change(&|rules| rules.limit_bytes = bytes).await.map(drop)
     }
 
     /// When clients have last used the commits of a repository.

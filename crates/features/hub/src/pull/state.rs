@@ -14,6 +14,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use holdfast_engine_api::documents::JsonDocument;
 use holdfast_hub_format::{PullView, RepoOrigin, Repository};
 use holdfast_hub_source::{UpstreamHub, UpstreamRevision};
 use holdfast_remote::{Connector, HttpClient};
@@ -23,7 +24,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::{
     calls::{OwnerCall, SpaceClaim},
-    documents::{HubDocument, HubRules, UseRecord},
+    documents::{HubRules, RULES, USES, UseRecord},
     parts::FileFetch,
     settings::PullSettings,
     shared_calls::SharedCalls,
@@ -146,8 +147,8 @@ pub struct PullCounters {
 pub struct HubNode {
     pub(super) config: HubConfig,
     pub(crate) bucket: Arc<ServedBucket>,
-    pub(super) rules: HubDocument<HubRules>,
-    pub(super) use_record: HubDocument<UseRecord>,
+    pub(super) rules: JsonDocument<HubRules>,
+    pub(super) use_record: JsonDocument<UseRecord>,
 
     // The state of this process as the receiver of clients' requests.
     pub(super) peer_client: Mutex<Option<HttpClient>>,
@@ -229,8 +230,8 @@ impl HubNode {
         });
         let clock = &bucket.clock;
         Self {
-            rules: HubDocument::new("hub", &bucket),
-            use_record: HubDocument::new("hub-uses", &bucket),
+            rules: JsonDocument::new(RULES, bucket.store().clone(), bucket.clock.clone()),
+            use_record: JsonDocument::new(USES, bucket.store().clone(), bucket.clock.clone()),
             peer_client: Mutex::default(),
             lookups: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |result| match result {
                 Ok(_) => 0,

@@ -17,6 +17,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::{
     calls::{FileRequest, SpaceClaim},
+    documents::HubRules,
     parts::{FileFetch, FilePart},
     reader, space,
     state::{HubNode, NO_RESUMING_MICROS, RATE_LIMITS_MAX},
@@ -183,11 +184,11 @@ impl FileTransfer<'_> {
     /// learns of the failure, so that none can resume with the wrong bytes.
     async fn reject(&self, hash: &str) -> HubResult<HubError> {
         let now = self.bucket.clock.wall_micros();
-        let recording = self.hub.rules.change(|rules| {
+        let record = |rules: &mut HubRules| {
             rules.wrong_hashes.retain(|_, at| now.saturating_sub(*at) < NO_RESUMING_MICROS);
             rules.wrong_hashes.insert(self.key.clone(), now);
-        });
-        recording.await?;
+        };
+        self.hub.rules.change(&record).await?;
         let listed = self.request.file.content_hash();
         let message = format!("upstream sent bytes with the hash {hash} instead of {listed}");
         Ok(HubError::new(StatusCode::BAD_GATEWAY, "FetchFailed", message))

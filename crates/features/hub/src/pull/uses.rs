@@ -75,15 +75,15 @@ pub(super) async fn record_uses(hub: &HubNode, uses: BTreeMap<String, u64>) -> H
         return Ok(());
     }
     let unstored = hub.uses.lock().clone();
-    let storing = hub.use_record.change(|record| {
+    let store = |record: &mut UseRecord| {
         merge(&mut record.used_at, &unstored);
         while record.used_at.len() > ENTRIES_MAX {
             let oldest = record.used_at.values().min().copied().unwrap_or(0);
             record.used_at.retain(|_, at| *at > oldest);
             record.known_since = record.known_since.max(oldest);
         }
-    });
-    storing.await?;
+    };
+    hub.use_record.change(&store).await?;
     hub.uses.lock().retain(|name, at| unstored.get(name) != Some(at));
     Ok(())
 }
@@ -106,7 +106,7 @@ async fn begin_record(hub: &HubNode) -> HubResult<()> {
             record.term = term;
             record.known_since = now;
         };
-        hub.use_record.change(restart).await?;
+        hub.use_record.change(&restart).await?;
     }
     Ok(())
 }

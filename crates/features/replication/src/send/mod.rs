@@ -43,7 +43,7 @@ mod parts;
 mod recent_writes;
 mod reuse_scan;
 mod reused_keys;
-mod saved_uploads;
+pub(crate) mod saved_uploads;
 mod source_failures;
 mod spare_copy;
 mod transfer;

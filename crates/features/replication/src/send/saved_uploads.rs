@@ -4,15 +4,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
-    cached_document::{CachedDocument, DocumentOwner},
+    documents::{DocumentFormat, JsonDocument},
 };
 use holdfast_types::seam::Clock;
 use serde::{Deserialize, Serialize};
 
-const DOCUMENT: &str = "replication-uploads";
+/// A corrupt document only makes transfers start over.
+pub(crate) const DOCUMENT: DocumentFormat<UploadsByName> =
+    DocumentFormat::json("replication-uploads").replacing_corrupt(BTreeMap::new);
 
 /// Keeps the document small while a destination refuses a large backlog.
 const PER_DESTINATION_MAX: usize = 128;
@@ -22,7 +23,7 @@ const KEPT_MICROS: u64 = 30 * 86_400 * 1_000_000;
 
 /// An open multipart upload at a destination.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DestinationUpload {
+pub(crate) struct DestinationUpload {
     pub(super) destination: String,
     pub(super) id: String,
     /// The order of the version that it is for.
@@ -34,19 +35,16 @@ pub(super) struct DestinationUpload {
 type UploadsByName = BTreeMap<String, DestinationUpload>;
 
 pub(super) struct SavedUploads {
-    store: Arc<dyn ObjectStore>,
-    document: CachedDocument<Arc<UploadsByName>>,
-    /// Keeps this node's transfers from making each other retry.
-    writing: tokio::sync::Mutex<()>,
+    document: JsonDocument<UploadsByName>,
 }
 
 impl SavedUploads {
     pub(super) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, document: CachedDocument::new(DOCUMENT, clock), writing: ().into() }
+        Self { document: JsonDocument::new(DOCUMENT, store, clock) }
     }
 
     pub(super) async fn get(&self, name: &str) -> Result<Option<DestinationUpload>, StoreError> {
-        Ok(self.document.read(self).await?.content.get(name).cloned())
+        Ok(self.document.read().await?.get(name).cloned())
     }
 
     /// Stores an entry, or removes it.
@@ -55,8 +53,7 @@ impl SavedUploads {
         name: &str,
         upload: Option<&DestinationUpload>,
     ) -> Result<(), StoreError> {
-        let edit = |all: &mut Arc<UploadsByName>| {
-            let all = Arc::make_mut(all);
+        let edit = |all: &mut UploadsByName| {
             all.remove(name);
             let Some(upload) = upload else { return Ok(()) };
             all.retain(|_, other| other.created_micros + KEPT_MICROS > upload.created_micros);
@@ -68,22 +65,6 @@ impl SavedUploads {
             all.insert(name.to_owned(), upload.clone());
             Ok(())
         };
-        let _writing = self.writing.lock().await;
-        self.document.change(self, edit).await
-    }
-}
-
-impl DocumentOwner<Arc<UploadsByName>> for SavedUploads {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
-    }
-
-    /// An unreadable document only makes transfers start over.
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<UploadsByName>, StoreError> {
-        Ok(Arc::new(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()))
-    }
-
-    async fn encode(&self, content: &Arc<UploadsByName>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**content).expect("the keys are strings"))
+        self.document.try_change(edit).await
     }
 }

@@ -9,10 +9,11 @@
 //! recorded or cleared. It never rises with time, so a restored site cannot catch up just by
 //! running.
 
+use holdfast_engine_api::documents::DocumentFormat;
 use holdfast_types::sabotage::{Bug, planted};
 use serde::{Deserialize, Serialize};
 
-pub(super) const DOCUMENT: &str = "site-history";
+pub(crate) const DOCUMENT: DocumentFormat<SiteHistory> = DocumentFormat::json("site-history");
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -75,7 +76,7 @@ pub(super) struct SiteReport {
 /// `site remove`, because a site can be restored from a snapshot that is older than either event.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SiteHistory {
+pub(crate) struct SiteHistory {
     position: u64,
     peer_cluster: String,
     /// The number of data losses that operators had accepted in this cluster at the last

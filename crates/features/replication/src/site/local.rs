@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_engine::{ChangeFeed, Engine};
-use holdfast_engine_api::{ObjectStore, StoreError};
-use holdfast_jobs::JsonDocument;
+use holdfast_engine_api::{ObjectStore, StoreError, documents::JsonDocument};
 use holdfast_macros::dyn_async;
 use holdfast_services::{Services, destinations::DestinationKind, site::SiteDocument};
 use holdfast_types::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_engine::Engine;
-use holdfast_jobs::JsonDocument;
+use holdfast_engine_api::documents::JsonDocument;
 use holdfast_services::Services;
 use holdfast_types::seam::Random;
 

@@ -6,8 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_engine_api::{ObjectStore, StoreError};
-use holdfast_jobs::JsonDocument;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    documents::{DocumentFormat, JsonDocument},
+};
 use holdfast_services::site::SiteState;
 use holdfast_types::{
     OperationId,
@@ -19,14 +21,14 @@ use serde::{Deserialize, Serialize};
 
 use super::history::SiteHistory;
 
-const DOCUMENT: &str = "site-progress";
+pub(crate) const DOCUMENT: DocumentFormat<SiteProgress> = DocumentFormat::json("site-progress");
 
 /// Once this many notes are stored, further notes are only logged, and one last note says so.
 const NOTES_MAX: usize = 500;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SiteProgress {
+pub(crate) struct SiteProgress {
     term: u64,
     pub(super) recovery_point_micros: Option<u64>,
     /// A version that the standby lacks in spite of the recovery point.

@@ -6,9 +6,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine_api::{
-    StoreError, replication::ReplicationConfig, shared_settings::check_writable,
+    StoreError,
+    documents::{DocumentFormat, JsonDocument},
+    replication::ReplicationConfig,
+    shared_settings::check_writable,
 };
-use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_jobs::Jobs;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallBody, ErrorDocument, PooledClient, S3Call, expect_root};
 use holdfast_s3_gateway::replica_headers::LOSSES;
@@ -28,7 +31,8 @@ use crate::{
 /// the requests of each check.
 pub const IDENTITY_CHECK_EVERY: Duration = Duration::from_secs(60);
 
-const DOCUMENT: &str = "replication-identities";
+pub(crate) const DOCUMENT: DocumentFormat<BTreeMap<String, BucketIdentity>> =
+    DocumentFormat::json("replication-identities");
 
 /// A status request waits this long for a destination.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +44,7 @@ const TRIAL_VERSION: &str = "00000000-0000-4000-8000-000000000001";
 /// What a destination last said about its bucket.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct BucketIdentity {
+pub(crate) struct BucketIdentity {
     is_absent: bool,
     /// Holdfast's ID of the bucket, or else its creation date; empty if that is unknown.
     id: String,

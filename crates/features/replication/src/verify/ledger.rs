@@ -7,13 +7,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::view::{JobProgress, JobState, JobView, JobsView};
+use holdfast_engine_api::documents::{DocumentFormat, DocumentMigration};
+use holdfast_types::{
+    ClusterLevel,
+    view::{JobProgress, JobState, JobView, JobsView},
+};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::arguments::{CONTENT, UNMATCHED, Unmatched};
 
-pub(super) const DOCUMENT: &str = "replication-repairs";
-pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";
+pub(crate) const DOCUMENT: DocumentFormat<RepairLedger> =
+    DocumentFormat::json("replication-repairs")
+        .with_migrations(MIGRATIONS)
+        .with_twin("replication-corrupt-copies");
+
+const MIGRATIONS: &[DocumentMigration] =
+    &[DocumentMigration { level: ClusterLevel::RECORDS, raise: join_ledger, lower: split_ledger }];
 
 /// The names of two arguments of a repair job. `REMOTE_BUCKET_ID` is the remote bucket's ID, if it
 /// has one. `REPEATED` is `true` if an earlier repair has made the first copy to that bucket.
@@ -43,13 +53,26 @@ const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
 const RETRY_MICROS_MIN: u64 = 10_000_000;
 const RETRY_MICROS_MAX: u64 = 300_000_000;
 
-/// The IDs of the destinations where a copy had corrupt bytes, and no repair has read all bodies
-/// since. No listing shows such corruption. The set is stored apart from the ledger, because a node
-/// of an older release would drop it when rewriting the ledger.
-pub(super) type CorruptDestinations = BTreeSet<String>;
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RepairLedger {
+    /// By destination ID.
+    pub(super) repairs: BTreeMap<String, RepairRecord>,
+    /// The IDs of the destinations where a copy had corrupt bytes, and no repair has read all
+    /// bodies since. No listing shows such corruption.
+    pub(super) corrupt: BTreeSet<String>,
+}
 
-/// By destination ID.
-pub(super) type RepairLedger = BTreeMap<String, RepairRecord>;
+/// Version 1 has only `repairs`, and its twin has `corrupt`.
+fn join_ledger(twins: Value) -> Value {
+    let fields = [("repairs", &twins[0]), ("corrupt", &twins[1])];
+    let present = fields.into_iter().filter(|(_, value)| !value.is_null());
+    present.map(|(name, value)| (name, value.clone())).collect()
+}
+
+fn split_ledger(ledger: Value) -> Value {
+    json!([ledger["repairs"], ledger["corrupt"]])
+}
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -65,8 +88,7 @@ pub(super) struct RepairRecord {
     pub(super) complete_micros: Option<u64>,
     /// How far versions are known to have arrived. It is cleared when the destination loses data or
     /// an operator starts a repair, and set again once a repair has queued all that the destination
-    /// lacks. A node of an older release drops this field whenever it changes the ledger, so the
-    /// field is also cleared if such a node records a loss.
+    /// lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) arrived: Option<ArrivedMark>,
 }
@@ -192,15 +214,6 @@ mod tests {
 
     fn list(state: JobState) -> JobsView {
         JobsView { jobs: vec![JobView { state, ..JobView::default() }], ..JobsView::default() }
-    }
-
-    /// A node of the previous release rewrites the whole ledger with only the fields that it knows.
-    /// Only `arrived` may be lost.
-    #[test]
-    fn a_record_has_no_field_that_the_previous_release_drops() {
-        let json = serde_json::to_value(RepairRecord::default()).unwrap();
-        let fields: BTreeSet<_> = json.as_object().unwrap().keys().map(String::as_str).collect();
-        assert_eq!(fields, ["scope", "losses", "job", "complete_micros"].into());
     }
 
     #[test]

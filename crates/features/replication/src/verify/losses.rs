@@ -12,7 +12,7 @@ use super::{
     compare::{ComparedVersion, VersionVerdict},
     confirm::{STALLED, confirm, wait_for_feed},
     inspect::{ComparedKey, compare_again},
-    ledger::{CorruptDestinations, RepairLedger},
+    ledger::RepairLedger,
     pair::BucketPair,
 };
 
@@ -36,12 +36,11 @@ pub(super) async fn record_loss(
     };
     let has_corrupt_copy = keys.iter().any(|key| is_corrupt(pair, key));
     if has_corrupt_copy {
-        let known = Box::pin(pair.context.ledger.read()).await?;
-        let mark = |ids: &mut CorruptDestinations| {
-            ids.retain(|id| known.contains_key(id));
-            ids.insert(pair.destination.id.clone());
+        let mark = |RepairLedger { repairs, corrupt }: &mut RepairLedger| {
+            corrupt.retain(|id| repairs.contains_key(id));
+            corrupt.insert(pair.destination.id.clone());
         };
-        Box::pin(pair.context.corrupt.change(&mark)).await?;
+        Box::pin(pair.context.ledger.change(&mark)).await?;
     }
     let has_loss = has_loss || has_corrupt_copy;
     if has_loss {
@@ -53,7 +52,7 @@ pub(super) async fn record_loss(
 /// Makes the recovery point unknown until a repair has ended.
 pub(super) async fn withdraw_recovery_point(pair: &BucketPair) -> Result<(), JobError> {
     let withdraw = |ledger: &mut RepairLedger| {
-        if let Some(record) = ledger.get_mut(&pair.destination.id) {
+        if let Some(record) = ledger.repairs.get_mut(&pair.destination.id) {
             record.complete_micros = None;
             record.arrived = None;
         }

@@ -39,9 +39,9 @@ mod fetch;
 #[doc(hidden)]
 pub mod fuzzing;
 mod headers;
-mod identity;
+pub(crate) mod identity;
 mod inspect;
-mod ledger;
+pub(crate) mod ledger;
 mod listing;
 mod losses;
 mod pair;
@@ -50,7 +50,7 @@ mod remote_version;
 mod removal;
 mod repair_job;
 mod scope;
-mod spot_check;
+pub(crate) mod spot_check;
 mod unmatched;
 mod verify_job;
 pub mod waits;
@@ -60,9 +60,10 @@ use std::{sync::Arc, time::Duration};
 use holdfast_engine::ChangeFeed;
 use holdfast_engine_api::{
     StoreError,
+    documents::JsonDocument,
     replication::{UNDATED_MICROS, VersionChange},
 };
-use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
+use holdfast_jobs::{Jobs, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
 use holdfast_types::view::{JobProgress, JobState, JobView};
@@ -134,17 +135,8 @@ impl Verifier {
         let store = jobs.store.clone();
         let clock = jobs.clock.clone();
         let ledger = JsonDocument::new(ledger::DOCUMENT, store.clone(), clock.clone());
-        let corrupt = JsonDocument::new(ledger::CORRUPT_DOCUMENT, store.clone(), clock.clone());
-        let context = Arc::new(ComparisonContext {
-            store,
-            clock,
-            feed,
-            registry,
-            replicator,
-            day,
-            ledger,
-            corrupt,
-        });
+        let context =
+            Arc::new(ComparisonContext { store, clock, feed, registry, replicator, day, ledger });
         let verify =
             Arc::new(VerifyWork { context: context.clone(), site_check: site_check.clone() });
         let repair = RepairWork { context: context.clone() };
@@ -246,7 +238,7 @@ impl Verifier {
         let mut record = RepairRecord { scope, losses, job, ..RepairRecord::default() };
         loop {
             let ledger = self.context.ledger.read().await?;
-            let old = ledger.get(id);
+            let old = ledger.repairs.get(id);
             record.arrived = arrived_since(old).filter(|_| !suspects_loss || old.is_none());
             if let Some(job) = Box::pin(self.replace_repair(id, old, &record)).await? {
                 return Ok(job);
@@ -265,7 +257,7 @@ impl Verifier {
         let record =
             RepairRecord { losses, job, complete_micros: Some(0), ..RepairRecord::default() };
         let insert = |ledger: &mut RepairLedger| {
-            ledger.entry(id.to_owned()).or_insert_with(|| record.clone());
+            ledger.repairs.entry(id.to_owned()).or_insert_with(|| record.clone());
         };
         Box::pin(self.context.ledger.change(&insert)).await.map(drop)
     }
@@ -280,7 +272,9 @@ impl Verifier {
         let was_unknown = self.read_recovery_point(id).await?.micros().is_none();
         let now = self.context.clock.wall_micros();
         let postpone = |ledger: &mut RepairLedger| {
-            if let Some(complete) = ledger.get_mut(id).and_then(|it| it.complete_micros.as_mut()) {
+            if let Some(complete) =
+                ledger.repairs.get_mut(id).and_then(|it| it.complete_micros.as_mut())
+            {
                 // The time must increase even if the clock is behind, so that `DeliveredRepairs`
                 // notices the change.
                 *complete = now.max(*complete + 1);
@@ -314,7 +308,7 @@ impl Verifier {
     #[dyn_async]
     pub async fn last_repair(&self, id: &str) -> Result<Option<JobView>, StoreError> {
         let ledger = self.context.ledger.read().await?;
-        let Some(record) = ledger.get(id) else { return Ok(None) };
+        let Some(record) = ledger.repairs.get(id) else { return Ok(None) };
         Ok(Some(record.latest_job(&self.jobs.list().await?).clone()))
     }
 
@@ -343,15 +337,15 @@ impl Verifier {
             return unknown(why);
         }
         let revision = scope.map(|it| it.revision).unwrap_or_default();
-        let Some(record) = ledger.get(id).filter(|record| record.scope == revision) else {
+        let Some(record) = ledger.repairs.get(id).filter(|record| record.scope == revision) else {
             return unknown("the existing objects have not been compared yet");
         };
         if record.losses < self.context.feed.losses() {
             return unknown("an abandoned set may have had unsent changes");
         }
-        let has_corrupt_copy = Box::pin(self.context.corrupt.read()).await?.contains(id);
-        // A node of an older release marks a repair as complete without reading the corrupt copies
-        // again. So `complete_micros` is ignored while a corrupt copy is recorded.
+        let has_corrupt_copy = ledger.corrupt.contains(id);
+        // Version 1 of the ledger is written in two steps, so a record with a corrupt copy can
+        // still have `complete_micros`.
         match record.complete_micros.filter(|_| !has_corrupt_copy) {
             Some(complete) if self.delivered_repairs.observe(id, complete, delivered) => {
                 Ok(RecoveryPoint::At(delivered))
@@ -398,14 +392,14 @@ impl Verifier {
         old: Option<&RepairRecord>,
         new: &RepairRecord,
     ) -> Result<Option<JobView>, StoreError> {
-        let has_corrupt_copy = Box::pin(self.context.corrupt.read()).await?.contains(id);
+        let has_corrupt_copy = Box::pin(self.context.ledger.read()).await?.corrupt.contains(id);
         let new = &new.following(old, has_corrupt_copy);
         let replace = |ledger: &mut RepairLedger| {
-            if ledger.get(id) == old {
-                ledger.insert(id.to_owned(), new.clone());
+            if ledger.repairs.get(id) == old {
+                ledger.repairs.insert(id.to_owned(), new.clone());
             }
         };
-        if self.context.ledger.change(&replace).await?.get(id) != Some(new) {
+        if self.context.ledger.change(&replace).await?.repairs.get(id) != Some(new) {
             return Ok(None);
         }
         if let Some(old) = old {
@@ -424,7 +418,7 @@ impl Verifier {
         let now = self.context.clock.wall_micros();
         registry.refresh().await?;
         let forget_removed = |ledger: &mut RepairLedger| {
-            ledger.retain(|id, record| {
+            ledger.repairs.retain(|id, record| {
                 registry.get(id).is_some() || now < record.job.updated_micros + ORPHAN_MICROS_MAX
             });
         };
@@ -432,7 +426,7 @@ impl Verifier {
         let jobs = self.jobs.list().await?;
         let losses = self.context.feed.losses();
         for destination in registry.all() {
-            let old = ledger.get(&destination.id);
+            let old = ledger.repairs.get(&destination.id);
             let scope = match self.context.scope_of(&destination).await {
                 // A new destination is stored before its rule. A repair that started in between
                 // would be cancelled by the next one, and take its count of versions with it.

@@ -3,14 +3,15 @@
 //! A destination's *scope* is the versions that it should have. The *ledger* stores each
 //! destination's last repair.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine::ChangeFeed;
 use holdfast_engine_api::{
-    ObjectStore, StoreError, settings::OBJECT_LOCK, shared_settings::SITE_LOCAL,
+    ObjectStore, StoreError, documents::JsonDocument, settings::OBJECT_LOCK,
+    shared_settings::SITE_LOCAL,
 };
-use holdfast_jobs::{JobError, JsonDocument};
+use holdfast_jobs::JobError;
 use holdfast_remote::s3::{CallError, PooledClient, S3Call, ServerRole, XmlElement, expect_root};
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;
 use holdfast_services::destinations::{DestinationKind, DestinationRegistry, RemoteDestination};
@@ -36,8 +37,6 @@ pub(super) struct ComparisonContext {
     pub(super) replicator: Arc<Replicator>,
     pub(super) day: Duration,
     pub(super) ledger: JsonDocument<RepairLedger>,
-    /// The ledger's `CorruptDestinations`.
-    pub(super) corrupt: JsonDocument<BTreeSet<String>>,
 }
 
 impl ComparisonContext {
@@ -69,7 +68,7 @@ impl ComparisonContext {
             scope => scope?.map(|it| it.revision).unwrap_or_default(),
         };
         let ledger = self.ledger.read().await?;
-        let Some(record) = ledger.get(id) else { return Ok(0) };
+        let Some(record) = ledger.repairs.get(id) else { return Ok(0) };
         let is_current = record.scope == revision && record.losses >= self.feed.losses();
         let is_waived = destination.unblocked.iter().any(|(path, micros)| {
             path.split_once('/').is_some_and(|(_, prefix)| prefix.is_empty())

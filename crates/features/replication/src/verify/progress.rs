@@ -89,11 +89,11 @@ impl Verifier {
             DestinationKind::Site => self.site_check.promoted_micros().await?,
             _ => Some(0),
         };
-        let is_corrupt = context.corrupt.read().await?.contains(id);
-        let Some(promoted) = promoted.filter(|_| !is_corrupt) else { return Ok(progress) };
         // Read the ledger before the scan of the feed and the scope after it: the repair must have
         // ended before the scan, and its scope must still apply afterwards.
         let ledger = context.ledger.read().await?;
+        let is_corrupt = ledger.corrupt.contains(id);
+        let Some(promoted) = promoted.filter(|_| !is_corrupt) else { return Ok(progress) };
         let mut add_unsent = |stored_micros: u64, change: VersionChange| {
             if change.bucket != bucket || change.kind == ChangeKind::Removed {
                 return;
@@ -107,7 +107,7 @@ impl Verifier {
         };
         let scanned = context.feed.visit_oldest(id, &mut add_unsent).await.unwrap_or(0);
         let scope = self.active_scope(destination).await?;
-        let record = ledger.get(id);
+        let record = ledger.repairs.get(id);
         let compared = record
             .zip(scope.as_ref())
             .and_then(|(record, scope)| record.compared_micros(scope, context.feed.losses()));
@@ -140,7 +140,8 @@ impl Verifier {
         destination: &RemoteDestination,
     ) -> Result<bool, StoreError> {
         let ledger = self.context.ledger.read().await?;
-        let current = ledger.get(&destination.id).zip(self.active_scope(destination).await?);
+        let current =
+            ledger.repairs.get(&destination.id).zip(self.active_scope(destination).await?);
         let losses = self.context.feed.losses();
         Ok(current.is_some_and(|(record, scope)| record.compared_micros(&scope, losses).is_some()))
     }
@@ -153,7 +154,7 @@ impl Verifier {
     ) -> Result<(), StoreError> {
         let context = &self.context;
         let id = &destination.id;
-        let Some(record) = ledger.get(id) else { return Ok(()) };
+        let Some(record) = ledger.repairs.get(id) else { return Ok(()) };
         let delay = self.feed_delay().as_micros() as u64;
         let step = delay.max((context.day / MARKS_A_DAY).as_micros() as u64);
         let old = record.arrived.as_ref().filter(|mark| mark.scope == record.scope);
@@ -172,7 +173,7 @@ impl Verifier {
         };
         let mark = ArrivedMark { scope, before_micros: delivered.saturating_sub(delay) };
         let store = |ledger: &mut RepairLedger| {
-            if let Some(unchanged) = ledger.get_mut(id).filter(|it| **it == *record) {
+            if let Some(unchanged) = ledger.repairs.get_mut(id).filter(|it| **it == *record) {
                 unchanged.arrived = Some(mark.clone());
             }
         };

@@ -22,7 +22,7 @@ use super::{
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
     fetch::VersionFetch,
     inspect::{ComparedKey, compare_batch},
-    ledger::{CorruptDestinations, LACKING, RepairLedger, UNDECIDED},
+    ledger::{LACKING, RepairLedger, UNDECIDED},
     listing::PairListing,
     losses::{CORRUPT, confirm_losses, recheck_corrupt, record_loss},
     pair::{BucketPair, ComparisonContext},
@@ -57,14 +57,13 @@ impl JobWork for RepairWork {
         let now = self.context.clock.wall_micros();
         let done = JobView { state: JobState::Done, updated_micros: now, ..run.job.clone() };
         let id = done.argument(DESTINATION);
-        let is_current =
-            self.context.ledger.read().await?.get(id).is_some_and(|it| it.job.id == done.id);
-        let is_intact = is_current && done.argument(CONTENT) == "true" && done.count(CORRUPT) == 0;
-        let clear = |ids: &mut CorruptDestinations| ids.retain(|it| !is_intact || it != id);
-        let has_corrupt_copy = self.context.corrupt.change(&clear).await?.contains(id);
-        let complete = |ledger: &mut RepairLedger| {
-            let record = ledger.get_mut(id);
-            if let Some(record) = record.filter(|record| record.job.id == done.id) {
+        let is_intact = done.argument(CONTENT) == "true" && done.count(CORRUPT) == 0;
+        let complete = |RepairLedger { repairs, corrupt }: &mut RepairLedger| {
+            if let Some(record) = repairs.get_mut(id).filter(|record| record.job.id == done.id) {
+                if is_intact {
+                    corrupt.remove(id);
+                }
+                let has_corrupt_copy = corrupt.contains(id);
                 record.job.clone_from(&done);
                 if done.count(UNDECIDED) == 0 && !has_corrupt_copy {
                     record.complete_micros.get_or_insert(now);
@@ -98,6 +97,7 @@ impl RepairWork {
         // The weekly repair must not undo the destination's lifecycle rules.
         let ledger = self.context.ledger.read().await?;
         let is_weekly = ledger
+            .repairs
             .get(&pair.destination.id)
             .is_some_and(|it| it.job.id == run.job.id && it.complete_micros.is_some());
         let mut has_recovery_point = is_weekly;

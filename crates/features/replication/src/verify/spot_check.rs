@@ -19,7 +19,8 @@ use std::{
 };
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use holdfast_jobs::{JobError, JsonDocument, Worker, WorkerError};
+use holdfast_engine_api::documents::{DocumentFormat, JsonDocument};
+use holdfast_jobs::{JobError, Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
 use http::Method;
@@ -34,7 +35,8 @@ use super::{
 };
 use crate::send::DeliveredWrite;
 
-const DOCUMENT: &str = "replication-landmarks";
+pub(crate) const DOCUMENT: DocumentFormat<Landmarks> =
+    DocumentFormat::json("replication-landmarks");
 
 /// A destination that takes longer is checked again in the next round.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,7 +49,7 @@ const DESTINATIONS_AT_ONCE: usize = 16;
 /// A stored [`DeliveredWrite`].
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Landmark {
+pub(crate) struct Landmark {
     key: String,
     version: String,
     delivered_micros: u64,

@@ -13,9 +13,10 @@ use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 use bytes::Bytes;
 use holdfast_engine_api::{
     StoreError,
+    documents::{DocumentFormat, JsonDocument},
     replication::{DueVersion, ReplicationConfig, ReplicationPolicy, VersionChange},
 };
-use holdfast_jobs::{Jobs, JsonDocument};
+use holdfast_jobs::Jobs;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::lifecycle::ExpiryForecast;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
@@ -24,7 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Verifier;
 
-const DOCUMENT: &str = "replication-held-versions";
+pub(crate) const DOCUMENT: DocumentFormat<BTreeMap<String, Vec<HeldExample>>> =
+    DocumentFormat::json("replication-held-versions");
 
 /// The most buckets of one destination that have an example.
 const EXAMPLES_MAX: usize = 8;
@@ -63,7 +65,7 @@ pub enum RepairNeed {
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct HeldExample {
+pub(crate) struct HeldExample {
     bucket: String,
     key: String,
     version: String,
@@ -190,12 +192,12 @@ async fn check_example(
 #[dyn_async]
 pub async fn repair_need(verifier: &Verifier, id: &str) -> Result<Option<RepairNeed>, StoreError> {
     let ledger = verifier.context.ledger.read().await?;
-    let Some(record) = ledger.get(id).filter(|it| it.complete_micros.is_none()) else {
+    let Some(record) = ledger.repairs.get(id).filter(|it| it.complete_micros.is_none()) else {
         return Ok(None);
     };
     Ok(Some(if !record.job.has_ended() {
         RepairNeed::Time
-    } else if verifier.context.corrupt.read().await?.contains(id) {
+    } else if ledger.corrupt.contains(id) {
         RepairNeed::ContentRepair
     } else if record.is_undecided() {
         RepairNeed::Decision

@@ -6,26 +6,26 @@
 //! The [`CachePlan`] has the requests, and a slot for each gateway. A gateway writes its reports to
 //! its slot's own document, so gateways do not contend. Slots are reused, because documents are
 //! never deleted. `holdfastd cache` has a slot like a gateway, and a node writes its reports.
-//!
-//! The requests for chosen machines are a second document. Release 0.4 does not know it, and so
-//! neither drops their machines nor carries them out on every gateway.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_admin_api::matches_machine;
 use holdfast_diagnosis::GatewayCacheView;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
-    api::Document,
-    cached_document::{CachedDocument, DocumentOwner},
+    documents::{DocumentFormat, JsonDocument},
 };
-use holdfast_hub::CACHE_PLANS;
-use holdfast_types::{OperationId, seam::Clock};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use holdfast_hub::cache_plan_format;
+use holdfast_types::{ClusterLevel, seam::Clock};
+use serde::{Deserialize, Serialize};
 
 use super::target::WarmTarget;
+
+pub(crate) const PLAN: DocumentFormat<CachePlan> = cache_plan_format();
+
+/// The report in each slot, by its number.
+pub(crate) const REPORTS: DocumentFormat<GatewayReport> = DocumentFormat::json("cache-gateway-");
 
 /// A gateway reports at least this often.
 pub(super) const REPORT_SECONDS: u64 = 5;
@@ -53,7 +53,7 @@ const READS_AT_ONCE: usize = 32;
 /// What operators have requested, and which gateways there are.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct CachePlan {
+pub(crate) struct CachePlan {
     /// Oldest first.
     pub(super) requests: Vec<WarmRequest>,
     pub(super) slots: BTreeMap<u32, GatewaySlot>,
@@ -134,69 +134,45 @@ pub(crate) struct MachineReport {
 /// The document of a slot. The requests in its view are named by their IDs.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct GatewayReport {
+pub(crate) struct GatewayReport {
     pub(super) instance: String,
     pub(super) written_seconds: u64,
     pub(super) view: GatewayCacheView,
-    /// Set by a gateway of release 0.4, by leaving the field out.
-    #[serde(default = "is_true")]
-    pub(super) ignores_machines: bool,
-}
-
-const fn is_true() -> bool {
-    true
+    /// Without `false` here, release 0.5 fails the machine's requests with `--on`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ignores_machines: Option<bool>,
 }
 
 pub(crate) struct CacheDocuments {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
-    plan: CachedDocument<Arc<CachePlan>>,
-    /// The requests for chosen machines. It has no slots.
-    machines: CachedDocument<Arc<CachePlan>>,
+    plan: JsonDocument<CachePlan>,
 }
 
 impl CacheDocuments {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
-        let [plan, machines] = CACHE_PLANS.map(|name| CachedDocument::new(name, clock.clone()));
-        Self { store, clock, plan, machines }
+        Self { plan: JsonDocument::new(PLAN, store.clone(), clock.clone()), store, clock }
     }
 
     pub(super) fn now_seconds(&self) -> u64 {
         self.clock.wall_micros() / 1_000_000
     }
 
-    /// Both documents as one plan.
     pub(super) async fn plan(&self) -> Result<Arc<CachePlan>, StoreError> {
-        let mut plan = self.plan.read(self).await?.content;
-        let chosen = self.machines.read(self).await?.content;
-        if !chosen.requests.is_empty() {
-            Arc::make_mut(&mut plan).requests.extend_from_slice(&chosen.requests);
-        }
-        Ok(plan)
+        self.plan.read().await
     }
 
-    /// Changes the slots, or the requests for all gateways.
+    /// Changes the plan, and drops the requests that have ended.
     pub(super) async fn change<R, E: From<StoreError>>(
         &self,
         edit: impl Fn(&mut CachePlan) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.change_requests(false, edit).await
-    }
-
-    /// Changes one of the two documents, and drops its requests that have ended.
-    pub(super) async fn change_requests<R, E: From<StoreError>>(
-        &self,
-        has_machines: bool,
-        edit: impl Fn(&mut CachePlan) -> Result<R, E>,
-    ) -> Result<R, E> {
         let now = self.now_seconds();
-        let edit = |plan: &mut Arc<CachePlan>| {
-            let plan = Arc::make_mut(plan);
+        let edit = |plan: &mut CachePlan| {
             plan.requests.retain(|request| request.is_active(now));
             edit(plan)
         };
-        let document = if has_machines { &self.machines } else { &self.plan };
-        document.change(self, edit).await
+        self.plan.try_change(edit).await
     }
 
     /// The last report of each gateway; an empty one if it has only joined.
@@ -206,7 +182,7 @@ impl CacheDocuments {
     }
 
     async fn report(&self, slot: u32, owner: &GatewaySlot) -> Result<GatewayReport, StoreError> {
-        let report: GatewayReport = parse(self.read_slot(slot).await?.1)?;
+        let report = REPORTS.read_one(&*self.store, &slot.to_string()).await?.content;
         if report.instance == owner.instance {
             return Ok(report);
         }
@@ -216,7 +192,7 @@ impl CacheDocuments {
             instance,
             written_seconds: joined_seconds,
             view,
-            ignores_machines: false,
+            ignores_machines: None,
         })
     }
 
@@ -248,11 +224,11 @@ impl CacheDocuments {
             None => self.join(&plan, &instance, is_new, &view).await?,
         };
         let written_seconds = self.now_seconds();
-        let report = GatewayReport { instance, written_seconds, view, ignores_machines: false };
-        let bytes = serde_json::to_vec(&report).expect("the report serializes to JSON");
-        let (version, _) = self.read_slot(slot).await?;
+        let ignores_machines = (self.store.level() < ClusterLevel::RECORDS).then_some(false);
+        let report = GatewayReport { instance, written_seconds, view, ignores_machines };
+        let old = REPORTS.read_one(&*self.store, &slot.to_string()).await?;
         // If the slot's previous owner has written meanwhile, the next report succeeds.
-        self.store.replace_document(&slot_document(slot), version, bytes.into()).await.map(drop)
+        REPORTS.replace(&*self.store, &old, &report).await.map(drop)
     }
 
     /// Takes a slot, and frees those of machines that are gone.
@@ -293,36 +269,4 @@ impl CacheDocuments {
     fn is_gone(&self, report: &GatewayReport) -> bool {
         self.now_seconds().abs_diff(report.written_seconds) >= GONE_SECONDS
     }
-
-    async fn read_slot(&self, slot: u32) -> Result<(OperationId, Option<Bytes>), StoreError> {
-        Ok(match self.store.document(&slot_document(slot), OperationId::NIL).await? {
-            Document::Changed(version, bytes) => (version, Some(bytes)),
-            Document::Absent | Document::Unchanged => (OperationId::NIL, None),
-        })
-    }
-}
-
-impl DocumentOwner<Arc<CachePlan>> for CacheDocuments {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
-    }
-
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<CachePlan>, StoreError> {
-        parse(bytes).map(Arc::new)
-    }
-
-    async fn encode(&self, plan: &Arc<CachePlan>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**plan).expect("the plan serializes to JSON"))
-    }
-}
-
-fn slot_document(slot: u32) -> String {
-    format!("cache-gateway-{slot}")
-}
-
-fn parse<T: DeserializeOwned + Default>(bytes: Option<Bytes>) -> Result<T, StoreError> {
-    let Some(bytes) = bytes else { return Ok(T::default()) };
-    serde_json::from_slice(&bytes).map_err(|error| StoreError::Internal {
-        message: format!("read the state of the gateways' caches: {error}"),
-    })
 }

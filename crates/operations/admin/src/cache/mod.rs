@@ -64,15 +64,13 @@ pub(crate) async fn view(admin: &Admin) -> AdminResult<CacheView> {
 fn view_of(plan: &CachePlan, reports: Vec<GatewayReport>, now: u64) -> CacheView {
     let active = || plan.requests.iter().filter(|request| request.is_active(now));
     let mut gateways = Vec::new();
-    for GatewayReport { written_seconds, view: mut gateway, ignores_machines, .. } in reports {
+    for GatewayReport { written_seconds, view: mut gateway, .. } in reports {
         let age = now.abs_diff(written_seconds);
         gateway.silent_seconds = (age >= SILENT_SECONDS).then_some(age);
         let mut by_id = std::mem::take(&mut gateway.requests);
         for request in plan.requests_for(&gateway.name, now) {
             let mut progress = by_id.remove(&request.id).unwrap_or_default();
-            let is_ignored = ignores_machines && !request.machines.is_empty();
-            let upgrade = || "its release ignores requests with --on; upgrade it".to_owned();
-            if let Some(error) = obstacle(&gateway).or_else(|| is_ignored.then(upgrade)) {
+            if let Some(error) = obstacle(&gateway) {
                 progress.state = WarmState::Failed;
                 progress.error = error;
             }
@@ -116,9 +114,11 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let name = new.name();
     let add = |plan: &mut CachePlan| {
         plan.requests.retain(|it| it.pinned || it.name() != name);
+        let is_alike = |it: &&WarmRequest| it.machines.is_empty() == new.machines.is_empty();
+        let count = plan.requests.iter().filter(is_alike).count();
         if let Some(old) = plan.requests.iter_mut().find(|it| it.name() == name) {
             *old = WarmRequest { pinned: true, ..new.clone() };
-        } else if plan.requests.len() < REQUESTS_MAX {
+        } else if count < REQUESTS_MAX {
             plan.requests.push(new.clone());
         } else {
             let why = format!("there are {REQUESTS_MAX} requests; run `adminctl cache forget`");
@@ -126,7 +126,7 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
         }
         Ok(())
     };
-    admin.caches.change_requests(!new.machines.is_empty(), add).await?;
+    admin.caches.change(add).await?;
     let notes = notes_on(&new, &*admin.caches.plan().await?);
     Ok(AcceptedWarm { target: name, notes })
 }
@@ -209,16 +209,16 @@ async fn withdraw(admin: &Admin, name: &str) -> AdminResult<String> {
         Some(exact) => (vec![exact], of_target.filter(|it| it.id != exact.id).collect()),
         None => (of_target.collect(), Vec::new()),
     };
-    let Some(first) = removed.first() else {
+    if removed.is_empty() {
         let why = format!("there is no request {name}; see `adminctl cache status`");
         return Err(invalid("InvalidArgument", why));
-    };
+    }
     let names = Vec::from_iter(removed.iter().map(|it| it.name()));
     let remove = |plan: &mut CachePlan| {
         plan.requests.retain(|it| !names.contains(&it.name()));
         Ok::<_, StoreError>(())
     };
-    admin.caches.change_requests(!first.machines.is_empty(), remove).await?;
+    admin.caches.change(remove).await?;
     let mut lines = vec![format!(
         "removed the request {}; its data stays cached until it is evicted or expires",
         names.join(" and ")
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_machines_concerns_only_those_and_fails_on_an_older_gateway() {
+    fn a_request_for_machines_concerns_only_those() {
         let request = WarmRequest {
             id: "id".into(),
             target: WarmTarget { bucket: "b".into(), prefix: String::new(), revision: None },
@@ -268,18 +268,14 @@ mod tests {
             machines: parse_machines("b1:9000,a*,a*").unwrap(),
         };
         let plan = CachePlan { requests: vec![request], ..CachePlan::default() };
-        let state = |name: &str, is_current: bool| {
-            let mut report = serde_json::json!({ "view": { "name": name, "has_cache": true } });
-            if is_current {
-                report["ignores_machines"] = false.into();
-            }
+        let state = |name: &str| {
+            let report = serde_json::json!({ "view": { "name": name, "has_cache": true } });
             let view = view_of(&plan, vec![serde_json::from_value(report).unwrap()], 0);
             view.gateways[0].requests.get("s3://b/ on a*,b1:9000").map(|it| it.state)
         };
-        assert_eq!(state("a7:9000", true), Some(WarmState::Warming));
-        assert_eq!(state("b1:9000", true), Some(WarmState::Warming));
-        assert_eq!(state("b1:9001", true), None);
-        assert_eq!(state("a7:9000", false), Some(WarmState::Failed));
+        assert_eq!(state("a7:9000"), Some(WarmState::Warming));
+        assert_eq!(state("b1:9000"), Some(WarmState::Warming));
+        assert_eq!(state("b1:9001"), None);
         for wrong in [",", "a,", "a b", "[a"] {
             assert!(parse_machines(wrong).is_err(), "{wrong}");
         }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use holdfast_engine_api::{StoreError, api::Document};
+use holdfast_engine_api::{StoreError, api::Document, documents::DocumentFormat};
 use holdfast_provision::{ProvisionHistory, StartupFile};
 use holdfast_replication::site::SealedDocument;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};
@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::Admin;
 
-const DOCUMENT: &str = "provisioning";
+/// The format of the ledger before it is encrypted.
+pub(crate) const FORMAT: DocumentFormat<LedgerContent> = DocumentFormat::json("provisioning");
+const DOCUMENT: &str = FORMAT.name;
 
 /// A lease expires when a waiting node has seen no write for this long: five missed renewals.
 const LEASE_MICROS: u64 = 15_000_000;
@@ -25,13 +27,16 @@ const RENEW_EVERY: Duration = Duration::from_secs(3);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Default, Serialize, Deserialize)]
-struct LedgerContent {
+pub(crate) struct LedgerContent {
     #[serde(flatten)]
     history: ProvisionHistory,
     /// The lease: a random number, chosen by the node that is applying a file.
     lease: Option<u64>,
     #[serde(skip)]
     has_old_key: bool,
+    /// The decrypted document from which this was read.
+    #[serde(skip)]
+    stored: Option<Vec<u8>>,
 }
 
 /// The record of the applied files, as a standby site gets it.
@@ -145,14 +150,12 @@ impl ProvisionLedger<'_> {
             let history = ProvisionHistory::lost();
             return Ok((version, LedgerContent { history, ..LedgerContent::default() }));
         };
-        let content = serde_json::from_slice(&json).map_err(|_| StoreError::Internal {
-            message: "cannot read the record of applied provisioning files".to_owned(),
-        })?;
-        Ok((version, LedgerContent { has_old_key: !is_current, ..content }))
+        let content = FORMAT.decode(Some(&json[..]))?;
+        Ok((version, LedgerContent { has_old_key: !is_current, stored: Some(json), ..content }))
     }
 
     async fn write(&self, from: OperationId, content: &LedgerContent) -> Result<bool, StoreError> {
-        let json = serde_json::to_vec(content).expect("the content serializes to JSON");
+        let json = FORMAT.encode(content, content.stored.as_deref(), self.0.store.level())?;
         let keys = self.0.users.users.keys().await?;
         let sealed = keys.seal_value(DOCUMENT, &json, &mut |nonce| fill(&*self.0.random, nonce));
         self.0.store.replace_document(DOCUMENT, from, sealed.into()).await

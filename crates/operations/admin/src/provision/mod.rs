@@ -21,7 +21,7 @@ mod edits;
 mod error;
 mod grants;
 mod identities;
-mod ledger;
+pub(crate) mod ledger;
 mod new_names;
 mod returning;
 

@@ -10,7 +10,7 @@ use std::{
 
 use holdfast_engine_api::{
     ObjectStore, StoreError,
-    api::Document,
+    documents::DocumentFormat,
     keys::{Key, RootKeyError},
 };
 use holdfast_types::OperationId;
@@ -25,6 +25,10 @@ use super::{
     login_history::{LoginDecision, LoginHistory, LoginOutcome},
     vault_client::{VaultClient, VaultFailure, VaultResponse, unavailable},
 };
+
+/// Each role's history, by the fingerprint of its ID. A node's own copy replaces a corrupt one.
+pub(crate) const HISTORIES: DocumentFormat<Option<LoginHistory>> =
+    DocumentFormat::json("vault-logins-").replacing_corrupt(Option::default);
 
 /// The time limit for one request to Vault. A login continues even if the S3 request that needed it
 /// has stopped waiting.
@@ -137,7 +141,7 @@ impl AppRole {
         credentials: &AppRoleCredentials,
     ) -> Result<String, RootKeyError> {
         let AppRoleCredentials { role_id, secret_id } = credentials;
-        let document = format!("vault-logins-{}", fingerprint(role_id));
+        let role = fingerprint(role_id);
         // The fingerprint includes the server, so that a node with a wrong URL cannot get the
         // secret ID recorded as rejected for the other nodes.
         let settings = &self.client.settings;
@@ -145,7 +149,7 @@ impl AppRole {
         let secret = fingerprint(&format!("{} {namespace} {role_id} {secret_id}", settings.url));
         let id = rand::random();
         loop {
-            match self.update(state, &document, |it| it.begin(id, &secret, now())).await {
+            match self.update(state, &role, |it| it.begin(id, &secret, now())).await {
                 LoginDecision::Granted => break,
                 LoginDecision::Busy => pause().await,
                 LoginDecision::Rejected { wait_seconds } => {
@@ -163,7 +167,7 @@ impl AppRole {
             Err(VaultFailure::NotExecuted(_)) => LoginOutcome::NotCounted,
             Err(VaultFailure::Unknown(_)) => LoginOutcome::Unknown,
         };
-        self.update(state, &document, |it| it.finish(id, &secret, outcome, now())).await;
+        self.update(state, &role, |it| it.finish(id, &secret, outcome, now())).await;
         let response = response?;
         if response.status == StatusCode::FORBIDDEN {
             let hint = "`vault read sys/locked-users` shows whether the role is locked";
@@ -183,11 +187,11 @@ impl AppRole {
     async fn update<T>(
         &self,
         state: &mut LoginState,
-        document: &str,
+        role: &str,
         change: impl Fn(&mut LoginHistory) -> T,
     ) -> T {
         while let Some(store) = self.store.get().and_then(Weak::upgrade) {
-            match state.try_update(&*store, document, &change).await {
+            match state.try_update(&*store, role, &change).await {
                 Ok(result) => {
                     // A short failure must not make a much later login skip its wait.
                     state.store_failing_since.take_if(|since| since.elapsed() <= STORE_WAIT);
@@ -214,25 +218,18 @@ impl LoginState {
     async fn try_update<T>(
         &mut self,
         store: &dyn ObjectStore,
-        document: &str,
+        role: &str,
         change: &impl Fn(&mut LoginHistory) -> T,
     ) -> Result<Option<T>, StoreError> {
-        match store.document(document, self.history_version).await? {
-            Document::Unchanged => {}
-            Document::Absent => self.history_version = OperationId::NIL,
-            Document::Changed(version, bytes) => {
-                self.history_version = version;
-                // This node's copy replaces a damaged document.
-                if let Ok(history) = serde_json::from_slice(&bytes) {
-                    self.history = history;
-                }
-            }
+        let mut stored = HISTORIES.read_one(store, role).await?;
+        if let Some(history) = stored.content.take_if(|_| stored.version != self.history_version) {
+            self.history = history;
         }
+        self.history_version = stored.version;
         let mut history = self.history.clone();
         let result = change(&mut history);
         if history != self.history {
-            let bytes = serde_json::to_vec(&history).expect("the keys of its map are strings");
-            if !store.replace_document(document, self.history_version, bytes.into()).await? {
+            if !HISTORIES.replace(store, &stored, &Some(history.clone())).await? {
                 return Ok(None);
             }
             self.history = history;

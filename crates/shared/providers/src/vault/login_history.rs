@@ -30,7 +30,7 @@ const SECRETS_MAX: usize = 256;
 /// The logins to one role. Secret IDs appear as fingerprints, and times are Unix seconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct LoginHistory {
+pub(crate) struct LoginHistory {
     /// The logins that Vault may have counted as failed, the oldest first.
     counted: Vec<LoginAttempt>,
     secrets: BTreeMap<String, LastOutcome>,

@@ -10,7 +10,7 @@
 //! | `settings` | the server, and how to authenticate to it |
 //! | `vault_client` | HTTP requests to Vault, with its redirects and rate limits |
 
-mod approle;
+pub(crate) mod approle;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -1,7 +1,7 @@
 //! The destinations of replication (`docs/replication.md`). Only operators add them, and a bucket's
 //! rules name them by ARN.
 
-mod registry;
+pub(crate) mod registry;
 
 use std::collections::BTreeMap;
 

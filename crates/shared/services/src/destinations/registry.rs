@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError, documents::DocumentFormat};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
@@ -20,7 +20,8 @@ use crate::{
     users::{Users, fill},
 };
 
-const DOCUMENT: &str = "replication-destinations";
+pub(crate) const DOCUMENT: DocumentFormat<SealedDestinations> =
+    DocumentFormat::json("replication-destinations");
 
 /// Limits the number of destinations, because each has connections and metrics on every node.
 const DESTINATIONS_MAX: usize = 250;
@@ -147,7 +148,7 @@ impl DestinationRegistry {
                 let message = format!("destination {id} connects these two buckets already");
                 return Err(StoreError::InvalidArgument { message });
             }
-            Arc::make_mut(stored).insert(sealed.id.clone(), sealed.clone());
+            stored.insert(sealed.id.clone(), sealed.clone());
             if stored.len() > DESTINATIONS_MAX {
                 let message = format!(
                     "a cluster has at most {DESTINATIONS_MAX} destinations; `adminctl site add` \
@@ -167,9 +168,8 @@ impl DestinationRegistry {
     /// When the store fails, or the document is corrupt.
     #[dyn_async]
     pub async fn remove(&self, id: &str) -> Result<bool, StoreError> {
-        let edit = |stored: &mut SealedDestinations| {
-            Ok::<_, StoreError>(Arc::make_mut(stored).remove(id).is_some())
-        };
+        let edit =
+            |stored: &mut SealedDestinations| Ok::<_, StoreError>(stored.remove(id).is_some());
         let existed = self.document.change(edit).await?;
         self.refresh().await?;
         Ok(existed)
@@ -190,7 +190,7 @@ impl DestinationRegistry {
 
     fn seal(&self, keys: &SealingKeys, destination: &RemoteDestination) -> RemoteDestination {
         let random = &mut |buffer: &mut [u8]| fill(&*self.random, buffer);
-        let context = format!("{DOCUMENT} {}", destination.id);
+        let context = format!("{} {}", DOCUMENT.name, destination.id);
         let sealed = keys.seal_value(&context, destination.secret_key.as_bytes(), random);
         RemoteDestination { secret_key: hex::encode(sealed), ..destination.clone() }
     }
@@ -199,6 +199,7 @@ impl DestinationRegistry {
 /// A destination's secret key, and whether the current cluster secret encrypted it.
 fn open(keys: &SealingKeys, sealed: &RemoteDestination) -> Option<(String, bool)> {
     let bytes = hex::decode(&sealed.secret_key).ok()?;
-    let (plain, is_current) = keys.open_value(&format!("{DOCUMENT} {}", sealed.id), &bytes)?;
+    let (plain, is_current) =
+        keys.open_value(&format!("{} {}", DOCUMENT.name, sealed.id), &bytes)?;
     Some((String::from_utf8_lossy(&plain).into_owned(), is_current))
 }

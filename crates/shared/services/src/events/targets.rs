@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError, documents::DocumentFormat};
 use holdfast_iam::directory::SealingKeys;
 use holdfast_macros::dyn_async;
 use holdfast_notify::{
@@ -23,12 +23,14 @@ use parking_lot::RwLock;
 
 use crate::{
     config::ServicesConfig,
-    encrypted_entries::{EncryptedEntries, SealedEntries, parse},
+    encrypted_entries::{EncryptedEntries, SealedEntries},
     users::{Users, fill},
 };
 
+pub(crate) const FORMAT: DocumentFormat<SealedTargets> = DocumentFormat::json("event-targets");
+
 /// The name of the document.
-pub const DOCUMENT: &str = "event-targets";
+pub const DOCUMENT: &str = FORMAT.name;
 
 /// Limits the number of targets, because each has connections and metrics on every node.
 const TARGETS_MAX: usize = 100;
@@ -66,7 +68,7 @@ impl TargetRegistry {
         });
         let targets = RwLock::new(targets.collect());
         let has_any = AtomicBool::new(!config.event_targets.is_empty());
-        let document = EncryptedEntries::new(DOCUMENT, store, config.clock.clone());
+        let document = EncryptedEntries::new(FORMAT, store, config.clock.clone());
         let random = config.random.clone();
         Self { context, users, random, targets, has_any, document }
     }
@@ -140,7 +142,6 @@ impl TargetRegistry {
         }
         let keys = self.users.keys().await?;
         let edit = |stored: &mut SealedTargets| {
-            let stored = Arc::make_mut(stored);
             let old = stored.remove(&text);
             if let Some(changes) = changes {
                 let old = old.and_then(|sealed| open(keys, &text, &sealed).ok());
@@ -177,7 +178,7 @@ pub fn decrypt_all(
         Ok((settings, _)) => Ok((name.clone(), settings)),
         Err(why) => Err(StoreError::InvalidRequest { message: format!("target {name}: {why}") }),
     };
-    parse::<String>(DOCUMENT, stored)?.iter().map(decrypt).collect()
+    FORMAT.decode(stored)?.iter().map(decrypt).collect()
 }
 
 /// Encrypts the settings of these targets, and returns the document to store.

@@ -6,7 +6,7 @@
 //! is the part of a node that sends changes to the other site.
 
 mod credential;
-mod revocations;
+pub(crate) mod revocations;
 mod state;
 
 use std::{
@@ -19,15 +19,13 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{ListObjects, ListVersions},
-    cached_document::{CachedDocument, DocumentOwner},
+    documents::{DocumentFormat, JsonDocument},
     shared_settings::SITE_BUCKET,
 };
 use holdfast_iam::directory::SealingKeys;
-use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     OperationId,
@@ -46,14 +44,15 @@ pub use self::{
 /// that the other site lacks in such buckets.
 pub const RESCUE_BUCKET_PREFIX: &str = "rescue-term-";
 
-const DOCUMENT: &str = "site";
+pub(crate) const DOCUMENT: DocumentFormat<SiteState> = DocumentFormat::json("site");
 
 /// The maximum age of the cached state for health checks and for verifying the link key.
 const RECENT_MICROS: u64 = 1_000_000;
 
 /// The document that lists the most recently deleted buckets, which a standby may still have. It
 /// has their IDs and deletion times, oldest first.
-const DELETIONS_DOCUMENT: &str = "site-deleted-buckets";
+pub(crate) const DELETIONS_DOCUMENT: DocumentFormat<VecDeque<(String, u64)>> =
+    DocumentFormat::json("site-deleted-buckets");
 const DELETIONS_MAX: usize = 4096;
 
 /// A request waits up to 12 s while a starting node checks its role with the other site. That check
@@ -68,7 +67,7 @@ pub struct SiteDocument {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    document: CachedDocument<Arc<SiteState>>,
+    document: JsonDocument<SiteState>,
     deletions: JsonDocument<VecDeque<(String, u64)>>,
     holds_clients: AtomicBool,
     holds_sender: AtomicBool,
@@ -80,7 +79,7 @@ impl SiteDocument {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Self {
-        let document = CachedDocument::new(DOCUMENT, clock.clone());
+        let document = JsonDocument::new(DOCUMENT, store.clone(), clock.clone());
         let deletions = JsonDocument::new(DELETIONS_DOCUMENT, store.clone(), clock.clone());
         let holds_clients = AtomicBool::new(false);
         let holds_sender = AtomicBool::new(false);
@@ -143,7 +142,7 @@ impl SiteDocument {
         if self.holds_clients() {
             self.wait_for_role().await?;
         }
-        if is_root || !self.document.last_read().is_some_and(|it| it.content.has_outdated_users()) {
+        if is_root || !self.document.last_read().is_some_and(|it| it.has_outdated_users()) {
             return Ok(());
         }
         let message = "this site's users and policies may be outdated, so it serves only root \
@@ -158,7 +157,7 @@ impl SiteDocument {
     /// When the store fails, or the document is corrupt.
     #[dyn_async]
     pub async fn read(&self) -> Result<Arc<SiteState>, StoreError> {
-        Ok(Box::pin(self.document.read(self)).await?.content)
+        Box::pin(self.document.read()).await
     }
 
     /// The state, from a cached copy that is at most a second old.
@@ -167,7 +166,7 @@ impl SiteDocument {
     /// As for [`Self::read`].
     pub async fn recent(&self) -> Result<Arc<SiteState>, StoreError> {
         let since = self.clock.boottime_micros().saturating_sub(RECENT_MICROS);
-        Ok(self.document.read_since(self, since).await?.content)
+        self.document.read_since(since).await
     }
 
     /// Whether a load balancer in front of both sites should send clients here. This is false for a
@@ -209,13 +208,13 @@ impl SiteDocument {
         edit: &(dyn Fn(&mut SiteState) -> Result<(), StoreError> + Send + Sync),
     ) -> Result<Arc<SiteState>, StoreError> {
         loop {
-            let old = Box::pin(self.document.read(self)).await?;
+            let old = Box::pin(self.document.read_copy()).await?;
             let mut new = old.content.clone();
             edit(Arc::make_mut(&mut new))?;
             if new == old.content {
                 return Ok(new);
             }
-            if self.document.replace(self, old.version, &new).await? {
+            if self.document.replace(&old, &new).await? {
                 if new.role != old.content.role {
                     let role = new.role.description();
                     tracing::info!(term = new.term, "this cluster is now {role}");
@@ -337,23 +336,6 @@ impl SiteDocument {
             .iter()
             .find(|(id, _)| id == identity)
             .map(|(_, micros)| *micros))
-    }
-}
-
-impl DocumentOwner<Arc<SiteState>> for SiteDocument {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        Ok(self.store.clone())
-    }
-
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<SiteState>, StoreError> {
-        let Some(bytes) = bytes else { return Ok(Arc::default()) };
-        serde_json::from_slice(&bytes).map(Arc::new).map_err(|error| StoreError::Internal {
-            message: format!("cannot read the site's role: {error}"),
-        })
-    }
-
-    async fn encode(&self, state: &Arc<SiteState>) -> Result<Vec<u8>, StoreError> {
-        Ok(serde_json::to_vec(&**state).expect("the value serializes to JSON"))
     }
 }
 

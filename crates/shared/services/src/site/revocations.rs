@@ -17,12 +17,14 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    documents::{DocumentFormat, JsonDocument},
+};
 use holdfast_iam::{
     Dialect,
     directory::{Change, ChangeError, Directory, ExternalUser, KeyUpdate, Parent},
 };
-use holdfast_jobs::JsonDocument;
 use holdfast_macros::dyn_async;
 use holdfast_types::seam::{Clock, Random};
 use serde::{Deserialize, Serialize};
@@ -32,7 +34,8 @@ use super::{
     state::SiteState,
 };
 
-const DOCUMENT: &str = "site-revocations";
+pub(crate) const DOCUMENT: DocumentFormat<StoredRevocations> =
+    DocumentFormat::json("site-revocations");
 
 /// Once the log has this many entries, further revocations at a primary share one entry.
 const ENTRIES_MAX: usize = 400;
@@ -94,7 +97,7 @@ pub enum RevocationOutcome {
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct StoredRevocations {
+pub(crate) struct StoredRevocations {
     /// Oldest first.
     entries: Vec<SiteRevocation>,
     /// The term in which this cluster left its pair, if [`RevocationLog::dismiss`] dropped that

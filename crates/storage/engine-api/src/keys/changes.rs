@@ -18,11 +18,11 @@ use holdfast_crypt::{
 };
 use holdfast_macros::dyn_async;
 
-use crate::{cached_document::ATTEMPTS_MAX, error::StoreError};
+use crate::{documents::ATTEMPTS_MAX, error::StoreError};
 
 use super::{
     rewrap::{Rewrapped, merge, wrapped_by},
-    ring::{DEFAULT_KEY, KeyRing, KnownRing, StoredRing, invalid, unavailable},
+    ring::{DEFAULT_KEY, DOCUMENT, KeyRing, KnownRing, invalid, unavailable},
     root::{LocalRootKey, RootKey, RootKeyError},
 };
 
@@ -166,7 +166,7 @@ impl KeyRing {
                 return Ok(outcome);
             }
         }
-        Err(self.document.contended())
+        Err(DOCUMENT.contended())
     }
 
     /// The ring as JSON, still wrapped by its root key. `None` if the cluster has no ring.
@@ -221,7 +221,7 @@ impl KeyRing {
                 return Ok(Rewrapped { versions, ..outcome });
             }
         }
-        Err(self.document.contended())
+        Err(DOCUMENT.contended())
     }
 
     /// Whether a version was ever stored unprotected.
@@ -286,7 +286,7 @@ impl KeyRing {
                 return Ok(id);
             }
         }
-        Err(self.document.contended())
+        Err(DOCUMENT.contended())
     }
 
     /// The ring, and the root key that must wrap new versions in it. That is the ring's own root
@@ -336,13 +336,17 @@ impl KeyRing {
         &self,
         edit: impl Fn(&mut RingDocument) -> T,
     ) -> Result<T, StoreError> {
-        let edit = |ring: &mut StoredRing| {
-            let ring = ring.as_mut().map(Arc::make_mut);
-            ring.map(&edit).ok_or_else(|| unavailable("the key ring has disappeared"))
-        };
-        let outcome = self.document.change(self, edit).await?;
-        self.read().await?;
-        Ok(outcome)
+        for _ in 0..ATTEMPTS_MAX {
+            let known = self.read().await?;
+            let ring = known.content.as_deref().cloned();
+            let mut ring = ring.ok_or_else(|| unavailable("the key ring has disappeared"))?;
+            let outcome = edit(&mut ring);
+            if self.write(&known, &ring).await? {
+                self.read().await?;
+                return Ok(outcome);
+            }
+        }
+        Err(DOCUMENT.contended())
     }
 
     /// Replaces the document if it has not changed since `known` was read.
@@ -351,7 +355,8 @@ impl KeyRing {
         known: &KnownRing,
         ring: &RingDocument,
     ) -> Result<bool, StoreError> {
-        self.document.replace(self, known.version, &Some(Arc::new(ring.clone()))).await
+        let store = self.store()?;
+        DOCUMENT.replace(&*store, known, &Some(Arc::new(ring.clone()))).await
     }
 
     pub(super) fn first_root(&self) -> Result<Arc<dyn RootKey>, StoreError> {

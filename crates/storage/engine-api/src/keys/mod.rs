@@ -17,7 +17,7 @@
 mod changes;
 pub mod removal;
 mod rewrap;
-mod ring;
+pub(crate) mod ring;
 mod root;
 mod status;
 

@@ -9,7 +9,7 @@ use holdfast_macros::dyn_async;
 use crate::error::StoreError;
 
 use super::{
-    ring::{KeyRing, KnownRing, unavailable},
+    ring::{DOCUMENT, KeyRing, KnownRing, unavailable},
     root::RootKeyError,
 };
 
@@ -97,7 +97,7 @@ pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
     ring.reset(keys.first_root()?.id());
     // A write that conflicts with another is not retried. Another node has then changed the ring,
     // which shows that it can open the ring.
-    keys.write(&known, &ring).await?.then_some(()).ok_or_else(|| keys.document.contended())?;
+    keys.write(&known, &ring).await?.then_some(()).ok_or_else(|| DOCUMENT.contended())?;
     keys.read().await.map(drop)
 }
 

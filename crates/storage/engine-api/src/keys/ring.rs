@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use holdfast_crypt::{
     Key,
     key_ring::{KeyVersionId, RingDocument, VersionState, WrappedVersion},
@@ -21,15 +20,15 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
 use crate::{
-    cached_document::{CachedDocument, DocumentCopy, DocumentOwner},
+    documents::{CachedDocument, DocumentCopy, DocumentFormat, DocumentSource},
     error::StoreError,
     object_store::ObjectStore,
 };
 
 use super::root::{RootKey, RootKeyError};
 
-/// The name of the cluster document.
-const DOCUMENT: &str = "key-ring";
+pub(crate) const DOCUMENT: DocumentFormat<StoredRing> =
+    DocumentFormat::checked_json("key-ring", parse_ring, print_ring);
 
 /// The name of the key for SSE-S3 unless the operator names another.
 pub(super) const DEFAULT_KEY: &str = "default";
@@ -107,7 +106,7 @@ impl KeyRing {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             store: OnceLock::new(),
-            document: CachedDocument::new(DOCUMENT, clock.clone()),
+            document: CachedDocument::new(clock.clone()),
             clock,
             settings: RwLock::default(),
             tried_micros: AtomicU64::new(0),
@@ -199,6 +198,10 @@ impl KeyRing {
     /// The document, by a read that begins after this call.
     pub(super) async fn read(&self) -> Result<KnownRing, StoreError> {
         self.document.read(self).await
+    }
+
+    pub(super) fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        self.store.get().and_then(Weak::upgrade).ok_or_else(|| unavailable("the node is stopping"))
     }
 
     fn forget_removed(&self, ring: &RingDocument) {
@@ -319,22 +322,24 @@ impl KeyRing {
     }
 }
 
-impl DocumentOwner<StoredRing> for KeyRing {
-    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        self.store.get().and_then(Weak::upgrade).ok_or_else(|| unavailable("the node is stopping"))
+impl DocumentSource<StoredRing> for KeyRing {
+    async fn fetch(&self, last: Option<KnownRing>) -> Result<KnownRing, StoreError> {
+        let seen = last.as_ref().map(|last| last.version);
+        let store = self.store()?;
+        let known = DOCUMENT.fetch(&*store, "", last).await?;
+        if let Some(ring) = known.content.as_ref().filter(|_| seen != Some(known.version)) {
+            self.forget_removed(ring);
+        }
+        Ok(known)
     }
+}
 
-    async fn decode(&self, bytes: Option<Bytes>) -> Result<StoredRing, StoreError> {
-        let Some(bytes) = bytes else { return Ok(None) };
-        let ring = RingDocument::from_bytes(&bytes).map_err(unavailable)?;
-        self.forget_removed(&ring);
-        Ok(Some(Arc::new(ring)))
-    }
+fn parse_ring(bytes: &[u8]) -> Result<StoredRing, StoreError> {
+    Ok(Some(Arc::new(RingDocument::from_bytes(bytes).map_err(unavailable)?)))
+}
 
-    async fn encode(&self, ring: &StoredRing) -> Result<Vec<u8>, StoreError> {
-        let ring = ring.as_ref().expect("no change deletes the ring");
-        ring.to_bytes().map_err(invalid)
-    }
+fn print_ring(ring: &StoredRing) -> Result<Vec<u8>, StoreError> {
+    ring.as_ref().expect("no change deletes the ring").to_bytes().map_err(invalid)
 }
 
 pub(super) fn invalid(cause: impl ToString) -> StoreError {

@@ -8,16 +8,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_engine_api::{StoreError, error::damaged};
+use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_register::{Candidate, bucket::KeyRange};
-use holdfast_types::{BucketId, ClusterLevel, EntryKind, RegisterKey, codec::CodecError};
+use holdfast_types::{BucketId, ClusterLevel, RegisterKey};
 use prost::Message;
 
-use crate::set::draft::{Draft, DraftDecision};
+use crate::set::record_documents;
 
 use super::Buckets;
 
-pub(crate) const DOCUMENT: &str = "move";
+pub(crate) const DOCUMENT: DocumentFormat<MoveDocument> = DocumentFormat::protobuf("move");
 
 /// The most attempts at an edit. Conflicts are common, because all movers write the document.
 const EDIT_ATTEMPTS_MAX: u64 = 4;
@@ -204,36 +204,26 @@ impl MoveDocument {
     }
 
     /// Reads the stored form of any level.
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, prost::DecodeError> {
-        let mut document = Self::decode(bytes)?;
-        if document.backup_until_micros == VOID_UNTIL_MICROS {
-            document.backup_until_micros = 0;
-            document.has_void_backup = true;
+    pub(crate) fn upgraded(self) -> Self {
+        match self.backup_until_micros {
+            VOID_UNTIL_MICROS => Self { backup_until_micros: 0, has_void_backup: true, ..self },
+            _ => self,
         }
-        Ok(document)
     }
 
     /// The form that a cluster at `level` stores.
-    fn to_bytes(&self, level: ClusterLevel) -> Vec<u8> {
+    fn stored_at(self, level: ClusterLevel) -> Self {
         if level < ClusterLevel::RECORDS && self.has_void_backup {
-            let old = Self { has_void_backup: false, ..self.clone() };
-            return Self { backup_until_micros: VOID_UNTIL_MICROS, ..old }.encode_to_vec();
+            return Self { backup_until_micros: VOID_UNTIL_MICROS, has_void_backup: false, ..self };
         }
-        self.encode_to_vec()
-    }
-
-    fn of(register: Option<&Candidate>) -> Result<Self, StoreError> {
-        let live = register.filter(|found| found.entry.kind == EntryKind::Put);
-        let decoded = live.map(|found| Self::from_bytes(&found.entry.metadata)).transpose();
-        decoded.map(Option::unwrap_or_default).map_err(|_| {
-            damaged(&RegisterKey::document(DOCUMENT), &CodecError::Unknown("move document"))
-        })
+        self
     }
 }
 
 /// The document, by a linearizable read.
 pub(crate) async fn read_progress(buckets: &Buckets) -> Result<MoveDocument, StoreError> {
-    MoveDocument::of(buckets.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?.as_ref())
+    let found = buckets.sets.read_registry(&RegisterKey::document(DOCUMENT.name)).await?;
+    record_documents::decode(&DOCUMENT, found.as_ref()).map(MoveDocument::upgraded)
 }
 
 /// Changes the document, and returns the result. `edit` may be called several times.
@@ -242,26 +232,23 @@ pub(crate) async fn edit_progress(
     edit: impl Fn(&mut MoveDocument) + Send + Sync,
 ) -> Result<MoveDocument, StoreError> {
     let decide = |current: Option<&Candidate>| {
-        let stored = MoveDocument::of(current)?;
-        let mut next = stored.clone();
-        edit(&mut next);
-        if next == stored {
-            return Ok(DraftDecision::Keep(next));
-        }
-        let bytes = next.to_bytes(buckets.sets.level());
-        let draft = Draft::record(buckets.sets.draw_operation(), bytes.into());
-        Ok(DraftDecision::Write(draft, next))
+        let edit = |stored: &mut MoveDocument| {
+            let mut next = std::mem::take(stored).upgraded();
+            edit(&mut next);
+            *stored = next.stored_at(buckets.sets.level());
+        };
+        record_documents::decide_edit(&DOCUMENT, current, &*buckets.sets.seams.random, &edit)
     };
-    let key = RegisterKey::document(DOCUMENT);
+    let key = RegisterKey::document(DOCUMENT.name);
     for attempt in 1..EDIT_ATTEMPTS_MAX {
         match buckets.sets.update_registry(&key, decide).await {
             Err(StoreError::ConditionalConflict) => {}
-            outcome => return outcome,
+            outcome => return Ok(outcome?.1.upgraded()),
         }
         let micros = buckets.sets.seams.random.next_u64() % (attempt * CONFLICT_PAUSE_MICROS);
         tokio::time::sleep(Duration::from_micros(micros)).await;
     }
-    buckets.sets.update_registry(&key, decide).await
+    Ok(buckets.sets.update_registry(&key, decide).await?.1.upgraded())
 }
 
 /// The ranges that are being moved, by bucket. The registry's range is under the nil ID.
@@ -292,10 +279,9 @@ mod tests {
         for (level, fields) in
             [(ClusterLevel::FLOOR, (1, false)), (ClusterLevel::RECORDS, (0, true))]
         {
-            let bytes = void.to_bytes(level);
-            let stored = MoveDocument::decode(&bytes[..]).expect("protobuf");
+            let stored = void.clone().stored_at(level);
             assert_eq!((stored.backup_until_micros, stored.has_void_backup), fields);
-            assert_eq!(MoveDocument::from_bytes(&bytes), Ok(void.clone()));
+            assert_eq!(stored.upgraded(), void);
         }
     }
 }

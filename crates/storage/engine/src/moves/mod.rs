@@ -55,7 +55,7 @@ pub(crate) mod restore;
 mod sharing;
 pub(crate) mod space;
 mod subject;
-mod tasks;
+pub(crate) mod tasks;
 pub(crate) mod void_backup;
 mod window_space;
 mod window_stamp;

@@ -5,7 +5,7 @@
 //! The layout counts *separations*: the times that the cluster was separated from a possible
 //! original, by a restore or by a change of all its addresses.
 
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_macros::dyn_async;
 use holdfast_register::Candidate;
 use holdfast_types::{RegisterKey, view::ReplicationPause};
@@ -13,20 +13,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     bucket::move_document::read_progress,
-    set::{
-        backup_gate::BackupRecord,
-        draft::{Draft, DraftDecision},
-    },
+    set::{backup_gate::BackupRecord, record_documents},
 };
 
 use super::Moves;
 
-const DOCUMENT: &str = "restore";
+pub(crate) const DOCUMENT: DocumentFormat<RestoreDocument> =
+    DocumentFormat::json("restore").replacing_corrupt(RestoreDocument::default);
 
 /// The stored document, as JSON.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct RestoreDocument {
+pub(crate) struct RestoreDocument {
     /// Replication may run while the layout has at most this many separations.
     separations: u32,
     /// Whether replication is paused whatever the layout says.
@@ -36,10 +34,6 @@ struct RestoreDocument {
 }
 
 impl RestoreDocument {
-    fn decode(found: Option<&Candidate>) -> Self {
-        found.and_then(|it| serde_json::from_slice(&it.entry.metadata).ok()).unwrap_or_default()
-    }
-
     const fn pauses(self, separations: u32) -> bool {
         self.is_paused || separations > self.separations
     }
@@ -100,8 +94,9 @@ impl RestoreState<'_> {
             may_be_copy =
                 is_accepting || (just_starts && record.started_micros < self.0.started_micros);
         }
-        let found = self.0.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?;
-        if RestoreDocument::decode(found.as_ref()).pauses(self.0.sets.layout().separations()) {
+        let found = self.0.sets.read_registry(&RegisterKey::document(DOCUMENT.name)).await?;
+        let document = record_documents::decode(&DOCUMENT, found.as_ref())?;
+        if document.pauses(self.0.sets.layout().separations()) {
             return Ok(Some(ReplicationPause::Restored));
         }
         Ok(may_be_copy.then_some(ReplicationPause::UnfinishedBackup))
@@ -119,16 +114,8 @@ impl RestoreState<'_> {
         edit: &(dyn Fn(&mut RestoreDocument) + Sync),
     ) -> Result<RestoreDocument, StoreError> {
         let decide = |found: Option<&Candidate>| {
-            let stored = RestoreDocument::decode(found);
-            let mut next = stored;
-            edit(&mut next);
-            if next == stored {
-                return Ok(DraftDecision::Keep(stored));
-            }
-            let bytes = serde_json::to_vec(&next).expect("the document serializes to JSON");
-            let draft = Draft::record(self.0.sets.draw_operation(), bytes.into());
-            Ok(DraftDecision::Write(draft, stored))
+            record_documents::decide_edit(&DOCUMENT, found, &*self.0.sets.seams.random, edit)
         };
-        self.0.sets.update_registry(&RegisterKey::document(DOCUMENT), decide).await
+        Ok(self.0.sets.update_registry(&RegisterKey::document(DOCUMENT.name), decide).await?.0)
     }
 }

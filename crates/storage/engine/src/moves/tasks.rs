@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_types::RegisterKey;
 use prost::Message;
 
@@ -20,11 +20,12 @@ use crate::{drives::cork, set::task_documents};
 
 use super::Moves;
 
-const TASK_PREFIX: &str = "move/task/";
+pub(crate) const TASKS: DocumentFormat<CopyTask> = DocumentFormat::protobuf("move/task/");
+const TASK_PREFIX: &str = TASKS.name;
 
 /// The stored document. Never reuse a field number.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct CopyTask {
+pub(crate) struct CopyTask {
     #[prost(string, tag = "1")]
     pub(super) bucket: String,
     #[prost(uint32, tag = "2")]
@@ -86,7 +87,7 @@ impl CopyTask {
         next: Option<&Self>,
         replaces: impl Fn(Option<&Self>) -> bool + Send + Sync,
     ) -> Result<bool, StoreError> {
-        let decide = task_documents::replace_if(moves.sets.draw_operation(), next, replaces);
+        let decide = task_documents::replace_if(TASKS, moves.sets.draw_operation(), next, replaces);
         let name = format!("{TASK_PREFIX}{}/{:04}", self.bucket, self.index);
         Box::pin(moves.sets.update_registry(&RegisterKey::document(&name), decide)).await
     }
@@ -95,7 +96,7 @@ impl CopyTask {
 /// The tasks of a bucket, or of all buckets.
 pub(super) async fn list(moves: &Moves, bucket: Option<&str>) -> Result<Vec<CopyTask>, StoreError> {
     let prefix = bucket.map_or_else(|| TASK_PREFIX.to_owned(), |it| format!("{TASK_PREFIX}{it}/"));
-    moves.sets.with_registry(|set, stamp| task_documents::list(set, stamp, &prefix)).await
+    moves.sets.with_registry(|set, stamp| task_documents::list(TASKS, set, stamp, &prefix)).await
 }
 
 /// Removes the tasks of a bucket, or of all buckets.

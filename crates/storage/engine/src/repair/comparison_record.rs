@@ -2,27 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_register::{Candidate, HolderMask};
-use holdfast_types::{
-    BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, view::ComparisonView,
-};
+use holdfast_types::{BucketStamp, RegisterKey, VersionId, view::ComparisonView};
 use serde::{Deserialize, Serialize};
 
-use crate::set::{
-    Set,
-    draft::{Draft, DraftDecision},
-};
+use crate::set::{Set, record_documents};
 
-/// The name of the document. A name that starts with `set/` never moves to another set.
-const DOCUMENT: &str = "set/comparison";
+/// A name that starts with `set/` never moves to another set.
+pub(crate) const DOCUMENT: DocumentFormat<ComparisonRecord> =
+    DocumentFormat::json("set/comparison").replacing_corrupt(ComparisonRecord::after_corruption);
 
 /// The most [`Shortfall`]s in a summary. Further ones are merged into the last one.
 const SHORTFALLS_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ComparisonRecord {
+pub(crate) struct ComparisonRecord {
     /// Whether a pass should start as soon as none is running.
     pub(super) requested: bool,
     /// The shortfalls that reads, samples and scrubs have found. A finished pass clears them unless
@@ -110,9 +106,9 @@ impl Shortfalls {
 
 impl ComparisonRecord {
     pub(super) async fn read(set: &Set) -> Result<Self, StoreError> {
-        let key = RegisterKey::document(DOCUMENT);
+        let key = RegisterKey::document(DOCUMENT.name);
         let found = set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await?;
-        Ok(Self::decode(found.as_ref()))
+        record_documents::decode(&DOCUMENT, found.as_ref())
     }
 
     /// Applies `change` with a conditional write, and returns what is stored afterwards.
@@ -121,29 +117,16 @@ impl ComparisonRecord {
         change: &(dyn Fn(&mut Self) + Sync),
     ) -> Result<Self, StoreError> {
         let decide = |found: Option<&Candidate>| {
-            let stored = Self::decode(found);
-            let mut next = stored.clone();
-            change(&mut next);
-            if next == stored {
-                return Ok(DraftDecision::Keep(next));
-            }
-            let bytes = serde_json::to_vec(&next).expect("the record serializes to JSON");
-            let operation = OperationId::draw(set.drives.random.as_ref());
-            Ok(DraftDecision::Write(Draft::record(operation, bytes.into()), next))
+            record_documents::decide_edit(&DOCUMENT, found, &*set.drives.random, change)
         };
-        let key = RegisterKey::document(DOCUMENT);
-        set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await
+        let key = RegisterKey::document(DOCUMENT.name);
+        Ok(set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await?.1)
     }
 
     /// A document that cannot be parsed counts as a request, so that a new pass replaces it.
-    fn decode(found: Option<&Candidate>) -> Self {
-        let Some(found) = found.filter(|found| found.entry.kind == EntryKind::Put) else {
-            return Self::default();
-        };
-        serde_json::from_slice(&found.entry.metadata).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot parse the result of the last comparison; repeating it");
-            Self { requested: true, ..Self::default() }
-        })
+    fn after_corruption() -> Self {
+        tracing::warn!("cannot parse the result of the last comparison; repeating it");
+        Self { requested: true, ..Self::default() }
     }
 
     /// Whether a pass that started at or after `seconds` has left every version on every drive, and

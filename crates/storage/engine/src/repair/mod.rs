@@ -20,7 +20,7 @@
 pub(crate) mod accept;
 mod backlog;
 mod compare;
-mod comparison_record;
+pub(crate) mod comparison_record;
 mod copies;
 mod healer;
 pub(crate) mod losses;

@@ -12,23 +12,20 @@ use std::{
     time::Duration,
 };
 
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_macros::dyn_async;
 use holdfast_register::Candidate;
-use holdfast_types::{
-    BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, SetEpoch, VersionId, limits,
-};
+use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey, SetEpoch, VersionId, limits};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::task;
 
-use super::{
-    Set,
-    draft::{Draft, DraftDecision},
-};
+use super::{Set, draft::Draft, record_documents};
 
-pub(crate) const DOCUMENT: &str = "set/backup";
+/// A corrupt record counts as absent, so its backup is not accepted.
+pub(crate) const DOCUMENT: DocumentFormat<BackupRecord> =
+    DocumentFormat::json("set/backup").replacing_corrupt(BackupRecord::default);
 
 /// The cluster documents that operators change, including those named `NAME/...`. The others are
 /// the bookkeeping of workers, which goes on during a backup.
@@ -68,9 +65,9 @@ pub(crate) struct BackupRecord {
 
 impl BackupRecord {
     pub(crate) async fn read(set: &Set) -> Result<Self, StoreError> {
-        let key = RegisterKey::document(DOCUMENT);
+        let key = RegisterKey::document(DOCUMENT.name);
         let found = set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await?;
-        Ok(Self::decode(found.as_ref()))
+        record_documents::decode(&DOCUMENT, found.as_ref())
     }
 
     /// Applies `change` with a conditional write.
@@ -80,23 +77,10 @@ impl BackupRecord {
         change: &(dyn Fn(&mut Self) + Sync),
     ) -> Result<(), StoreError> {
         let decide = |found: Option<&Candidate>| {
-            let stored = Self::decode(found);
-            let mut next = stored.clone();
-            change(&mut next);
-            if next == stored {
-                return Ok(DraftDecision::Keep(()));
-            }
-            let bytes = serde_json::to_vec(&next).expect("the record serializes to JSON");
-            let operation = OperationId::draw(set.drives.random.as_ref());
-            Ok(DraftDecision::Write(Draft::record(operation, bytes.into()), ()))
+            record_documents::decide_edit(&DOCUMENT, found, &*set.drives.random, change)
         };
-        let key = RegisterKey::document(DOCUMENT);
-        set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await
-    }
-
-    /// A record that cannot be parsed counts as absent, so its backup is not accepted.
-    fn decode(found: Option<&Candidate>) -> Self {
-        found.and_then(|it| serde_json::from_slice(&it.entry.metadata).ok()).unwrap_or_default()
+        let key = RegisterKey::document(DOCUMENT.name);
+        set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await.map(drop)
     }
 
     /// How much longer writes are held. More than twice [`HOLD_MAX`] counts as no hold, so that a

@@ -26,6 +26,7 @@
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
+//! | `record_documents` | decoding and editing the engine's other documents |
 //! | `task_documents` | the documents through which nodes share a move or a rebuild |
 //! | `position`, `unread` | where a scan ends; the rest of each common prefix, which it skips |
 //! | `transfer` | the scans and writes of a move between pools |
@@ -53,6 +54,7 @@ mod notes;
 pub(crate) mod owed;
 mod position;
 pub(crate) mod read;
+pub(crate) mod record_documents;
 pub(crate) mod registry;
 mod resolve;
 pub(crate) mod scan;

@@ -20,7 +20,7 @@ mod fill;
 mod in_tests;
 mod key_repair;
 mod old_copy;
-mod plan;
+pub(crate) mod plan;
 mod rebuild_progress;
 mod scan;
 mod schedule;

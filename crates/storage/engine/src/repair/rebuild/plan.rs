@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_drive_api::Gap;
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_types::{BucketStamp, DriveId, OperationId, RegisterKey, VersionId};
 use prost::Message;
 
@@ -24,8 +24,8 @@ use crate::{
     set::{Set, task_documents},
 };
 
-const PLAN_DOCUMENT: &str = "set/rebuild/plan";
-const RANGE_PREFIX: &str = "set/rebuild/range/";
+pub(crate) const PLAN: DocumentFormat<RebuildPlan> = DocumentFormat::protobuf("set/rebuild/plan");
+pub(crate) const RANGES: DocumentFormat<RangeTask> = DocumentFormat::protobuf("set/rebuild/range/");
 
 /// The fixed cost of restoring a register. Work is measured in bytes of objects, so this is the
 /// size of a body that costs about as much.
@@ -44,7 +44,7 @@ const RANGES_PER_NODE: usize = 6;
 
 /// How a rebuild is divided. Never reuse a field number.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct RebuildPlan {
+pub(crate) struct RebuildPlan {
     #[prost(uint64, tag = "1")]
     pub(super) id: u64,
     #[prost(bytes = "vec", repeated, tag = "2")]
@@ -89,7 +89,7 @@ pub(super) struct RangeTally {
 
 /// The state of one range. A range without a document of the current plan has not been started.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct RangeTask {
+pub(crate) struct RangeTask {
     #[prost(uint64, tag = "1")]
     pub(super) plan: u64,
     #[prost(uint32, tag = "2")]
@@ -172,14 +172,14 @@ impl RebuildPlan {
     }
 
     pub(super) async fn read(set: &Set) -> Result<Option<Self>, StoreError> {
-        let key = RegisterKey::document(PLAN_DOCUMENT);
+        let key = RegisterKey::document(PLAN.name);
         let found = set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await?;
-        Ok(found.as_ref().and_then(task_documents::decode))
+        task_documents::decode(&PLAN, found.as_ref())
     }
 
     /// Stores the plan, unless another node has replaced `earlier` meanwhile.
     pub(super) async fn store(&self, set: &Set, earlier: Option<&Self>) -> Result<(), StoreError> {
-        write(set, PLAN_DOCUMENT, Some(self), |stored| stored == earlier).await.map(drop)
+        write(set, PLAN, "", Some(self), |stored| stored == earlier).await.map(drop)
     }
 
     /// Removes the stored plan and all its ranges, unless the set is still being rebuilt.
@@ -191,7 +191,7 @@ impl RebuildPlan {
         let tasks = RangeTask::list(set).await?;
         let removals: Vec<_> = tasks.iter().map(|task| task.remove(set)).collect();
         cork::gathered(try_join_all(removals)).await?;
-        write(set, PLAN_DOCUMENT, None, |stored| stored == Some(&plan)).await.map(drop)
+        write(set, PLAN, "", None, |stored| stored == Some(&plan)).await.map(drop)
     }
 
     pub(super) fn includes(&self, drive: DriveId) -> bool {
@@ -230,7 +230,7 @@ impl RangeTask {
     pub(super) async fn list(set: &Set) -> Result<Vec<Self>, StoreError> {
         let mut stamp = BucketStamp::REGISTRY;
         loop {
-            match task_documents::list(set, stamp, RANGE_PREFIX).await {
+            match task_documents::list(RANGES, set, stamp, RANGES.name).await {
                 Err(StoreError::BucketChanged { current }) if current.epoch > stamp.epoch => {
                     stamp = current;
                 }
@@ -250,7 +250,7 @@ impl RangeTask {
         next: Option<&Self>,
         replaces: impl Fn(Option<&Self>) -> bool + Send + Sync,
     ) -> Result<bool, StoreError> {
-        write(set, &format!("{RANGE_PREFIX}{:03}", self.index), next, replaces).await
+        write(set, RANGES, &format!("{:03}", self.index), next, replaces).await
     }
 }
 
@@ -262,14 +262,15 @@ pub(super) fn node_count(set: &Set) -> usize {
     nodes.len()
 }
 
-async fn write<T: Message + Default>(
+async fn write<T: Default + Sync>(
     set: &Set,
-    name: &str,
+    format: DocumentFormat<T>,
+    suffix: &str,
     next: Option<&T>,
     replaces: impl Fn(Option<&T>) -> bool + Send + Sync,
 ) -> Result<bool, StoreError> {
     let operation = OperationId::draw(set.drives.random.as_ref());
-    let decide = task_documents::replace_if(operation, next, replaces);
-    let key = RegisterKey::document(name);
+    let key = RegisterKey::document(&[format.name, suffix].concat());
+    let decide = task_documents::replace_if(format, operation, next, replaces);
     Box::pin(set.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide)).await
 }
