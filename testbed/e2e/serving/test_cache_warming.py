@@ -401,6 +401,38 @@ def test_warm_fills_gateways_of_this_and_the_last_release(start, folder, old):
         assert is_cached(older, "model", body)
 
 
+@pytest.mark.long("it needs the last release")
+def test_pins_survive_an_upgrade_a_rollback_and_a_raise_of_the_level(old):
+    def pin(*args):
+        nodes.adminctl("cache", "warm", "s3://models", "--pin", "--no-wait", *args)
+
+    def pins():
+        return {it["target"].removeprefix("s3://models/") for it in nodes.ask("cache", "status")["requests"]}
+
+    def run(holdfastd):
+        for node in (1, 2):
+            nodes.fault("stop-node", node)
+            restart(nodes, node, holdfastd, stop=False)
+        nodes.wait_healthy()
+
+    with shared(2, 2, holdfastd=old) as nodes:
+        nodes.s3(1).create_bucket(Bucket="models")
+        put(nodes, "model", MIB)
+        pin("--on", "a*")
+        run(BIN / "holdfastd")
+        pin("--on", "b*")
+        pin()
+        run(old)
+        assert pins() == {"", " on a*", " on b*"}
+        run(BIN / "holdfastd")
+        nodes.adminctl("level", "raise", "--yes")
+        assert pins() == {"", " on a*", " on b*"}
+        pin("--on", "c*")
+        nodes.adminctl("cache", "forget", "s3://models/ on a*")
+        run(BIN / "holdfastd")
+        assert pins() == {"", " on b*", " on c*"}
+
+
 def test_warming_needs_permission_for_the_command_and_the_data(nodes):
     put(nodes, "team/a", 1)
     put(nodes, "other/a", 1)

@@ -442,6 +442,10 @@ impl Users {
             return Ok(Arc::new(Directory::new(&roots).with_providers(providers)));
         };
         let unreadable = |error: DirectoryError| match error {
+            // Unlike a corrupt directory, this one must not be replaced (INV-LEVEL-3).
+            DirectoryError::Newer { .. } => StoreError::Unsupported {
+                what: "the format in which a newer release has stored the users; upgrade this node",
+            },
             DirectoryError::OtherSecret => {
                 StoreError::KeyUnavailable { message: error.to_string() }
             }
