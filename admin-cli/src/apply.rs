@@ -98,7 +98,7 @@ fn describe(report: &ApplyReport, args: &ApplyArgs) -> String {
         }
     }
     lines.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
-    let grants = report.omitted_grants.as_deref().unwrap_or_default();
+    let grants = report.omitted_grants.as_slice();
     lines.extend(grants.iter().map(|grant| format!("omitted, but still granted: {grant}")));
     if !grants.is_empty() && args.action() == OmittedAction::Withdraw {
         lines.push("--prune withdraws these grants, and --keep-omitted keeps them".to_owned());

@@ -235,8 +235,7 @@ pub(crate) fn number(value: impl ToString) -> Cell {
     Cell::new(value).set_alignment(CellAlignment::Right)
 }
 
-/// The failures that a set still survives, such as `4 drives, 1 node`. A node of an older release
-/// reports only the number of drives.
+/// The failures that a set still survives, such as `4 drives, 1 node`.
 pub(crate) fn failures(drives: Option<u32>, nodes: Option<u32>) -> String {
     let count = |count: u32, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     match (drives, nodes) {

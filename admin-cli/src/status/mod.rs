@@ -115,7 +115,7 @@ async fn summarize(client: &Client, json: bool) -> Result<String, ClientError> {
     });
     let mut text = overview(&capacity, &problems, &stop, &cluster);
     text += &format!("\nsafety    {}; {}", survives.text(), redundancy::brief(&cluster.sets));
-    text.extend(cluster.pools.iter().filter_map(describe_parity));
+    text.extend(cluster.pools.iter().map(describe_parity));
     text += &format!("\nversion   {}", versions::summary(&nodes));
     for problem in problems::find_backup(&nodes) {
         text += &format!("\nbackup    {}", problem.sentence());
@@ -132,9 +132,9 @@ async fn summarize(client: &Client, json: bool) -> Result<String, ClientError> {
     print(json, &all, || text)
 }
 
-/// The line with a pool's parity, if that is known.
-fn describe_parity(pool: &view::PoolView) -> Option<String> {
-    let tolerance = pool.tolerance?;
+/// The line with a pool's parity.
+fn describe_parity(pool: &view::PoolView) -> String {
+    let tolerance = pool.tolerance;
     let view::PoolTolerance { data_shards, parity, write_drives, write_nodes, .. } = tolerance;
     // The limit for writes gets a sentence of its own.
     let for_reads = view::PoolTolerance { write_drives: parity, ..tolerance };
@@ -147,7 +147,7 @@ fn describe_parity(pool: &view::PoolView) -> Option<String> {
         let spare = redundancy::describe_spare(write_drives.into(), Some(write_nodes.into()));
         line += &format!(". Writes continue with {spare} offline");
     }
-    Some(line)
+    line
 }
 
 /// Explains a `NoQuorum` error: without a read quorum, a node cannot read the users, so it

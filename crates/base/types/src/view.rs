@@ -148,8 +148,8 @@ pub struct PoolView {
     pub usable_bytes: u64,
     /// [`Capacity::usable_free_bytes`] of the pool.
     pub usable_free_bytes: u64,
-    /// Its parity, and the failures that it is designed to survive; `None` from older releases.
-    pub tolerance: Option<PoolTolerance>,
+    /// Its parity, and the failures that it is designed to survive.
+    pub tolerance: PoolTolerance,
 }
 
 /// An erasure set.
@@ -162,7 +162,7 @@ pub struct SetView {
     pub pool: u32,
     /// How many drives it has.
     pub drives: u32,
-    /// How many of them hold parity; `None` from older releases. Use [`Self::quorum`].
+    /// How many of them hold parity; `None` stands for the default. Use [`Self::quorum`].
     pub parity: Option<u8>,
     /// How many of them serve requests and do not hang.
     pub drives_serving: u32,
@@ -176,10 +176,8 @@ pub struct SetView {
     /// already stopped.
     pub read_failures_left: Option<u32>,
     /// Like `write_failures_left`, but counts whole nodes, and holds no matter which nodes fail.
-    /// `None` from older releases.
     pub write_node_failures_left: Option<u32>,
     /// Like `read_failures_left`, but counts whole nodes, and holds no matter which nodes fail.
-    /// `None` from older releases.
     pub read_node_failures_left: Option<u32>,
     /// The number of the set's drives on each node, if the numbers differ; otherwise empty. If they
     /// differ, the loss of one node may take more drives than planned.
@@ -220,7 +218,7 @@ pub struct DriveView {
     #[serde(default)]
     pub free_bytes: u64,
     /// Its space, adjusted so that a sum over drives counts a shared file system only once; `None`
-    /// from older releases. Use [`Self::space`].
+    /// if there is no estimate. Use [`Self::space`].
     #[serde(default)]
     pub share: Option<DriveSpace>,
     /// Why it is out of service, or a problem that it has while serving. The text never contains

@@ -26,8 +26,6 @@ pub struct SiteStatusView {
     pub former_peer: Vec<String>,
     /// The revocations of this site that the other one has not confirmed, oldest first.
     pub unconfirmed_revocations: Vec<UnconfirmedRevocationView>,
-    /// Whether those revocations wait for a primary whose release is too old to apply them.
-    pub is_primary_outdated: bool,
     /// Set while the standby refuses the primary's changes, because the primary has lost data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary_loss: Option<PrimaryLoss>,
@@ -114,10 +112,6 @@ pub fn find_unconfirmed_revocations(view: &SiteStatusView) -> Option<Problem> {
         ClusterRole::Demoted => Fix::external(
             "`adminctl site status` lists them; unless you keep this site's state, repeat them at \
              the primary",
-        ),
-        _ if view.is_primary_outdated => Fix::external(
-            "`adminctl site status` lists them; repeat them at the primary, which runs an older \
-             release and does not adopt them until it is upgraded",
         ),
         _ => Fix::external(
             "`adminctl site status` lists them; they arrive when replication works again, and \

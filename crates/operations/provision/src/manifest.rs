@@ -155,9 +155,8 @@ pub struct ApplyReport {
     pub changes: Vec<Difference>,
     /// Changes that open a bucket to anonymous clients, a sentence each.
     pub warnings: Vec<String>,
-    /// The access that remains from an earlier file, and that the current file no longer lists. An
-    /// older release does not send this.
-    pub omitted_grants: Option<Vec<String>>,
+    /// The access that remains from an earlier file, and that the current file no longer lists.
+    pub omitted_grants: Vec<String>,
 }
 
 /// The action for access that an earlier file granted, and that the current file no longer lists.

@@ -138,7 +138,7 @@ pub struct IndexEntry {
     pub shard: ShardStatus,
     /// The number of its parts whose shard the drive lacks.
     pub parts_missing: u32,
-    /// The length of its body; 0 from older releases.
+    /// The length of its body.
     pub body_bytes: u64,
 }
 
@@ -177,7 +177,7 @@ pub struct IndexPage {
     pub gaps: Vec<Gap>,
     /// Where the next page starts; `None` when the index is exhausted.
     pub next: Option<Bytes>,
-    /// The drive's purge floor; `None` from older releases.
+    /// The drive's purge floor.
     pub purge_floor: Option<Ballot>,
 }
 

@@ -140,18 +140,17 @@ pub struct DeviceFacts {
     /// Whether the file system has free bytes but no inodes to create files with.
     pub lacks_inodes: bool,
     /// The part of [`DriveFacts::free_bytes`] that is certain to be available for large shards.
-    /// `None` from older releases.
+    /// `None` if the drive could not be asked.
     pub volume_free_bytes: Option<u64>,
     /// Bytes that background work may add to the log without stopping clients' writes. This is
     /// reported separately, because small shards are stored in the log and cannot use the free
-    /// blocks of volumes. `None` from older releases.
+    /// blocks of volumes. `None` if the drive could not be asked.
     pub log_spare_bytes: Option<u64>,
     /// Totals over the drive's objects, which show how much space they take beyond their size and
-    /// the usual parity. `None` while the drive is still computing the totals, and from older
-    /// releases.
+    /// the usual parity. `None` while the drive is still computing the totals.
     pub footprint: Option<Footprint>,
     /// How long the drive has waited without progress for log writes, for reads, or for a new log
-    /// segment, whichever is longest. `None` from older releases.
+    /// segment, whichever is longest. `None` if the drive could not be asked.
     pub stalled_micros: Option<u64>,
 }
 

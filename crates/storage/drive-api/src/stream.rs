@@ -45,7 +45,7 @@ pub struct ShardRead {
     /// drive's own process, and is never sent to another node.
     pub verify: bool,
     /// The bytes that are needed, if the read is for a single block. The node may still send the
-    /// whole block: older nodes always do, and all nodes do if the block is corrupt.
+    /// whole block, as it does if the block is corrupt.
     pub excerpt: Option<Excerpt>,
 }
 

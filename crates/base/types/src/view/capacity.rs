@@ -153,7 +153,7 @@ impl ClusterView {
         let incoming: BTreeMap<_, _> =
             self.pools.iter().filter_map(|pool| incoming(pool.index)).collect();
         let sets: Vec<&SetView> = self.sets.iter().filter(|set| is_chosen(set)).collect();
-        // Older releases report no weights, and weight pools by their number of drives.
+        // If none of these sets has a weight, as in a pool that is draining, their drives count.
         let is_weighted = sets.iter().any(|set| self.weight_of(set) > 0.0);
         let weight_of = |set: &SetView| {
             if is_weighted { self.weight_of(set) } else { set.drives.max(1).into() }

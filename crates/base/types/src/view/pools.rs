@@ -133,8 +133,8 @@ pub struct PlannedPool {
     pub final_bytes: u64,
     /// Its share of the keys afterwards, from 0 to 1.
     pub share_goal: f64,
-    /// The failures that it survives; `None` from older releases.
-    pub tolerance: Option<PoolTolerance>,
+    /// The failures that it survives.
+    pub tolerance: PoolTolerance,
 }
 
 impl PoolView {

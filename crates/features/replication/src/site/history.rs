@@ -64,7 +64,7 @@ pub(super) struct SiteReport {
     /// What only the sender has, in words. The list is sent only before a switch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) differences: Vec<String>,
-    /// Whether the sender's release adopts the revocations of a standby.
+    /// Always set. Without it, release 0.5 reports that its primary is outdated.
     pub(super) adopts_revocations: bool,
     /// A version that the standby lacks in spite of the recovery point. It is sent only together
     /// with a recovery point.

@@ -94,15 +94,6 @@ impl LocalSite {
         Ok(loss.map(|it| it.cause == LossCause::Restore))
     }
 
-    /// Whether the other site's release can take over the revocations of access made at a standby.
-    ///
-    /// # Errors
-    /// When the store does not respond.
-    #[dyn_async]
-    pub async fn peer_adopts_revocations(&self) -> Result<bool, StoreError> {
-        Ok(Box::pin(self.history.read()).await?.peer.adopts_revocations)
-    }
-
     /// The number of times that an operator has given up a set, or accepted that a set has lost
     /// writes.
     pub(super) fn drive_losses(&self) -> usize {

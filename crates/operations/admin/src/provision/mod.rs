@@ -111,7 +111,7 @@ pub(crate) async fn apply(
         };
         ledger.record(settle).await?;
     }
-    report.omitted_grants = Some(remaining.iter().map(OmittedGrant::describe).collect());
+    report.omitted_grants = remaining.iter().map(OmittedGrant::describe).collect();
     Ok(report)
 }
 
@@ -192,7 +192,7 @@ async fn apply_part(
     Ok(ApplyReport {
         changes: buckets.iter().flat_map(BucketPlan::differences).chain(of_users).collect(),
         warnings: buckets.iter().filter_map(BucketPlan::warning).collect(),
-        omitted_grants: None,
+        omitted_grants: Vec::new(),
     })
 }
 

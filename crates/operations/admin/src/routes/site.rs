@@ -40,16 +40,11 @@ pub(crate) async fn status(admin: &Admin) -> AdminResult<SiteStatusView> {
     }
     let state = admin.site().recent().await?;
     let revocations = admin.site().revocations.entries().await?;
-    let is_primary_outdated = !revocations.is_empty()
-        && state.is_paired()
-        && !state.role.sends()
-        && !admin.local_site()?.peer_adopts_revocations().await?;
     let is_restore = admin.local_site()?.is_primary_loss_a_restore().await?;
     Ok(SiteStatusView {
         site: view,
         primary_loss: is_restore
             .map(|is_restore| if is_restore { PrimaryLoss::Restore } else { PrimaryLoss::Objects }),
-        is_primary_outdated,
         is_unconfirmed: state.is_unconfirmed,
         former_peer: state.former.endpoints.clone(),
         unconfirmed_revocations: revocations

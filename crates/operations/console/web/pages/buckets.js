@@ -37,11 +37,7 @@ async function listBuckets(signal) {
       if (hasCode(error, /^AccessDenied$/)) return element("");
       throw error;
     }),
-    getJson(`${IAM}own-buckets`, { signal }).catch((error) => {
-      // Behind a load balancer, the request can reach a node of an older release.
-      if (hasCode(error, /NotImplemented/)) return [];
-      throw error;
-    }),
+    getJson(`${IAM}own-buckets`, { signal }),
   ]);
   const listed = all(xml, "Buckets/Bucket").map((it) => ({
     name: text(it, "Name"),

@@ -13,8 +13,7 @@ const DETAILS_MAX = 5;
 
 /**
  * Defined in crates/operations/diagnosis. An area is the name of a page, or `other`.
- * A node of 0.4 behind the same load balancer sends no `code`.
- * @typedef {{code?: string, what: string, cure: string, severity: "critical" | "warning" | "risk",
+ * @typedef {{code: string, what: string, cure: string, severity: "critical" | "warning" | "risk",
  *   area: string, details?: Problem[]}} Problem
  */
 
@@ -23,17 +22,14 @@ export default async function render(page) {
   const content = h("div");
   fill(page.main, heading("Overview"), content);
   await poll(page, 5, async () => {
-    /**
-     * @type {{cluster: ClusterView, releases: string[], builds?: string[], problems: Problem[],
-     *   history: any}} A node of 0.1.0 behind the same load balancer sends no `builds`.
-     */
-    const { cluster, releases, builds, problems, history } = await call("overview").catch(explain);
+    /** @type {{cluster: ClusterView, builds: string[], problems: Problem[], history: any}} */
+    const { cluster, builds, problems, history } = await call("overview").catch(explain);
     const faults = problems.filter(({ severity }) => severity !== "risk");
     const risks = problems.filter(({ severity }) => severity === "risk");
     refill(
       content,
       verdict(faults, risks.length, Boolean(content.querySelector("details[open]"))),
-      figures(cluster, builds ?? releases),
+      figures(cluster, builds),
       charts(history.samples),
       advice(risks),
     );

@@ -147,7 +147,7 @@ pub(super) fn plan_view(
         stored_bytes: spaces[pool].used_bytes,
         final_bytes: plan.final_bytes[pool],
         share_goal: plan.map.share(pool),
-        tolerance: Some(layout.pools[pool].tolerance()),
+        tolerance: layout.pools[pool].tolerance(),
     });
     let planned_bytes = plan.map.planned_bytes;
     PoolPlanView {
@@ -173,7 +173,7 @@ fn pool_status(
         index: index as u32,
         sets: planned.sets.len() as u32,
         drives: drives as u32,
-        tolerance: Some(planned.tolerance()),
+        tolerance: planned.tolerance(),
         ..PoolView::default()
     });
     // Prefer the argument from the volumes setting to the one in the layout. The setting has the

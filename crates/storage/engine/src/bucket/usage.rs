@@ -151,8 +151,6 @@ async fn counts_of_set(
                 Ok(DriveReply::Usage(Some(usage))) if usage.len() == buckets.len() => {
                     counts.push(usage);
                 }
-                // The drive is still counting, or it runs an older release that replies with
-                // `Facts` instead.
                 Ok(_) => "its drives are still counting".clone_into(&mut cause),
                 Err(error) => cause = describe(&error),
             }

@@ -363,7 +363,7 @@ impl Run {
         assert_eq!(usable, self.planned_bytes(pool));
         assert_eq!(view.capacity().usable_reserved_bytes, 0);
         let tolerance = self.joined.pools[pool].tolerance();
-        assert_eq!(view.pools[0].tolerance, Some(tolerance));
+        assert_eq!(view.pools[0].tolerance, tolerance);
         println!("  pool {pool} remains, {} % full; it {tolerance}", view.capacity().percent());
 
         let layout = self.admin().read_layout().await.unwrap();

@@ -43,7 +43,7 @@ pub(super) fn view(
     let in_service = layout.pools.iter().enumerate();
     for (index, pool) in in_service.filter(|(_, pool)| pool.state == PoolState::Active) {
         let weight = goal.weight(index);
-        let tolerance = Some(pool.tolerance());
+        let tolerance = pool.tolerance();
         let mut view = PoolView { index: index as u32, weight, tolerance, ..PoolView::default() };
         for set in layout.remaining_sets(index) {
             let mine = drives.iter().filter(|drive| drive.set == u32::from(set.index.0));
