@@ -56,8 +56,9 @@ pub trait BucketView: Send + Sync {
 pub enum ViewReader {
     /// Any client.
     Client,
-    /// It may be `adminctl` 0.5, which records a file as stored wherever it finds one.
-    MaybeOldTool,
+    /// `adminctl`, which records a file as stored wherever it finds one. Release 0.5 would lose the
+    /// files that a commit shares if it saw them in that commit's directory.
+    Writer,
 }
 
 /// A key of a view.

@@ -65,14 +65,15 @@ async fn resolve(
     }
 }
 
-/// `adminctl` 0.5 signs its requests and sends no `User-Agent`. It looks for files with HEAD, and
-/// with listings that have metadata.
+/// `adminctl` looks for files with HEAD, and with listings that have metadata. A request of the hub
+/// can have the same `User-Agent`, which is its client's, but has no signature.
 pub(super) fn reader_of(authority: &RequestAuthorizer) -> ViewReader {
     let facts = &authority.facts;
-    let is_nameless = facts.headers.contains_key(header::AUTHORIZATION)
-        && !facts.headers.contains_key(header::USER_AGENT);
+    let agent = facts.headers.get(header::USER_AGENT);
+    let is_tool = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"holdfast/"))
+        && facts.headers.contains_key(header::AUTHORIZATION);
     let is_search = facts.routed_operation() == "HeadObject" || wants_attributes(&facts.uri);
-    if is_nameless && is_search { ViewReader::MaybeOldTool } else { ViewReader::Client }
+    if is_tool && is_search { ViewReader::Writer } else { ViewReader::Client }
 }
 
 /// Fails if the request writes or deletes an object of the view. Replica writes have other actions,

@@ -88,7 +88,7 @@ impl BucketView for CommitView {
         if let Some(at) = CommitPath::parse(&prefix)
             && let Some(snapshot) = self.reader.published(&at.repository, at.commit).await?
         {
-            if reader == ViewReader::MaybeOldTool
+            if reader == ViewReader::Writer
                 && !snapshot.iter().any(|it| it.list.files.values().any(|file| file.by_content))
             {
                 return Ok(ViewedListing::Prefixes(Vec::new()));
