@@ -2,7 +2,7 @@
 //! every request, each list must have its files and each tag its list.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex,
         atomic::{AtomicU32, Ordering::Relaxed},
@@ -12,8 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_hub_format::{
-    CommitFile, CommitList, HubReader, HubStore, PruneRules, RemovalReport, RepoStore, Repository,
-    plan_prune, prune, remove_revisions, short_hash,
+    CachePins, CommitFile, CommitList, FetchedFiles, HubReader, HubStore, PruneRules,
+    RemovalReport, RepoStore, Repository, plan_prune, prune, remove_revisions, short_hash,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ServerRole};
@@ -265,6 +265,27 @@ async fn a_commit_with_many_files_stores_only_the_new_one() {
     let before = bucket.requests.load(Relaxed);
     bucket.push(&first, &paths).await;
     assert!(bucket.requests.load(Relaxed) - before < 25);
+}
+
+/// Release 0.5 could copy a shared file into the commit's directory without changing the list.
+#[tokio::test(start_paused = true)]
+async fn a_pin_keeps_an_earlier_commits_file_until_it_has_its_own_copy() {
+    let bucket = MemoryBucket::new(3).await;
+    let repository = &bucket.repository;
+    bucket.request(Method::PUT, &repository.upstream_key(), &[], Bytes::new()).await.unwrap();
+    let pinned = CommitList { pinned: true, ..child_of_old() };
+    bucket.repo().create_commit(&short_hash("new"), pinned).await.unwrap();
+    let [shared, own] = ["old", "new"].map(|name| repository.files_prefix(&short_hash(name)) + "w");
+    for (current, expected) in [(BTreeSet::new(), false), (BTreeSet::from([own]), true)] {
+        let files = FetchedFiles {
+            repo: bucket.repo(),
+            keys: [shared.clone()].into(),
+            current: &current,
+            cache_pins: CachePins::default(),
+            now_seconds: 0,
+        };
+        assert_eq!(files.evictable().await.unwrap().contains_key(&shared), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
