@@ -74,6 +74,13 @@ impl CommitFile {
         self.directory = None;
     }
 
+    /// Names the object of an equal file.
+    pub(crate) fn copy_location(&mut self, other: &Self) {
+        self.etag.clone_from(&other.etag);
+        self.directory.clone_from(&other.directory);
+        self.by_content = other.by_content;
+    }
+
     /// Whether both files have the same bytes.
     #[must_use]
     pub fn has_same_content(&self, other: &Self) -> bool {
@@ -275,6 +282,47 @@ impl CommitList {
         self.files.iter().flat_map(move |(path, file)| {
             [repository.file_key(commit, path, file), repository.fetch_key(commit, path, file)]
         })
+    }
+
+    /// The files that are not stored, with their paths, by key. Of equal files it has only one.
+    #[must_use]
+    pub fn unstored(
+        &self,
+        repository: &Repository,
+        commit: &str,
+    ) -> BTreeMap<String, (String, CommitFile)> {
+        let files = self.files.iter().filter(|(_, file)| !file.is_stored());
+        files
+            .map(|(path, it)| (repository.file_key(commit, path, it), (path.clone(), it.clone())))
+            .collect()
+    }
+
+    /// The ETags of the objects that are named by their content, by content hash.
+    pub(crate) fn content_etags(&self) -> BTreeMap<String, String> {
+        let files = self.files.values().filter(|file| file.by_content && file.is_stored());
+        files.map(|file| (file.content_hash().to_owned(), file.etag.clone())).collect()
+    }
+
+    /// Gives the files without an ETag one of [`Self::content_etags`].
+    pub(crate) fn fill_etags(&mut self, etags: &BTreeMap<String, String>) {
+        for file in self.files.values_mut().filter(|file| file.by_content && !file.is_stored()) {
+            file.etag = etags.get(file.content_hash()).cloned().unwrap_or_default();
+        }
+    }
+
+    /// Records what another writer of the same commit has stored. The list gains no key.
+    pub(crate) fn merge_files(&mut self, other: &Self) {
+        for (path, file) in &mut self.files {
+            let Some(new) = other.files.get(path).filter(|it| it.has_same_content(file)) else {
+                continue;
+            };
+            let has_known_key = new.by_content == file.by_content
+                && (new.directory.is_none() || new.directory == file.directory);
+            if new.is_stored() && has_known_key {
+                file.copy_location(new);
+            }
+            file.xet_hash = file.xet_hash.take().or_else(|| new.xet_hash.clone());
+        }
     }
 
     /// The number of the stored files, and their size.

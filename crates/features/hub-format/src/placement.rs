@@ -9,50 +9,7 @@ use std::collections::BTreeMap;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
 
-use crate::{CommitFile, CommitList, RepoStore, Repository, read_tag};
-
-impl CommitList {
-    /// The files that are not stored, with their paths, by key. Of equal files it has only one.
-    #[must_use]
-    pub fn unstored(
-        &self,
-        repository: &Repository,
-        commit: &str,
-    ) -> BTreeMap<String, (String, CommitFile)> {
-        let files = self.files.iter().filter(|(_, file)| !file.is_stored());
-        files
-            .map(|(path, it)| (repository.file_key(commit, path, it), (path.clone(), it.clone())))
-            .collect()
-    }
-
-    /// The ETags of the objects that are named by their content, by content hash.
-    pub(crate) fn content_etags(&self) -> BTreeMap<String, String> {
-        let files = self.files.values().filter(|file| file.by_content && file.is_stored());
-        files.map(|file| (file.content_hash().to_owned(), file.etag.clone())).collect()
-    }
-
-    /// Gives the files without an ETag one of [`Self::content_etags`].
-    pub(crate) fn fill_etags(&mut self, etags: &BTreeMap<String, String>) {
-        for file in self.files.values_mut().filter(|file| file.by_content && !file.is_stored()) {
-            file.etag = etags.get(file.content_hash()).cloned().unwrap_or_default();
-        }
-    }
-
-    /// Records what another writer of the same commit has stored. The list gains no key.
-    pub(crate) fn merge_files(&mut self, other: &Self) {
-        for (path, file) in &mut self.files {
-            let Some(new) = other.files.get(path).filter(|it| it.has_same_content(file)) else {
-                continue;
-            };
-            let has_known_key = new.by_content == file.by_content
-                && (new.directory.is_none() || new.directory == file.directory);
-            if new.is_stored() && has_known_key {
-                copy_location(new, file);
-            }
-            file.xet_hash = file.xet_hash.take().or_else(|| new.xet_hash.clone());
-        }
-    }
-}
+use crate::{CommitList, RepoStore, read_tag};
 
 /// Gives each file its location, with the ETag that an earlier list has recorded for it. A file
 /// that is stored outside the commit's own directory keeps its location.
@@ -69,7 +26,7 @@ pub(crate) async fn place_files(
         && published.fingerprint() == list.fingerprint()
     {
         for (known, file) in published.files.values().zip(list.files.values_mut()) {
-            copy_location(known, file);
+            file.copy_location(known);
         }
         return Ok(());
     }
@@ -91,7 +48,7 @@ pub(crate) async fn place_files(
         }
         let known = base.files.get(path).filter(|it| it.is_stored() && it.has_same_content(file));
         if let Some(known) = known.filter(|it| !it.by_content) {
-            copy_location(known, file);
+            file.copy_location(known);
             file.directory = file.directory.take().or_else(|| base_commit.clone());
         } else {
             file.clear_location();
@@ -129,10 +86,4 @@ pub(crate) async fn check_files(
         }
     }
     Ok(earlier_etags)
-}
-
-fn copy_location(from: &CommitFile, to: &mut CommitFile) {
-    to.etag.clone_from(&from.etag);
-    to.directory.clone_from(&from.directory);
-    to.by_content = from.by_content;
 }
