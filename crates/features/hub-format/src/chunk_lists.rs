@@ -13,37 +13,33 @@ use crate::{RepoStore, Repository, short_hash};
 pub const CHUNK_DIGITS: usize = 24;
 const KEY_DIGITS: usize = 32;
 
-impl Repository {
-    /// The key of the chunk list with this name.
-    #[must_use]
-    pub fn chunk_list_key(&self, name: &str) -> String {
-        self.files_prefix(".chunks") + name
-    }
-
-    /// The name of the chunk list of the file at `key`, which starts with `first_chunk`.
-    #[must_use]
-    pub fn chunk_list_name(&self, first_chunk: &str, key: &str) -> String {
-        format!("{first_chunk:.CHUNK_DIGITS$}{}", self.hash_key(key))
-    }
-
-    fn hash_key(&self, key: &str) -> String {
-        short_hash(key.strip_prefix(&self.prefix()).unwrap_or(key))[..KEY_DIGITS].to_owned()
-    }
+/// The key of the chunk list with this name.
+#[must_use]
+pub fn chunk_list_key(repository: &Repository, name: &str) -> String {
+    repository.files_prefix(".chunks") + name
 }
 
+/// The name of the chunk list of the file at `key`, which starts with `first_chunk`.
+#[must_use]
+pub fn chunk_list_name(repository: &Repository, first_chunk: &str, key: &str) -> String {
+    format!("{first_chunk:.CHUNK_DIGITS$}{}", hash_key(repository, key))
+}
+
+fn hash_key(repository: &Repository, key: &str) -> String {
+    short_hash(key.strip_prefix(&repository.prefix()).unwrap_or(key))[..KEY_DIGITS].to_owned()
+}
+
+/// Deletes the chunk lists of the files at `keys`.
 #[dyn_async]
-impl RepoStore<'_> {
-    /// Deletes the chunk lists of the files at `keys`.
-    pub async fn delete_chunk_lists(&self, keys: &[String]) -> Result<(), CallError> {
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let hashes: BTreeSet<String> = keys.iter().map(|it| self.repository.hash_key(it)).collect();
-        for list in self.list(&self.repository.chunk_list_key("")).await? {
-            if list.path.get(CHUNK_DIGITS..).is_some_and(|hash| hashes.contains(hash)) {
-                self.delete(&self.repository.chunk_list_key(&list.path)).await?;
-            }
-        }
-        Ok(())
+pub async fn delete_chunk_lists(repo: RepoStore<'_>, keys: &[String]) -> Result<(), CallError> {
+    if keys.is_empty() {
+        return Ok(());
     }
+    let hashes: BTreeSet<String> = keys.iter().map(|it| hash_key(repo.repository, it)).collect();
+    for list in repo.list(&chunk_list_key(repo.repository, "")).await? {
+        if list.path.get(CHUNK_DIGITS..).is_some_and(|hash| hashes.contains(hash)) {
+            repo.delete(&chunk_list_key(repo.repository, &list.path)).await?;
+        }
+    }
+    Ok(())
 }

@@ -43,7 +43,7 @@ mod views;
 
 pub use self::{
     catalog::{RevisionKind, RevisionSummary, read_catalog},
-    chunk_lists::CHUNK_DIGITS,
+    chunk_lists::{CHUNK_DIGITS, chunk_list_key, chunk_list_name, delete_chunk_lists},
     commit::{
         COMMIT_FILES_MAX, CommitFile, CommitList, CommitUpstream, HASH_HEADER, VERIFIED_HEADER,
         short_hash,

@@ -15,7 +15,7 @@ use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use crate::{
-    CommitList, CommitUses, FILES, RepoStore, is_commit,
+    CommitList, CommitUses, FILES, RepoStore, delete_chunk_lists, is_commit,
     locks::{HOLD_SECONDS, SweepLock, clear_locks, is_full, read_holds},
     names::PIECES,
     read_tag,
@@ -348,7 +348,7 @@ async fn finish_removal(
 /// after an error.
 async fn delete_all(lock: &SweepLock<'_>, mut keys: Vec<String>) -> Result<(), CallError> {
     let repo = lock.repo;
-    repo.delete_chunk_lists(&keys).await?;
+    delete_chunk_lists(repo, &keys).await?;
     while !keys.is_empty() {
         let mut batch_size = DELETES_AT_ONCE;
         if lock.retry_if_refused().await? {

@@ -19,7 +19,7 @@ pub(crate) async fn bucket_usage(
     };
     if let Some(hub) = &admin.hub {
         for (bucket, report) in &mut buckets {
-            report.usage.bytes += hub.staged_bytes(bucket).await?;
+            report.usage.bytes += holdfast_hub::staged_bytes(hub, bucket).await?;
         }
     }
     let view = |(bucket, BucketReport { usage, quota, .. })| BucketUsageView {

@@ -5,7 +5,9 @@
 //! are told that the file consists of xorbs, the *slices*, whose names start with that of the list.
 
 use bytes::Bytes;
-use holdfast_hub_format::{CHUNK_DIGITS, HubListing, HubStore as _};
+use holdfast_hub_format::{
+    CHUNK_DIGITS, HubListing, HubStore as _, chunk_list_key, chunk_list_name,
+};
 use holdfast_hub_xet::chunk::{self, XetChunk};
 use holdfast_macros::dyn_async;
 use http::Method;
@@ -46,7 +48,7 @@ impl ChunkList {
 #[dyn_async]
 pub(super) async fn find(push: &RepoPush, chunk: &str) -> PushResult<Vec<String>> {
     let start = &chunk[..CHUNK_DIGITS];
-    let mut listing = HubListing::new(&push.client, push.repository.chunk_list_key(start));
+    let mut listing = HubListing::new(&push.client, chunk_list_key(&push.repository, start));
     let mut lists = Vec::new();
     while lists.len() < SEARCHED_LISTS_MAX
         && let Some(object) = listing.next_entry().await?
@@ -60,9 +62,14 @@ pub(super) async fn find(push: &RepoPush, chunk: &str) -> PushResult<Vec<String>
 /// `None` if the list is missing or not valid, or its file is gone or was replaced.
 #[dyn_async]
 pub(super) async fn read(push: &RepoPush, name: &str) -> PushResult<Option<ChunkList>> {
-    let stored = push.repo().read(&push.repository.chunk_list_key(name)).await?;
+    let stored = push.repo().read(&chunk_list_key(&push.repository, name)).await?;
     let Some(list) = stored.and_then(|(_, bytes)| parse(name, &bytes)) else { return Ok(None) };
-    let etag = push.client.current_etag(&list.object.key(push)).await?;
+    let key = list.object.key(push);
+    // Under another name, a wrong list could not be found to delete it.
+    if chunk_list_name(&push.repository, name, &key) != name {
+        return Ok(None);
+    }
+    let etag = push.client.current_etag(&key).await?;
     Ok((etag.as_ref() == Some(&list.object.etag)).then_some(list))
 }
 
@@ -76,8 +83,8 @@ pub(super) async fn read_for_slice(push: &RepoPush, slice: &str) -> PushResult<O
 pub(super) async fn record(push: &RepoPush, object: &RepoObject, chunks: &[XetChunk]) {
     let Some(first) = chunks.first() else { return };
     let repository = &push.repository;
-    let name = repository.chunk_list_name(&first.name(), &object.key(push));
-    let key = repository.chunk_list_key(&name);
+    let name = chunk_list_name(repository, &first.name(), &object.key(push));
+    let key = chunk_list_key(repository, &name);
     let content = Bytes::from([json_of(object), vec![b'\n'], chunk::encode(chunks)].concat());
     if push.repo().read(&key).await.is_ok_and(|it| it.is_some_and(|(_, old)| old == content)) {
         return;

@@ -3,10 +3,13 @@
 //! The branch moves only if it still points to the parent. Otherwise the changes are applied again
 //! to the new parent, and the files of the first attempt are shared.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use holdfast_hub_format::{CommitFile, CommitList, FILES, ModelMetadata, delete_unused};
+use holdfast_hub_format::{
+    CommitFile, CommitList, FILES, ModelMetadata, delete_chunk_lists, delete_unused,
+};
 use holdfast_macros::dyn_async;
+use http::StatusCode;
 use hyper::body::Incoming;
 use serde_json::json;
 
@@ -20,7 +23,7 @@ use super::{
     sessions::{self, FinishedWork},
     slow,
     sources::{self, FileSources},
-    staging::{RepoObject, StagedUploads, abort_all},
+    staging::{RangeSource, RepoObject, StagedUploads, abort_all},
 };
 use crate::{
     bucket::metadata,
@@ -47,21 +50,29 @@ pub(super) async fn serve(
     let mut memory = memory;
     let changes = CommitChanges::parse(&read_document(body, &mut memory).await?)?;
     let node = push.node.clone();
+    let is_patient = slow::is_patient(push.client.user_agent());
     let name = format!("{}@{branch}", push.repository.url_path());
     let work = async move {
         memory.grow_to(memory.held_bytes() + LIST_BYTES).await;
-        let used = FinishedWork::default();
-        let mut progress = CommitProgress { used, written: BTreeMap::new(), memory };
+        let (used, offered, written) = Default::default();
+        let mut progress = CommitProgress { used, offered, written, memory };
         let outcome = publish(&push, &branch, &changes, &mut progress).await;
         match &outcome {
             Ok(_) => release(&push, &changes, &progress.used).await,
-            Err(error) if error.is_final() => discard(&push, &changes, progress).await,
+            Err(error) if error.is_final() => {
+                // A wrong list of chunks would mislead the next push too.
+                progress.offered.retain(|_| error.0.status() == StatusCode::BAD_REQUEST);
+                discard(&push, &changes, progress).await;
+            }
             Err(_) => {}
         }
         let commit = outcome.map_err(|error| error.0)?;
         let url = format!("{}/commit/{commit}", push.url());
         Ok::<_, HubError>(json!({ "commitOid": commit, "commitUrl": url }).to_string())
     };
+    if is_patient {
+        return Ok(slow::respond_late(&node, name, Box::pin(work)).await?);
+    }
     Ok(slow::respond(&node, name, Box::pin(work)).await?)
 }
 
@@ -98,8 +109,14 @@ async fn attempt(
     let staged = StagedUploads::list(push, "").await?;
     let head = push.head(branch).await?;
     let sources = sources::find(push, &head, &staged, changes).await?;
-    for recipe in sources.values().filter_map(|source| source.recipe) {
+    for source in sources.values() {
+        let Some(recipe) = source.recipe else { continue };
         progress.used.add_recipe(recipe);
+        for range in source.ranges.iter().flatten() {
+            if let RangeSource::Object(object) = &range.0 {
+                progress.offered.insert(object.key(push));
+            }
+        }
     }
     let mut list = next_list(push, &head, changes, &sources)?;
     let mut commit = list.commit_id();
@@ -219,7 +236,7 @@ async fn release(push: &RepoPush, changes: &CommitChanges, used: &FinishedWork) 
 /// Deletes everything of a commit that was refused for good. What remains expires or is pruned.
 #[dyn_async]
 async fn discard(push: &RepoPush, changes: &CommitChanges, progress: CommitProgress) {
-    let CommitProgress { mut used, written, .. } = progress;
+    let CommitProgress { mut used, offered, written, .. } = progress;
     if used.recipes.is_empty()
         && let Ok(staged) = StagedUploads::list(push, "").await
     {
@@ -231,7 +248,8 @@ async fn discard(push: &RepoPush, changes: &CommitChanges, progress: CommitProgr
     }
     release(push, changes, &used).await;
     let repo = push.client.bucket.repository(&push.repository);
-    if let Err(error) = delete_unused(repo, written.into_keys().collect()).await {
+    let lists = delete_chunk_lists(repo, &Vec::from_iter(offered)).await;
+    if let Err(error) = delete_unused(repo, written.into_keys().collect()).await.and(lists) {
         tracing::debug!(%error, "cannot delete the files of a refused push");
     }
 }

@@ -18,7 +18,7 @@ use super::{
     sessions::{FinishedWork, find_unneeded},
     sources::FileSources,
     space::{CountedPushes, check_quota},
-    staging::{RangeSource, SourceRange, StagedUploads, abort_all},
+    staging::{SourceRange, StagedUploads, abort_all},
 };
 use crate::{
     bucket::{chunks_of, etag_of, has_status, header_of},
@@ -43,6 +43,8 @@ pub(super) struct FileWriter<'a> {
 pub(super) struct CommitProgress {
     /// The recipes that they have used.
     pub(super) used: FinishedWork,
+    /// The keys of the stored files from which those recipes take chunks.
+    pub(super) offered: BTreeSet<String>,
     /// The ETags of the objects that they have written, by key.
     pub(super) written: BTreeMap<String, String>,
     pub(super) memory: MemoryLease,
@@ -167,7 +169,7 @@ impl FileWriter<'_> {
         pending: &mut PendingFile<'_>,
     ) -> PushResult<()> {
         let PendingContent::Large(ranges) = pending.content else { return Ok(()) };
-        let RepoPush { client, repository, .. } = self.push;
+        let client = &self.push.client;
         let PendingFile { path, file, key, upload, .. } = pending;
         let named = file.content_hash();
         let create = client.bucket.call(Method::POST, key).header(PUSH_HEADER, "1");
@@ -178,14 +180,6 @@ impl FileWriter<'_> {
         if found == named {
             return Ok(());
         }
-        // A wrong list of chunks would mislead the next push too.
-        let mut objects = Vec::new();
-        for range in ranges {
-            if let RangeSource::Object(object) = &range.0 {
-                objects.push(object.key(self.push));
-            }
-        }
-        client.bucket.repository(repository).delete_chunk_lists(&objects).await?;
         let message = format!("{path} has the SHA-256 {found} instead of {named}; push it again");
         Err(HubError::bad_request(message).into())
     }

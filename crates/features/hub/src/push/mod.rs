@@ -40,7 +40,7 @@ pub(crate) mod route;
 mod sessions;
 mod slow;
 mod sources;
-mod space;
+pub(crate) mod space;
 mod staging;
 mod xet;
 

@@ -16,6 +16,24 @@ use crate::{
 /// A space every 5 seconds, because `huggingface_hub` 1.0 to 1.4 give up after 10.
 const SPACES_PER_DAY: u32 = 17_280;
 
+/// Proxies end a silent response after 60 seconds.
+const PATIENT_PAUSES: u32 = 6;
+
+/// Whether a client is a version of `huggingface_hub` that waits for a silent response.
+pub(super) fn is_patient(agent: &str) -> bool {
+    let hasty = ["1.0.", "1.1.", "1.2.", "1.3.", "1.4."];
+    agent.split_once("hf_hub/").is_some_and(|it| !hasty.iter().any(|old| it.1.starts_with(old)))
+}
+
+/// Like [`respond`], but silent for 30 seconds, in which an error still gets its status and words.
+pub(super) async fn respond_late(
+    node: &HubNode,
+    name: String,
+    work: BoxFuture<'static, HubResult<String>>,
+) -> HubResult {
+    respond_after(node, name, work, PATIENT_PAUSES).await
+}
+
 /// Responds with the JSON that `work` returns. The work continues if the client leaves, so that it
 /// releases what it holds. `name` identifies it in the log.
 pub(super) async fn respond(
@@ -23,9 +41,18 @@ pub(super) async fn respond(
     name: String,
     work: BoxFuture<'static, HubResult<String>>,
 ) -> HubResult {
+    respond_after(node, name, work, 1).await
+}
+
+async fn respond_after(
+    node: &HubNode,
+    name: String,
+    work: BoxFuture<'static, HubResult<String>>,
+    silent_pauses: u32,
+) -> HubResult {
     let pause = node.day() / SPACES_PER_DAY;
     let mut outcome = tokio::spawn(work).map(|joined| joined.map_err(HubError::unavailable)?);
-    if let Ok(json) = timeout(pause, &mut outcome).await {
+    if let Ok(json) = timeout(pause * silent_pauses, &mut outcome).await {
         return Ok(json_response(json?));
     }
     let space = || Ok::<_, StreamFailure>(Frame::data(Bytes::from_static(b" ")));

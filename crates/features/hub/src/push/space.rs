@@ -32,19 +32,17 @@ pub(super) enum CountedPushes {
     All,
 }
 
+/// The bytes that unfinished pushes and fetches have stored in `bucket`, which is 0 unless it is
+/// the hub's.
+///
+/// # Errors
+/// When the uploads cannot be listed.
 #[dyn_async]
-impl HubNode {
-    /// The bytes that unfinished pushes and fetches have stored in `bucket`, which is 0 unless it
-    /// is the hub's.
-    ///
-    /// # Errors
-    /// When the uploads cannot be listed.
-    pub async fn staged_bytes(&self, bucket: &str) -> Result<u64, StoreError> {
-        if bucket != self.bucket.name {
-            return Ok(0);
-        }
-        count_staged(self, None).await
+pub async fn staged_bytes(node: &HubNode, bucket: &str) -> Result<u64, StoreError> {
+    if bucket != node.bucket.name {
+        return Ok(0);
     }
+    count_staged(node, None).await
 }
 
 /// Fails unless `bytes` more fit into the bucket's quota and on the drives.
