@@ -11,15 +11,19 @@ from functools import partial
 from harness import until
 from support.cost_probes import RULE, SMALL, GrowingStore, Probe
 from support.cost_table import (
+    HUB_SIZES,
     SIZES,
     matches,
     read_table,
     row_of,
+    served_hub_operations,
     served_operations,
     served_routes,
     workers_in_source,
 )
+from support.hub_cost_probes import GrowingHub
 from support.meter import COUNTS, MeteredNode
+from support.model_hub import SETTINGS
 
 # A count may rise by a fifth and this much. One entry, request or allocation for each added item is more.
 SLACK = {"entries_read": 60, "bytes_read": 16_384, "bytes_written": 32_768, "drive_requests": 24, "allocations": 500}
@@ -127,6 +131,7 @@ def test_every_operation_route_and_worker_has_a_row(start, folder):
     served = {
         "S3": served_operations(),
         "Admin": {f"{method} {path}" for method, _, path in served_routes()},
+        "Hub": served_hub_operations(),
         "Worker": workers_in_source() | {worker["name"] for worker in workers_of(MeteredNode(start, folder, **EXPIRY))},
     }
     assert [(kind, it) for kind, names in served.items() for it in sorted(names) if not row_of(table, kind, it)] == []
@@ -148,8 +153,20 @@ def test_costs_grow_only_with_what_their_rows_allow(start, folder):
 
     table = read_table()
     probed = {row_of(table, probe.kind, probe.name) for probe in probes}
-    assert [row for row in table if row not in probed and row.may_grow_with != set(SIZES)] == []
+    assert [it for it in table if it not in probed and it.kind != "Hub" and it.may_grow_with != set(SIZES)] == []
     faults = find_growth(store, probes, SIZES, count_workers)
+    assert not faults, "\n".join(faults)
+
+
+def test_the_hubs_costs_grow_only_with_what_their_rows_allow(start, folder):
+    hub = GrowingHub(MeteredNode(start, folder, **SETTINGS))
+    for size in HUB_SIZES:
+        hub.grow(size, SMALL[size])
+    probes = list(hub.probes())
+    table = read_table()
+    unprobed = served_hub_operations() - {probe.name for probe in probes}
+    assert [it for it in unprobed if row_of(table, "Hub", it).may_grow_with != set(HUB_SIZES)] == []
+    faults = find_growth(hub, probes, HUB_SIZES)
     assert not faults, "\n".join(faults)
 
 

@@ -13,11 +13,11 @@ from typing import Any
 from botocore import xform_name
 from botocore.exceptions import ClientError
 
-from support.cost_table import SIZES, served_operations, served_routes
+from support.cost_table import HUB_SIZES, SIZES, served_operations, served_routes
 from support.meter import MeteredNode
 
 # The small size. Listings ask for fewer items, so that they return the same at both sizes.
-SMALL = dict.fromkeys(SIZES, 15) | {"objects": 40}
+SMALL = dict.fromkeys(SIZES + HUB_SIZES, 15) | {"objects": 40}
 PAGE = 5
 FOLDERS = 4
 

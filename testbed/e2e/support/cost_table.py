@@ -7,6 +7,7 @@ from fnmatch import fnmatchcase
 from harness import ROOT
 
 SIZES = ("objects", "folder keys", "versions", "parts", "finished uploads", "buckets", "users")
+HUB_SIZES = ("commits", "files")
 
 # The start of the paths of each API in the route table.
 PREFIXES = {
@@ -28,9 +29,10 @@ class Row:
 def read_table() -> list[Row]:
     rows = []
     text = (ROOT / "docs/internals/costs.md").read_text()
-    for kind, names, rule in re.findall(r"^\| (S3|Admin|Worker) \| (.+) \| (.+) \|$", text, re.M):
+    for kind, names, rule in re.findall(r"^\| (S3|Admin|Hub|Worker) \| (.+) \| (.+) \|$", text, re.M):
         sizes = {"nothing": (), "everything": SIZES}.get(rule, tuple(rule.split(", ")))
-        assert set(sizes) <= set(SIZES), f"costs.md: `{rule}` is not a list of {SIZES}"
+        known = HUB_SIZES if kind == "Hub" else SIZES
+        assert set(sizes) <= set(known), f"costs.md: `{rule}` is not a list of {known}"
         rows.append(Row(kind, tuple(re.findall(r"`(.+?)`", names)), frozenset(sizes)))
     return rows
 
@@ -49,6 +51,13 @@ def row_of(table: list[Row], kind: str, name: str) -> Row | None:
 def served_operations() -> set[str]:
     source = (ROOT / "s3-gateway/src/ops/mod.rs").read_text()
     return set(re.findall(r": (\w+)Input =>", source.split("\noperations! {")[1]))
+
+
+def served_hub_operations() -> set[str]:
+    """The variants of the enums into which the hub parses a path."""
+    source = "".join((ROOT / f"crates/features/hub/src/{it}.rs").read_text() for it in ("route", "push/route"))
+    bodies = re.findall(r"enum (?:RepoOperation|PushRoute|PushOperation) \{$(.*?)^\}", source, re.M | re.S)
+    return set(re.findall(r"^    (\w+)(?:,| \{)", "".join(bodies), re.M))
 
 
 def served_routes() -> set[tuple[str, str, str]]:
