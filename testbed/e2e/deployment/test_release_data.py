@@ -7,7 +7,7 @@ from contextlib import nullcontext
 
 import pytest
 from containers import own_network
-from harness import ROOT, run
+from harness import ROOT, run, until
 from support import release_data
 from support.release_data import compare, complete_uploads, names, pattern, serving, unpack
 
@@ -27,6 +27,8 @@ def check_set(name, folder):
     record = unpack(name, folder)
     with own_network() if "ports" in record else nullcontext(), serving(folder, record) as cluster:
         assert compare(cluster, record, node=len(record["nodes"])) == []
+        until("the level should rise", lambda: cluster.adminctl("level", "raise", "--yes", check=False).returncode == 0)
+        assert compare(cluster, record) == []
         complete_uploads(cluster.s3(), record)
 
 
