@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn losses_become_a_field_at_level_8_and_keep_their_count() {
-        let (old, new) = (ClusterLevel::FLOOR, ClusterLevel::RECORDS);
+        let old = ClusterLevel::FLOOR;
+        let new = ClusterLevel::RECORDS;
         let intact = layout().registry_set().renewed();
         assert_eq!(intact.clone().stored_at(new), intact);
         let once = intact.after_loss(SetEpoch(0)).stored_at(old);
