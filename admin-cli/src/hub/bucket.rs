@@ -18,7 +18,7 @@ use http::{Method, Response};
 use serde_json::Value;
 
 use super::{header_text, note};
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, routes};
 
 /// The result of comparing an object with a file of a commit.
 pub(super) enum ObjectContent {
@@ -77,6 +77,7 @@ impl HubBucket {
     /// The revisions below a prefix, or in the whole bucket.
     pub(super) async fn catalog(
         &self,
+        client: &Client,
         prefix: Option<&str>,
     ) -> Result<Vec<RevisionSummary>, CallError> {
         if let Some(prefix) = prefix {
@@ -85,9 +86,26 @@ impl HubBucket {
         let mut revisions = Vec::new();
         for kind in RepoKind::ALL {
             match read_catalog(self, &format!("{}/", kind.plural())).await {
-                // Policies that were written for earlier releases do not cover this prefix.
-                Err(error) if kind == RepoKind::Kernel && error.has_code("AccessDenied") => {
-                    note("warning: kernels are left out, because you may not list kernels/");
+                // A team's policy covers only its own prefix, which the node finds.
+                Err(error) if error.has_code("AccessDenied") => {
+                    match client.call(routes::HUB_REPOSITORIES, &[]).await {
+                        Ok(views) if kind == RepoKind::Model && views.is_empty() => {
+                            return Err(error);
+                        }
+                        Ok(views) => {
+                            for view in views.iter().filter(|it| it.repository.kind == kind) {
+                                revisions
+                                    .extend(read_catalog(self, &view.repository.prefix()).await?);
+                            }
+                        }
+                        // Policies that were written for earlier releases do not cover kernels.
+                        Err(_) if kind == RepoKind::Kernel => {
+                            note(
+                                "warning: kernels are left out, because you may not list kernels/",
+                            );
+                        }
+                        Err(_) => return Err(error),
+                    }
                 }
                 found => revisions.extend(found?),
             }
@@ -98,10 +116,11 @@ impl HubBucket {
     /// Like [`Self::catalog`], grouped by repository. A prefix that selects nothing is an error.
     pub(super) async fn repositories(
         &self,
+        client: &Client,
         prefix: Option<&str>,
     ) -> Result<Vec<(Repository, Vec<RevisionSummary>)>, CallError> {
         let mut all: Vec<(Repository, Vec<RevisionSummary>)> = Vec::new();
-        for revision in self.catalog(prefix).await? {
+        for revision in self.catalog(client, prefix).await? {
             match all.last_mut().filter(|(name, _)| *name == revision.name) {
                 Some((_, revisions)) => revisions.push(revision),
                 None => all.push((revision.name.clone(), vec![revision])),

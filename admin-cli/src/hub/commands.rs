@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use glob::Pattern;
 use holdfast_hub_format::{
-    COMMIT_FILES_MAX, FILES, RepoKind, Repository, TAG_RULE, is_file_path, is_revision, is_tag,
+    COMMIT_FILES_MAX, FILES, RefKind, RepoKind, Repository, TAG_RULE, is_file_path, is_revision,
+    is_tag,
 };
 use holdfast_remote::s3::CallError;
 use holdfast_types::amount::{parse_bytes, parse_duration};
@@ -60,7 +61,9 @@ pub(crate) enum HubCommand {
         #[arg(value_name = "ORG/NAME", value_parser = parse_key_prefix)]
         repository: Option<String>,
     },
-    /// Create or move a tag. Clients load the tag `main` by default.
+    /// Create a tag, or move a tag or a branch. Clients load the branch `main` by default.
+    ///
+    /// Pushes move a branch, but never a tag. A new name becomes a tag.
     Tag {
         /// The commit, or another tag of it.
         #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
@@ -68,6 +71,20 @@ pub(crate) enum HubCommand {
         /// The tag's name.
         #[arg(value_parser = parse_tag)]
         tag: String,
+        /// Make the name a `tag` or a `branch`.
+        #[arg(long, value_parser = parse_kind)]
+        kind: Option<RefKind>,
+    },
+    /// Make a repository private or public.
+    ///
+    /// Only users who may write a private repository, or have s3:ReadPrivateModel, can read it.
+    Visibility {
+        /// The repository.
+        #[arg(value_name = "ORG/NAME", value_parser = parse_repository)]
+        repository: Repository,
+        /// Its new visibility.
+        #[arg(value_parser = ["private", "public"])]
+        visibility: String,
     },
     /// Let clients load a repository under another name, such as its former one.
     Alias {
@@ -123,9 +140,12 @@ pub(crate) struct HubImportArgs {
     /// CA certificate (PEM) for verifying that hub.
     #[arg(long, value_name = "FILE")]
     pub(super) source_ca: Option<PathBuf>,
-    /// The tag to point to the commit. Defaults to REVISION, unless that is a commit.
-    #[arg(long, value_parser = parse_tag)]
+    /// The branch to point to the commit. Defaults to REVISION, unless that is a commit.
+    #[arg(long = "branch", alias = "tag", value_name = "NAME", value_parser = parse_tag)]
     pub(super) tag: Option<String>,
+    /// Make a new repository private.
+    #[arg(long)]
+    pub(super) private: bool,
     /// Publish only the selected files, instead of adding them to those that the tag shows.
     #[arg(long)]
     pub(super) replace: bool,
@@ -154,9 +174,13 @@ pub(crate) struct HubPushArgs {
     /// The repository.
     #[arg(value_name = "ORG/NAME", value_parser = parse_repository)]
     pub(super) repository: Repository,
-    /// The tag to point to the new commit.
-    #[arg(long, default_value = "main", value_parser = parse_tag)]
+    /// The branch to point to the new commit.
+    #[arg(long = "branch", alias = "tag", default_value = "main")]
+    #[arg(value_name = "NAME", value_parser = parse_tag)]
     pub(super) tag: String,
+    /// Make a new repository private.
+    #[arg(long)]
+    pub(super) private: bool,
     /// Also publish the files that the directory's .gitignore files leave out.
     #[arg(long)]
     pub(super) no_ignore: bool,
@@ -198,6 +222,12 @@ pub(crate) struct HubPruneArgs {
     /// Only show what would be deleted.
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Have the nodes prune like this every hour. There is one such rule, which `hub status` shows.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(super) always: bool,
+    /// End the rule of --always.
+    #[arg(long, conflicts_with_all = ["always", "dry_run", "repository", "keep", "older_than"])]
+    pub(super) never: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     pub(super) yes: bool,
@@ -288,6 +318,10 @@ fn parse_tag(text: &str) -> Result<String, &'static str> {
 
 fn parse_message(text: &str) -> Result<String, &'static str> {
     (text.len() <= MESSAGE_BYTES_MAX).then(|| text.to_owned()).ok_or("expected at most 16 KiB")
+}
+
+fn parse_kind(text: &str) -> Result<RefKind, &'static str> {
+    RefKind::parse(text).ok_or("expected tag or branch")
 }
 
 fn parse_pattern(text: &str) -> Result<Pattern, glob::PatternError> {

@@ -21,6 +21,7 @@ use super::{
     commands::{HubImportArgs, PUBLIC_HUB},
     note,
     publish::{CommitDraft, Publication},
+    settings::prepare_push,
 };
 use crate::client::transport::open_connector;
 
@@ -45,6 +46,7 @@ pub(super) async fn run(
     };
     let repository = repository.as_ref().unwrap_or(&args.target.repository);
     let tag = args.tag.as_deref().or((!is_commit(revision)).then_some(revision));
+    prepare_push(bucket, repository, tag, args.private).await?;
     let repo = bucket.repo(repository);
     if !repo.exists().await? {
         // A pull-through repository keeps its `.upstream` marker object when its last commit is

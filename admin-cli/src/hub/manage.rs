@@ -2,9 +2,10 @@
 
 use comfy_table::Cell;
 use holdfast_hub_format::{
-    FILES, RemovalReport, RepoIndex, Repository, RevisionKind, RevisionSummary, is_commit,
-    read_catalog, read_tag, remove_revisions,
+    FILES, RefKind, RemovalReport, RepoIndex, Repository, RevisionKind, RevisionSummary,
+    delete_markers, is_commit, read_catalog, read_tag, remove_revisions,
 };
+use holdfast_preflight::text::printable;
 use holdfast_remote::s3::CallError;
 
 use super::{
@@ -14,17 +15,20 @@ use super::{
     publish::removed_meanwhile,
 };
 use crate::{
-    client::ClientError,
+    client::{Client, ClientError},
     confirm::is_confirmed,
     tables::{self, bytes, number},
 };
 
+const TITLE_CHARACTERS_MAX: usize = 50;
+
 pub(super) async fn list(
+    client: &Client,
     bucket: &HubBucket,
     prefix: Option<&str>,
     json: bool,
 ) -> Result<String, ClientError> {
-    let revisions = bucket.catalog(prefix).await.map_err(failure)?;
+    let revisions = bucket.catalog(client, prefix).await.map_err(failure)?;
     // The prefix of a single repository has three elements, and that of an organization has two.
     if let Some(prefix) = prefix.filter(|it| revisions.is_empty() && it.matches('/').count() > 2) {
         let message = format!("there is no repository in {prefix}; see `adminctl hub list`");
@@ -40,11 +44,15 @@ pub(super) async fn tag(
     bucket: &HubBucket,
     target: &RevisionTarget,
     tag: &str,
+    kind: Option<RefKind>,
 ) -> Result<String, CallError> {
+    if tag == "main" && kind == Some(RefKind::Tag) {
+        return Err(CallError::Invalid("main is always a branch; choose another name".to_owned()));
+    }
     let repository = &target.repository;
     let commit = find_commit(bucket, target).await?;
     bucket.warn_if_tag_hides(repository, tag).await?;
-    if !bucket.repo(repository).tag_commit(tag, &commit).await? {
+    if !bucket.repo(repository).name_commit(tag, &commit, kind).await? {
         return Err(removed_meanwhile(repository, &commit));
     }
     let list = bucket.repo(repository).read_with_fetched(&commit).await?.unwrap_or_default();
@@ -137,6 +145,7 @@ async fn remove_confirmed(
     if revision.is_none() {
         bucket.stop_pull_through(repository).await?;
     }
+    let has_writers = revision.is_none() && !repo.list(&repository.lock_key("")).await?.is_empty();
     let mut removed = names.to_vec();
     // The catalog does not show unused files while a list is unreadable.
     removed.extend(revision.is_none().then(|| FILES.to_owned()));
@@ -148,10 +157,8 @@ async fn remove_confirmed(
     // A killed import may have left uploads, but no object.
     let prefix = revision.as_ref().map_or(repository.prefix(), |it| repository.files_prefix(it));
     bucket.abort_uploads(&prefix, &|_| true).await;
-    if revision.is_none() && repo.read(&repository.local_key()).await?.is_some() {
-        repo.delete(&repository.local_key()).await?;
-    }
-    let has_forgotten = should_forget && forget(bucket, target).await?;
+    let had_move = revision.is_none() && delete_markers(repo, has_writers).await?;
+    let has_forgotten = (should_forget && forget(bucket, target).await?) || had_move;
     if revision.is_none()
         && names.is_empty()
         && !has_forgotten
@@ -209,7 +216,16 @@ fn file_counts(revision: &RevisionSummary) -> String {
 }
 
 fn revision_table(revisions: &[RevisionSummary]) -> String {
-    let mut table = tables::table(&["repository", "revision", "tags", "files", "size", "written"]);
+    let mut table = tables::table(&[
+        "repository",
+        "revision",
+        "branches",
+        "tags",
+        "files",
+        "size",
+        "written",
+        "message",
+    ]);
     for revision in revisions {
         let remark = match revision.kind {
             _ if revision.damage.is_some() => " (damaged)",
@@ -220,13 +236,19 @@ fn revision_table(revisions: &[RevisionSummary]) -> String {
             RevisionKind::Incomplete => " (incomplete)",
             RevisionKind::Directory => " (directory)",
         };
+        let privacy = if revision.private { " (private)" } else { "" };
+        let mut tags = revision.tags.clone();
+        tags.retain(|name| !revision.branches.contains(name));
+        let title: String = revision.title.chars().take(TITLE_CHARACTERS_MAX).collect();
         table.add_row([
-            Cell::new(&revision.repository),
+            Cell::new(format!("{}{privacy}", revision.repository)),
             Cell::new(format!("{}{remark}", revision.revision)),
-            Cell::new(revision.tags.join(", ")),
+            Cell::new(revision.branches.join(", ")),
+            Cell::new(tags.join(", ")),
             number(file_counts(revision)),
             number(bytes(revision.bytes)),
             Cell::new(revision.modified.split('T').next().unwrap_or_default()),
+            Cell::new(printable(&title)),
         ]);
     }
     table.to_string()

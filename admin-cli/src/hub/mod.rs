@@ -14,6 +14,7 @@
 //! | `publish` | storing a commit |
 //! | `manage` | `list`, `tag`, `alias` and `remove` |
 //! | `pull` | `pull` and `status`, which are admin requests |
+//! | `settings` | `visibility`, and `prune --always` |
 //! | `verify`, `prune` | the commands of those names |
 
 mod bucket;
@@ -25,6 +26,7 @@ mod model_card;
 mod prune;
 mod publish;
 mod pull;
+mod settings;
 mod transfer;
 mod upload;
 mod verify;
@@ -60,16 +62,20 @@ pub(crate) async fn run(
         HubCommand::Import(args) => Box::pin(import::run(&bucket, args)).await,
         HubCommand::Push(args) => Box::pin(push(client, &bucket, args)).await,
         HubCommand::List { repository } => {
-            return manage::list(&bucket, repository.as_deref(), json).await;
+            return manage::list(client, &bucket, repository.as_deref(), json).await;
         }
-        HubCommand::Tag { target, tag } => {
-            return manage::tag(&bucket, target, tag).await.map_err(failure);
+        HubCommand::Tag { target, tag, kind } => {
+            return manage::tag(&bucket, target, tag, *kind).await.map_err(failure);
+        }
+        HubCommand::Visibility { repository, visibility } => {
+            let changing = settings::set_visibility(&bucket, repository, visibility == "private");
+            return changing.await.map_err(failure);
         }
         HubCommand::Alias { repository, alias } => {
             return manage::alias(&bucket, repository, alias).await.map_err(failure);
         }
         HubCommand::Verify { repository, repair } => {
-            return verify::run(&bucket, repository.as_deref(), *repair, json).await;
+            return verify::run(client, &bucket, repository.as_deref(), *repair, json).await;
         }
         HubCommand::Pull(args) => return pull::run(client, &bucket, args, json).await,
         HubCommand::Status => return pull::status(client, json).await,
@@ -79,6 +85,9 @@ pub(crate) async fn run(
         HubCommand::Disallow { repository } => {
             let query = [("repository", &*repository.url_path())];
             return client.call(routes::HUB_DISALLOW, &query).await;
+        }
+        HubCommand::Prune(args) if args.always || args.never => {
+            return settings::change_rule(client, args).await;
         }
         HubCommand::Prune(args) => return prune::run(client, &bucket, args, json).await,
         HubCommand::Remove(args) => return manage::remove(&bucket, args).await,
@@ -123,6 +132,7 @@ async fn push(
     let mut list = source.list().await?;
     bucket.create_if_missing().await?;
     let repository = &args.repository;
+    settings::prepare_push(bucket, repository, Some(&args.tag), args.private).await?;
     list.author = client.permanent_keys().map(|keys| keys.access_key.clone());
     list.message.clone_from(&args.message);
     list.parent = read_tag(bucket, repository, &args.tag).await?;

@@ -39,7 +39,8 @@ pub(super) async fn run(
     args: &HubPruneArgs,
     json: bool,
 ) -> Result<String, ClientError> {
-    let repositories = bucket.repositories(args.repository.as_deref()).await.map_err(failure)?;
+    let repositories =
+        bucket.repositories(client, args.repository.as_deref()).await.map_err(failure)?;
     let mut rows = Vec::new();
     let mut is_too_early = false;
     for (name, _) in &repositories {

@@ -120,6 +120,10 @@ pub(super) async fn status(client: &Client, json: bool) -> Result<String, Client
 fn describe_status(status: &HubStatus) -> String {
     let mut lines =
         vec![format!("size limit: {}", status.limit_bytes.map_or("none".into(), bytes))];
+    lines.push(match &status.prune_rule {
+        Some(rule) => format!("pruning every hour: {rule}; `hub prune --never` ends that"),
+        None => "pruning every hour: off".to_owned(),
+    });
     if !status.allowed.is_empty() {
         let names = Vec::from_iter(status.allowed.iter().map(String::as_str));
         lines.push(format!("allowed by pulls: {}", names.join(", ")));

@@ -19,7 +19,7 @@ use super::{
     upload::{FileUpload, UploadCounters},
 };
 use crate::{
-    client::ClientError,
+    client::{Client, ClientError},
     tables::{self, bytes},
 };
 
@@ -49,13 +49,14 @@ struct SuspectFile {
 }
 
 pub(super) async fn run(
+    client: &Client,
     bucket: &HubBucket,
     prefix: Option<&str>,
     repair: bool,
     json: bool,
 ) -> Result<String, ClientError> {
     let mut report = HubVerification::default();
-    for (repository, revisions) in &bucket.repositories(prefix).await.map_err(failure)? {
+    for (repository, revisions) in &bucket.repositories(client, prefix).await.map_err(failure)? {
         let intact_keys = BTreeMap::new();
         let mut check = RepoCheck { bucket, repository, report: &mut report, intact_keys };
         if let Err(error) = check.run(revisions, repair).await {

@@ -242,12 +242,6 @@ def test_refusals_say_why(cluster, hub, api):
     assert uploads(cluster, "o/bad") == []
 
 
-def test_a_private_repository_is_refused(api):
-    with pytest.raises(errors.BadRequestError, match="cannot be private"):
-        api.create_repo("o/private", private=True)
-    assert not api.repo_exists("o/private")
-
-
 def test_a_git_directory_cannot_be_pushed_but_a_stored_one_is_read_and_deleted(cluster, hub, folder):
     revision = push(cluster, folder, "o/git", {"w": b"1", "config": b"2"})
     for path in (".git/config", "a/.GiT/hooks/x"):

@@ -16,8 +16,8 @@ mod x509;
 
 use holdfast_engine_api::meta::ObjectMeta;
 use holdfast_hub::fuzzing::{
-    parse_authorization, parse_model_card, parse_push, parse_request, parse_shard, parse_tag,
-    parse_xorb,
+    parse_authorization, parse_housekeeping, parse_model_card, parse_push, parse_request,
+    parse_shard, parse_tag, parse_xorb,
 };
 use holdfast_hub_source::fuzzing::{parse_listing, parse_refusal, parse_revision};
 use holdfast_notify::{
@@ -47,6 +47,7 @@ pub(crate) fn parse(input: &[u8]) -> bool {
     match kind {
         b"hub" => parse_request(&a, &b, c.parse().unwrap_or(0), &d),
         b"push" => parse_push(&a, second, &c),
+        b"repository" => parse_housekeeping(first, &b),
         b"xorb" => parse_xorb(first),
         b"shard" => parse_shard(first),
         b"bearer" => parse_authorization(&parse_headers(first)),

@@ -248,7 +248,7 @@ impl RepoCatalog {
         }
         let summary = self.summary(commit);
         summary.damage = damage;
-        list.split_message().0.clone_into(&mut summary.title);
+        crate::history::split_message(&list).0.clone_into(&mut summary.title);
         summary.author.clone_from(&list.author);
         summary.modified = newest.max(std::mem::take(&mut summary.modified));
         summary.shared_files = shared_files;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::{CommitList, RepoStore, is_full};
 
 /// One commit of a history.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct HistoryEntry {
     /// The commit's ID.
     pub commit: String,
@@ -23,49 +23,43 @@ pub struct HistoryEntry {
     pub created: Option<u64>,
 }
 
-impl CommitList {
-    /// The first line of the message, and the rest. Both are empty if there is no message.
-    #[must_use]
-    pub fn split_message(&self) -> (&str, &str) {
-        let message = self.message.as_deref().unwrap_or_default();
-        let (title, description) = message.split_once('\n').unwrap_or((message, ""));
-        (title.trim(), description.trim())
-    }
-
-    /// The next commit in the history.
-    fn predecessor(&self) -> Option<String> {
-        self.ancestor.clone().or_else(|| self.parent.clone())
-    }
+/// The first line of the message, and the rest. Both are empty if there is no message.
+pub(crate) fn split_message(list: &CommitList) -> (&str, &str) {
+    let message = list.message.as_deref().unwrap_or_default();
+    let (title, description) = message.split_once('\n').unwrap_or((message, ""));
+    (title.trim(), description.trim())
 }
 
+/// The next commit in the history.
+fn predecessor_of(list: &CommitList) -> Option<String> {
+    list.ancestor.clone().or_else(|| list.parent.clone())
+}
+
+/// Up to `limit` commits, from `commit` back to its oldest ancestor, at one request for each.
+/// No commit appears twice, although a commit that was removed and published again can be its
+/// own ancestor.
 #[dyn_async]
-impl RepoStore<'_> {
-    /// Up to `limit` commits, from `commit` back to its oldest ancestor, at one request for each.
-    /// No commit appears twice, although a commit that was removed and published again can be its
-    /// own ancestor.
-    pub async fn read_history(
-        &self,
-        commit: &str,
-        limit: usize,
-    ) -> Result<Vec<HistoryEntry>, CallError> {
-        let mut entries = Vec::new();
-        let mut seen = BTreeSet::new();
-        let mut next = Some(commit.to_owned());
-        while let Some(commit) = next.filter(|it| entries.len() < limit && seen.insert(it.clone()))
-        {
-            let Some(list) = self.read_list(&commit).await? else { break };
-            next = list.predecessor();
-            let (title, description) = list.split_message();
-            entries.push(HistoryEntry {
-                commit,
-                title: title.to_owned(),
-                description: description.to_owned(),
-                author: list.author.clone(),
-                created: list.created,
-            });
-        }
-        Ok(entries)
+pub async fn read_history(
+    repo: RepoStore<'_>,
+    commit: &str,
+    limit: usize,
+) -> Result<Vec<HistoryEntry>, CallError> {
+    let mut entries = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut next = Some(commit.to_owned());
+    while let Some(commit) = next.filter(|it| entries.len() < limit && seen.insert(it.clone())) {
+        let Some(list) = repo.read_list(&commit).await? else { break };
+        next = predecessor_of(&list);
+        let (title, description) = split_message(&list);
+        entries.push(HistoryEntry {
+            commit,
+            title: title.to_owned(),
+            description: description.to_owned(),
+            author: list.author.clone(),
+            created: list.created,
+        });
     }
+    Ok(entries)
 }
 
 /// Lets each history continue across the commits that are about to be `removed`. A full bucket
@@ -75,7 +69,8 @@ pub(crate) async fn bridge_history(
     repo: RepoStore<'_>,
     removed: &[String],
 ) -> Result<(), CallError> {
-    if removed.is_empty() {
+    // Release 0.5 would drop the link.
+    if removed.is_empty() || !repo.store.stores_by_content() {
         return Ok(());
     }
     let mut skipped = BTreeMap::new();
@@ -83,7 +78,7 @@ pub(crate) async fn bridge_history(
     for commit in repo.list_names().await?.commits {
         if let Some(list) = repo.read_valid_list(&commit).await? {
             let links = if removed.contains(&commit) { &mut skipped } else { &mut kept };
-            links.insert(commit, list.predecessor());
+            links.insert(commit, predecessor_of(&list));
         }
     }
     for (commit, predecessor) in &kept {

@@ -14,7 +14,7 @@
 //! | `locks` | preventing the deletion of files that a writer needs |
 //! | `publishing`, `removal` | adding and deleting commits and tags |
 //! | `refs`, `history` | telling tags from branches, and the ancestors of a commit |
-//! | `repositories` | finding repositories |
+//! | `repositories`, `relocation` | finding repositories, and deleting or moving one |
 //! | `conditional` | changing a tag only if it is as the caller has seen it |
 //! | `eviction` | deleting files that can be fetched again from another hub |
 //! | `views` | the documents of the admin API |
@@ -35,6 +35,7 @@ mod placement;
 mod publishing;
 mod reader;
 mod refs;
+mod relocation;
 mod removal;
 mod repositories;
 mod store;
@@ -49,7 +50,7 @@ pub use self::{
         short_hash,
     },
     eviction::FetchedFiles,
-    history::HistoryEntry,
+    history::{HistoryEntry, read_history},
     locks::{CommitHold, HOLD_SECONDS, SWEEP_SECONDS, is_full},
     metadata::ModelMetadata,
     names::{
@@ -57,16 +58,20 @@ pub use self::{
         is_inner_path, is_revision, is_tag,
     },
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
-    refs::{REF_KIND_HEADER, RefKind, tag_refusal},
+    refs::{REF_KIND_HEADER, RefKind, check_pushable, list_tags, ref_kind, tag_refusal},
+    relocation::{
+        FileCopier, RepoMove, delete_markers, delete_repository, has_private_marker,
+        read_other_name, set_private,
+    },
     removal::{
         PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions,
         remove_untagged,
     },
-    repositories::{RepositoryView, list_directories, list_repository_names},
+    repositories::{RepositoryView, list_directories, list_repository_names, view_repository},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore, replacing},
     token::{HubToken, TokenScope},
     views::{
         CachePins, CommitUses, FetchState, FetchView, HubStatus, PullRequest, PullView,
-        StaleTagView,
+        StaleTagView, StandingPrune,
     },
 };

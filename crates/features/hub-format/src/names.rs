@@ -120,6 +120,18 @@ impl Repository {
         self.prefix() + ".private"
     }
 
+    /// The key of the object that has the new name of a moved repository.
+    #[must_use]
+    pub fn moved_key(&self) -> String {
+        self.prefix() + ".moved"
+    }
+
+    /// The key of the object that has the old name of a repository until its move has ended.
+    #[must_use]
+    pub fn incoming_key(&self) -> String {
+        self.prefix() + ".incoming"
+    }
+
     /// The key of a commit's list of files.
     #[must_use]
     pub fn commit_key(&self, commit: &str) -> String {

@@ -161,7 +161,7 @@ impl RepoStore<'_> {
         let target = HubTag { commit: commit.to_owned(), follows_upstream: false };
         let hold = CommitHold::acquire(*self, commit, &CommitList::default()).await?;
         let tagged = match self.read_list(commit).await {
-            Ok(Some(_)) => self.write_ref(name, &target, None, reason).await.map(|()| true),
+            Ok(Some(_)) => hold.write_confirmed(name, &target, None, reason).await.map(|()| true),
             missing => missing.map(|_| false),
         };
         hold.release().await;
@@ -205,7 +205,7 @@ impl CommitHold<'_> {
     /// is not updated from the upstream hub.
     pub async fn set_tag(&self, tag: &str) -> Result<(), CallError> {
         let target = HubTag { commit: self.commit.clone(), follows_upstream: false };
-        self.repo.write_ref(tag, &target, None, RefWrite::Push).await
+        self.write_confirmed(tag, &target, None, RefWrite::Push).await
     }
 
     /// Like [`Self::set_tag`], if the tag's object still has `etag` or, when `etag` is `None`, if

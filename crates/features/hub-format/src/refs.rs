@@ -3,6 +3,8 @@
 //! The kind is in the object's metadata. A program that does not know of kinds therefore still
 //! finds the commit, and does not prune it.
 
+use std::collections::BTreeSet;
+
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
 use serde::{Deserialize, Serialize};
@@ -73,20 +75,26 @@ pub fn tag_refusal(repository: &Repository, name: &str) -> String {
     )
 }
 
+/// The recorded kind of a name; `None` if the name does not exist, or has no recorded kind.
 #[dyn_async]
-impl RepoStore<'_> {
-    /// The recorded kind of a name; `None` if the name does not exist, or has no recorded kind.
-    pub async fn ref_kind(&self, name: &str) -> Result<Option<RefKind>, CallError> {
-        let key = self.repository.tag_key(name);
-        Ok(self.list_by_key(&key).await?.get(&key).and_then(|object| object.ref_kind))
-    }
+pub async fn ref_kind(repo: RepoStore<'_>, name: &str) -> Result<Option<RefKind>, CallError> {
+    let key = repo.repository.tag_key(name);
+    Ok(repo.list_by_key(&key).await?.get(&key).and_then(|object| object.ref_kind))
+}
 
-    /// Fails if `name` is a tag. A writer calls this before it stores any file.
-    pub async fn check_pushable(&self, name: &str) -> Result<(), CallError> {
-        match self.ref_kind(name).await? {
-            Some(RefKind::Tag) => Err(CallError::Invalid(tag_refusal(self.repository, name))),
-            _ => Ok(()),
-        }
+/// The names that are tags, and not branches.
+#[dyn_async]
+pub async fn list_tags(repo: RepoStore<'_>) -> Result<BTreeSet<String>, CallError> {
+    let objects = repo.list_by_key(&repo.repository.tag_key("")).await?.into_values();
+    Ok(objects.filter(|it| it.ref_kind == Some(RefKind::Tag)).map(|it| it.path).collect())
+}
+
+/// Fails if `name` is a tag. A writer calls this before it stores any file.
+#[dyn_async]
+pub async fn check_pushable(repo: RepoStore<'_>, name: &str) -> Result<(), CallError> {
+    match ref_kind(repo, name).await? {
+        Some(RefKind::Tag) => Err(CallError::Invalid(tag_refusal(repo.repository, name))),
+        _ => Ok(()),
     }
 }
 
@@ -96,6 +104,19 @@ impl CommitHold<'_> {
     pub async fn create_ref(&self, name: &str, kind: RefKind) -> Result<bool, CallError> {
         let target = HubTag { commit: self.commit.clone(), follows_upstream: false };
         let condition = Some(replacing(None));
-        was_written(self.repo.write_ref(name, &target, condition, RefWrite::Set(kind)).await)
+        was_written(self.write_confirmed(name, &target, condition, RefWrite::Set(kind)).await)
+    }
+
+    /// Fails if the hold was cancelled, because a move of the repository may then have missed the
+    /// write. A write with `If-Match` does not need that, because the move deletes the name first.
+    pub(crate) async fn write_confirmed(
+        &self,
+        name: &str,
+        tag: &HubTag,
+        condition: Option<(&'static str, &str)>,
+        reason: RefWrite,
+    ) -> Result<(), CallError> {
+        self.repo.write_ref(name, tag, condition, reason).await?;
+        self.confirm().await
     }
 }

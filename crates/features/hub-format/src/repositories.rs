@@ -15,28 +15,26 @@ pub struct RepositoryView {
     pub private: bool,
 }
 
+/// `None` unless the repository has a commit or a directory.
 #[dyn_async]
-impl RepoStore<'_> {
-    /// `None` unless the repository has a commit or a directory.
-    pub async fn view(&self) -> Result<Option<RepositoryView>, CallError> {
-        let prefix = self.repository.prefix();
-        let marker = &self.repository.private_key()[prefix.len()..];
-        let mut listing = HubListing::new(self.store, prefix).shallow();
-        let mut exists = false;
-        let mut private = false;
-        while let Some(entry) = listing.next_entry().await? {
-            let name = entry.path.strip_suffix('/').unwrap_or_default();
-            exists |= name == COMMITS || is_revision(name);
-            private |= entry.path == marker;
-            if exists && entry.path.as_str() >= marker {
-                break;
-            }
+pub async fn view_repository(repo: RepoStore<'_>) -> Result<Option<RepositoryView>, CallError> {
+    let prefix = repo.repository.prefix();
+    let marker = &repo.repository.private_key()[prefix.len()..];
+    let mut listing = HubListing::new(repo.store, prefix).shallow();
+    let mut exists = false;
+    let mut private = false;
+    while let Some(entry) = listing.next_entry().await? {
+        let name = entry.path.strip_suffix('/').unwrap_or_default();
+        exists |= name == COMMITS || is_revision(name);
+        private |= entry.path == marker;
+        if exists && entry.path.as_str() >= marker {
+            break;
         }
-        Ok(exists.then(|| RepositoryView { repository: self.repository.clone(), private }))
     }
+    Ok(exists.then(|| RepositoryView { repository: repo.repository.clone(), private }))
 }
 
-/// The names that have any object, of one owner or of all. [`RepoStore::view`] tells which of them
+/// The names that have any object, of one owner or of all. [`view_repository`] tells which of them
 /// are repositories.
 #[dyn_async]
 pub async fn list_repository_names(

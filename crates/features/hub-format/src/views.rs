@@ -2,7 +2,10 @@
 //!
 //! A *fetch* downloads one file, and a *pull* fetches many files of one commit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub struct HubStatus {
     /// The size of the bucket above which fetched files are evicted.
     pub limit_bytes: Option<u64>,
+    /// The rule by which the nodes prune.
+    pub prune_rule: Option<StandingPrune>,
     /// The repositories that `adminctl hub pull` has allowed, in lower case.
     pub allowed: BTreeSet<String>,
     /// Running and recent fetches.
@@ -22,6 +27,41 @@ pub struct HubStatus {
     pub stale_tags: Vec<StaleTagView>,
     /// The nodes whose work is missing here, because they did not respond.
     pub silent_nodes: Vec<String>,
+}
+
+/// The rule of `adminctl hub prune --always`, which the nodes apply every hour.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandingPrune {
+    /// The start of the keys of the repositories; empty for all.
+    pub prefix: String,
+    /// The number of each repository's most recently used commits without a tag to keep.
+    pub keep: usize,
+    /// The time for which a commit is kept after it was published, replaced or used.
+    pub age_seconds: u64,
+}
+
+impl StandingPrune {
+    /// Whether the prefix is empty, or that of a kind, an organization or a repository.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        let completions = ["models/o/m/./", "o/m/./", "m/./", "./"];
+        completions.iter().any(|rest| {
+            let key = format!("{}{rest}", self.prefix);
+            crate::Repository::split_key(&key).is_some_and(|it| it.1 == "." && it.2.is_empty())
+        }) && (self.prefix.is_empty() || self.prefix.ends_with('/'))
+    }
+}
+
+impl fmt::Display for StandingPrune {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scope = if self.prefix.is_empty() { "all repositories" } else { &self.prefix };
+        let age = match self.age_seconds {
+            seconds if seconds % 86_400 == 0 => format!("{}d", seconds / 86_400),
+            seconds if seconds % 3_600 == 0 => format!("{}h", seconds / 3_600),
+            seconds => format!("{seconds}s"),
+        };
+        write!(f, "{scope}, with --older-than {age} --keep {}", self.keep)
+    }
 }
 
 /// How far a fetch or a pull is.

@@ -8,9 +8,14 @@ use holdfast_hub_xet::{chunk::CHUNK_BYTES_MAX, shard, xorb};
 use http::{HeaderMap, Method};
 
 use crate::{
-    client, info,
+    client, history, info,
     pull::tags,
-    push::{changes::CommitChanges, gitignore::IgnoreRules, route::PushRoute},
+    push::{
+        changes::CommitChanges,
+        forms::{MoveForm, NameForm, SettingsForm, SquashForm},
+        gitignore::IgnoreRules,
+        route::PushRoute,
+    },
     range,
     route::RepoRoute,
     service,
@@ -34,7 +39,9 @@ pub fn parse_request(path: &str, range: &str, file_size: u64, body: &str) -> boo
 /// # Panics
 /// If the route or a file leaves its repository.
 pub fn parse_push(path: &str, commit: &[u8], gitignore: &str) -> bool {
-    let route = [Method::POST, Method::PUT].iter().find_map(|it| PushRoute::parse(it, path));
+    let route = [Method::POST, Method::PUT, Method::DELETE]
+        .iter()
+        .find_map(|it| PushRoute::parse(it, path));
     if let Some(PushRoute::Repository(repository, _)) = &route {
         let prefix = repository.prefix();
         assert!(prefix.matches('/').count() == 3 && !prefix.contains("/."), "{prefix}");
@@ -44,6 +51,29 @@ pub fn parse_push(path: &str, commit: &[u8], gitignore: &str) -> bool {
     assert!(files.iter().all(|(path, file)| is_file_path(path) && file.has_valid_hashes()));
     let excluded = IgnoreRules::parse(gitignore).map(|rules| rules.excludes(path));
     route.is_some() && applied.is_ok() && excluded.is_ok()
+}
+
+/// Parses the body of a request about a whole repository in each form, and the query of a page of
+/// commits. Returns whether the query and one of the forms are valid.
+///
+/// # Panics
+/// If a name leaves its repository, or a page is empty.
+pub fn parse_housekeeping(body: &[u8], query: &str) -> bool {
+    let mut names = Vec::new();
+    if let Ok(form) = serde_json::from_slice::<NameForm>(body) {
+        names.extend(form.is_private().and_then(|_| form.repository(Some("caller"))));
+    }
+    if let Ok(Ok(both)) = serde_json::from_slice::<MoveForm>(body).map(|it| it.repositories()) {
+        names.extend(<[_; 2]>::from(both));
+    }
+    for prefix in names.iter().map(holdfast_hub_format::Repository::prefix) {
+        assert!(prefix.matches('/').count() == 3 && !prefix.contains("/."), "{prefix}");
+    }
+    let settings = serde_json::from_slice::<SettingsForm>(body).map(|it| it.is_private());
+    let message = serde_json::from_slice::<SquashForm>(body).map(SquashForm::message);
+    let page = history::parse_page(query).inspect(|(_, limit)| assert!(*limit > 0));
+    let has_value = matches!(settings, Ok(Ok(Some(_)))) || matches!(message, Ok(Ok(Some(_))));
+    page.is_ok() && (has_value || !names.is_empty())
 }
 
 /// Returns whether a xorb consists of valid chunks.

@@ -1,13 +1,12 @@
 //! The fields that describe a repository at a commit.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use holdfast_hub_format::ModelMetadata;
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::{
     bucket::read_document,
+    history::format_time,
     response::HubResult,
     revisions::{RepoAccess, RepoSnapshot},
 };
@@ -15,23 +14,18 @@ use crate::{
 pub(crate) const CARD: &str = "README.md";
 const CARD_RANGE: &str = "bytes=0-262143";
 
-/// RFC 3339 ends with the year 9999.
-const SECONDS_MAX: u64 = 253_402_300_799;
-
 /// Returns the JSON that describes a repository at a commit. `huggingface_hub` 0.20 fails without
 /// `private`, `downloads` and `likes`.
 pub(crate) async fn fields(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> HubResult<Value> {
     let metadata = metadata(access, snapshot).await?;
-    let created = snapshot.list.created.map(|seconds| {
-        let time = UNIX_EPOCH + Duration::from_secs(seconds.min(SECONDS_MAX));
-        humantime::format_rfc3339_millis(time).to_string()
-    });
+    let created = snapshot.list.created.map(format_time);
+    let marker = access.client.bucket.describe(&access.repository.private_key()).await?;
     let id = access.repository.to_string();
     Ok(json!({
         "id": id,
         "modelId": id,
         "sha": snapshot.commit,
-        "private": false,
+        "private": marker.is_some(),
         "gated": false,
         "disabled": false,
         "downloads": 0,

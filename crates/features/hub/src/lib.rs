@@ -21,7 +21,7 @@
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `push` | uploads and commits of clients |
 //! | `xet` | the access to Xet's services, and downloads above 50 GB |
-//! | `listing` | the list of repositories |
+//! | `listing`, `history` | the lists of repositories, and of a revision's commits |
 //! | `retry` | the status that makes a client retry |
 //! | `info`, `tree` | the JSON that describes repositories, files and directories |
 //! | `response` | responses and the hub's error codes |
@@ -32,6 +32,7 @@ mod download;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub mod fuzzing;
+mod history;
 mod info;
 mod listing;
 mod names;

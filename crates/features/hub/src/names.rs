@@ -1,9 +1,12 @@
 //! Finds the repository that a name stands for, without checking the caller's permissions.
 
-use holdfast_hub_format::{HubListing, HubReader, RepoOrigin, Repository};
+use holdfast_hub_format::{RepoOrigin, Repository, list_directories, read_other_name};
 use holdfast_remote::s3::CallError;
 
 use crate::bucket::ServedBucket;
+
+/// How many moves of a repository its first name outlasts.
+const MOVES_MAX: usize = 8;
 
 /// Finds the repository with exactly this name. If there is none, it tries names that differ only
 /// in letter case, and then the target of an alias.
@@ -28,6 +31,31 @@ pub(crate) async fn locate(
     Ok((name.clone(), own))
 }
 
+/// Like [`locate`], and also finds a repository by a name that it had before a move. Only reads do
+/// that, so that the old name is free for a new repository.
+pub(crate) async fn follow_moves(
+    bucket: &ServedBucket,
+    name: &Repository,
+) -> Result<(Repository, RepoOrigin), CallError> {
+    let found = locate(bucket, name).await?;
+    if found.1 != RepoOrigin::Absent {
+        return Ok(found);
+    }
+    let mut next = read_other_name(bucket.repository(name), &name.moved_key()).await?;
+    if next.is_none() {
+        next = bucket.repository(name).read_alias().await?;
+    }
+    for _ in 0..MOVES_MAX {
+        let Some(other) = next else { break };
+        let origin = bucket.repository(&other).origin().await?;
+        if origin != RepoOrigin::Absent {
+            return Ok((other, origin));
+        }
+        next = read_other_name(bucket.repository(&other), &other.moved_key()).await?;
+    }
+    Ok(found)
+}
+
 /// The stored names that equal `name` apart from letter case. They come from listings, because
 /// there are no aliases for letter case.
 async fn spellings(bucket: &ServedBucket, name: &Repository) -> Result<Vec<Repository>, CallError> {
@@ -35,29 +63,13 @@ async fn spellings(bucket: &ServedBucket, name: &Repository) -> Result<Vec<Repos
     let parts: Vec<&str> = prefix.split('/').collect();
     let kind = parts[0];
     let mut all = Vec::new();
-    let is_owner = |it: &str| it.eq_ignore_ascii_case(parts[1]);
-    let is_name = |it: &str| it.eq_ignore_ascii_case(parts[2]);
-    for owner in directories(bucket, format!("{kind}/"), is_owner).await? {
-        for spelling in directories(bucket, format!("{kind}/{owner}/"), is_name).await? {
+    let mut owners = list_directories(bucket, format!("{kind}/")).await?;
+    owners.retain(|it| it.eq_ignore_ascii_case(parts[1]));
+    for owner in owners {
+        let names = list_directories(bucket, format!("{kind}/{owner}/")).await?;
+        for spelling in names.iter().filter(|it| it.eq_ignore_ascii_case(parts[2])) {
             all.extend(Repository::new(name.kind, &format!("{owner}/{spelling}")));
         }
     }
     Ok(all)
-}
-
-pub(crate) async fn directories(
-    bucket: &dyn HubReader,
-    prefix: String,
-    selects: impl Fn(&str) -> bool,
-) -> Result<Vec<String>, CallError> {
-    let mut listing = HubListing::new(bucket, prefix).shallow();
-    let mut names = Vec::new();
-    loop {
-        let entry = match listing.next_entry().await {
-            Err(error) if error.has_code("NoSuchBucket") => None,
-            entry => entry?,
-        };
-        let Some(entry) = entry else { return Ok(names) };
-        names.extend(entry.path.strip_suffix('/').filter(|it| selects(it)).map(str::to_owned));
-    }
 }

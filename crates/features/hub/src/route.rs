@@ -55,6 +55,7 @@ pub(crate) enum RepoOperation {
     Tree,
     PathsInfo,
     Refs,
+    Commits,
     AuthCheck,
     File,
     XetToken,
@@ -88,7 +89,10 @@ impl RepoRoute {
                 (true, [] | ["revision", _]) => RepoOperation::Info,
                 (true, ["tree", _, ..]) => RepoOperation::Tree,
                 (true, ["paths-info", _]) => RepoOperation::PathsInfo,
+                (true, ["commits", _]) => RepoOperation::Commits,
                 (true, ["refs"]) => RepoOperation::Refs,
+                // There is no `discussions`. With both it and `commits`, `transformers` would send
+                // a model's name and the token to a public service that converts weights.
                 (true, ["auth-check"]) => RepoOperation::AuthCheck,
                 (true, ["xet-read-token", _]) => RepoOperation::XetToken,
                 (true, ["xet-read", _, _, ..]) => RepoOperation::Xet,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use holdfast_hub_format::{HubStore as _, RepoKind, Repository, is_revision};
+use holdfast_hub_format::{HubStore as _, RepoKind, Repository, is_revision, list_tags};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{GatewayService, view::BucketView};
 use holdfast_types::seam::Clock;
@@ -15,11 +15,12 @@ use serde_json::{Value, json};
 use crate::{
     bucket::ServedBucket,
     client::HubClient,
-    download, info, listing, names,
+    download, history, info, listing, names,
     pull::{
         cleanup::FetchCleanup,
         lookup, owner,
         peers::PEER_PATH,
+        pruning::HubPruning,
         state::{HubConfig, HubNode},
         uses,
     },
@@ -72,6 +73,7 @@ impl Hub {
             let node = owner::create_node(ServedBucket { gateway, name, clock }, config);
             if has_drives {
                 workers.start(PushExpiry(node.clone()));
+                workers.start(HubPruning::new(node.clone()));
             }
             if has_upstream {
                 workers.start(FetchCleanup(node.clone()));
@@ -159,6 +161,12 @@ impl Hub {
                 let json = json!({ "name": name, "trustedKernelPublisher": marker.is_some() });
                 Ok(json_response(json.to_string()))
             }
+            (None, ["api", "settings", "repositories"]) => {
+                listing::list_with_sizes(&client, None).await
+            }
+            (None, ["api", "organizations", name, "settings", "repositories"]) => {
+                listing::list_with_sizes(&client, Some(name)).await
+            }
             (None, ["api", plural]) => {
                 let kind = RepoKind::from_plural(plural).ok_or_else(HubError::no_route)?;
                 listing::list(&client, kind).await
@@ -179,7 +187,7 @@ impl RepoRequest<'_> {
             RouteTarget::Json(json) => return Ok(json_response(json)),
         };
         let RepoRoute { operation, repository, revision, path } = &route;
-        if snapshot.list_etag.is_some() {
+        if snapshot.list_etag.is_some() && *operation != RepoOperation::Commits {
             uses::note_use(self.node, repository, &snapshot.commit);
         }
         let access = self.access(repository);
@@ -191,6 +199,7 @@ impl RepoRequest<'_> {
                 xet::describe_access(self.client, repository, &route, xet::READ_SECONDS)
             }
             RepoOperation::Xet => Box::pin(xet::download::serve(&access, &snapshot, path)).await,
+            RepoOperation::Commits => history::list(&access, &snapshot).await,
             RepoOperation::Tree => tree::list(snapshot, path, is_set(query, "recursive")),
             RepoOperation::PathsInfo => {
                 let paths = requested_paths(&read_body(body).await?)?;
@@ -224,7 +233,8 @@ impl RepoRequest<'_> {
         route: &mut RepoRoute,
         mut miss: HubError,
     ) -> HubResult<RouteTarget> {
-        let (repository, origin) = names::locate(&self.client.bucket, &route.repository).await?;
+        let bucket = &self.client.bucket;
+        let (repository, origin) = names::follow_moves(bucket, &route.repository).await?;
         if repository != route.repository {
             route.repository = repository;
             miss = match self.find(route).await {
@@ -257,15 +267,20 @@ fn describe_caller(client: &HubClient) -> HubResult {
     Ok(json_response(json!({ "type": "user", "name": name, "orgs": [], "auth": auth }).to_string()))
 }
 
-/// Lists a repository's tags, and the plain directories that are served as its revisions. Each can
-/// move to another commit, so all are reported as Git branches.
+/// Lists a repository's branches and tags. A plain directory can change, so it is a branch.
 async fn describe_refs(access: &RepoAccess<'_>) -> HubResult<String> {
+    let named = access.named_commits().await?;
+    let fixed = list_tags(access.client.bucket.repository(access.repository)).await?;
     let mut branches = Vec::new();
-    for (name, commit) in access.named_commits().await? {
-        let full_name = format!("refs/heads/{name}");
-        branches.push(json!({ "name": name, "ref": full_name, "targetCommit": commit }));
+    let mut tags = Vec::new();
+    for (name, commit) in named {
+        let is_tag = fixed.contains(&name);
+        let full_name = format!("refs/{}/{name}", if is_tag { "tags" } else { "heads" });
+        let list = if is_tag { &mut tags } else { &mut branches };
+        list.push(json!({ "name": name, "ref": full_name, "targetCommit": commit }));
     }
-    Ok(json!({ "branches": branches, "tags": [], "converts": [], "pullRequests": [] }).to_string())
+    let json = json!({ "branches": branches, "tags": tags, "converts": [], "pullRequests": [] });
+    Ok(json.to_string())
 }
 
 async fn read_body(body: Incoming) -> HubResult<String> {

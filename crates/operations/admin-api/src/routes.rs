@@ -8,7 +8,9 @@ use std::{collections::BTreeMap, marker::PhantomData};
 
 use bytes::Bytes;
 use holdfast_diagnosis::{CacheView, Diagnosis, SiteStatusView};
-use holdfast_hub_format::{CommitUses, HubStatus, PullRequest, PullView};
+use holdfast_hub_format::{
+    CommitUses, HubStatus, PullRequest, PullView, RepositoryView, StandingPrune,
+};
 use holdfast_provision::{ApplyReport, Manifest};
 use holdfast_types::{moves::LostVersionPage, view::*};
 use serde_json::Value;
@@ -118,6 +120,7 @@ routes! {
     // The model hub.
     GET HUB "hub", "admin:ServerInfo" -> AsJson<HubStatus>;
     GET HUB_USES "hub/uses", Signed -> AsJson<CommitUses>;
+    GET HUB_REPOSITORIES "hub/repositories", Signed -> AsJson<Vec<RepositoryView>>;
     POST HUB_DISALLOW "hub/disallow", "admin:ConfigUpdate";
     POST HUB_LIMIT "hub/limit", "admin:ConfigUpdate";
 
@@ -169,6 +172,8 @@ routes! {
     [accepts_body: true]
     POST APPLY "apply", "admin:ImportIAM" -> AsJson<ApplyReport>, body AsJson<Option<Manifest>>;
     POST HUB_PULL "hub/pull", "admin:ConfigUpdate" -> AsJson<PullView>, body AsJson<PullRequest>;
+    POST HUB_PRUNE_RULE "hub/prune-rule", "admin:ConfigUpdate"
+        -> String, body AsJson<Option<StandingPrune>>;
     POST KMS_IMPORT "kms/import", "admin:KMSRestore" -> String, body Bytes;
     POST EVENTS_SET "events/set", "admin:ConfigUpdate"
         -> String, body AsJson<BTreeMap<String, String>>;

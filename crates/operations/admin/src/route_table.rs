@@ -184,6 +184,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     HUB, Repeatable => hub::status(admin).await?;
     HUB_USES, Repeatable => hub::uses(admin, request).await?;
+    HUB_REPOSITORIES, Repeatable => hub::repositories(admin, request).await?;
     HUB_DISALLOW, Once => hub::disallow(admin, request).await?;
     HUB_LIMIT, Once => hub::set_limit(admin, request).await?;
 
@@ -237,6 +238,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     APPLY, Checked, BodyLimit::LARGE => routes::apply::answer(admin, request, read_body()).await?;
     HUB_PULL, Once => hub::pull(admin, request, read_body()?).await?;
+    HUB_PRUNE_RULE, Once => hub::set_prune_rule(admin, request, read_body()?).await?;
     KMS_IMPORT, Once, BodyLimit::LARGE => admin.import_key_ring(&read_body()?).await?;
     EVENTS_SET, Checked => events::change(admin, &admit_target(admin, request).await?,
         Some(&TargetSettings(read_body()?))).await?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine_api::documents::DocumentFormat;
+use holdfast_hub_format::StandingPrune;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const RULES: DocumentFormat<HubRules> = DocumentFormat::json("hub");
@@ -13,6 +14,9 @@ pub(crate) const USES: DocumentFormat<UseRecord> = DocumentFormat::json("hub-use
 #[serde(default)]
 pub(crate) struct HubRules {
     pub(super) limit_bytes: Option<u64>,
+    /// Needs `ClusterLevel::RECORDS`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) prune_rule: Option<StandingPrune>,
     /// The repositories that `adminctl hub pull` has allowed, in lower case.
     pub(super) allowed: BTreeSet<String>,
     /// By object key, when the file's download from upstream last failed its hash check, in

@@ -28,6 +28,7 @@
 //! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
 //! | `space`, `uses` | the keeper's work |
 //! | `cache_pins` | the gateways' pins, which the keeper does not evict |
+//! | `pruning` | the worker that prunes by the operator's rule |
 //! | `operator` | the admin API's operations |
 //! | `cleanup` | the worker that rechecks stale tags and cleans up after interrupted fetches |
 
@@ -42,6 +43,7 @@ mod operator;
 pub(crate) mod owner;
 mod parts;
 pub(crate) mod peers;
+pub(crate) mod pruning;
 mod pulls;
 mod reader;
 pub(crate) mod settings;

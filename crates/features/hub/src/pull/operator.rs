@@ -7,8 +7,10 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 use futures::future::join_all;
 use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{
-    CommitUses, FetchState, HubStatus, PullRequest, PullView, RepoOrigin, Repository,
+    CommitUses, FetchState, HubStatus, PullRequest, PullView, RepoKind, RepoOrigin, Repository,
+    RepositoryView, StandingPrune, list_repository_names, view_repository,
 };
+use holdfast_types::ClusterLevel;
 
 use super::{
     calls::OwnerCall,
@@ -29,6 +31,7 @@ impl HubNode {
         let rules = self.rules.read().await?;
         let allowed = rules.allowed.clone();
         let mut all = HubStatus { limit_bytes: rules.limit_bytes, allowed, ..Default::default() };
+        all.prune_rule.clone_from(&rules.prune_rule);
         let mut nodes = self.storage_nodes();
         nodes.extend(self.config.is_gateway.then(|| self.config.node.clone()));
         let replies = join_all(nodes.iter().map(|node| self.status_of(node))).await;
@@ -108,6 +111,29 @@ impl HubNode {
     /// Sets the size of the bucket above which fetched files are evicted.
     pub async fn set_limit(self: &Arc<Self>, bytes: Option<u64>) -> Result<(), StoreError> {
         self.rules.change(&|rules| rules.limit_bytes = bytes).await.map(drop)
+    }
+
+    /// Sets or ends the rule by which the nodes prune.
+    pub async fn set_prune_rule(&self, rule: Option<StandingPrune>) -> Result<(), StoreError> {
+        if rule.is_some() {
+            self.bucket.store().require_level(ClusterLevel::RECORDS, "a rule for pruning").await?;
+        }
+        self.rules.change(&|rules| rules.prune_rule.clone_from(&rule)).await.map(drop)
+    }
+
+    /// The names of all kinds that have any object.
+    pub async fn repository_names(&self) -> Result<Vec<Repository>, HubError> {
+        let mut names = Vec::new();
+        for kind in RepoKind::ALL {
+            let listed = list_repository_names(&*self.bucket, kind, None).await;
+            names.extend(listed.map_err(HubError::unavailable)?);
+        }
+        Ok(names)
+    }
+
+    /// `None` unless the name is that of a repository.
+    pub async fn view(&self, name: &Repository) -> Result<Option<RepositoryView>, HubError> {
+        view_repository(self.bucket.repository(name)).await.map_err(HubError::unavailable)
     }
 
     /// When clients have last used the commits of a repository.

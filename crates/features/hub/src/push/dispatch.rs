@@ -7,10 +7,10 @@ use http::StatusCode;
 use hyper::{body::Incoming, ext::ReasonPhrase};
 
 use super::{
-    commit, lfs,
+    commit, housekeeping, lfs,
     memory::PushMemory,
     preupload, repositories,
-    request::{PushResult, RepoPush},
+    request::{PushResult, RepoPush, absent},
     route::{PushOperation, PushRoute},
     sessions::{self, FinishedWork},
     staging, xet,
@@ -40,6 +40,14 @@ pub(crate) async fn serve(
         PushRoute::CreateRepository => {
             check_may_write(&client).await?;
             repositories::create(node, client, body).await
+        }
+        PushRoute::DeleteRepository => {
+            check_may_write(&client).await?;
+            housekeeping::delete(node, client, body).await
+        }
+        PushRoute::MoveRepository => {
+            check_may_write(&client).await?;
+            housekeeping::rename(node, client, body).await
         }
         PushRoute::Repository(name, operation) => {
             check_may_write(&client).await?;
@@ -76,8 +84,7 @@ async fn dispatch(
     body: &mut Incoming,
 ) -> PushResult {
     if !push.exists {
-        let message = format!("{} does not exist; create it first", push.repository.url_path());
-        return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message).into());
+        return Err(absent(&push.repository).into());
     }
     // A user who may only read must not hold the memory that all pushes share.
     if matches!(
@@ -96,7 +103,11 @@ async fn dispatch(
         PushOperation::CreateTag { revision } => {
             repositories::add_tag(&push, &revision, body).await
         }
-        PushOperation::DeleteName { name } => repositories::delete_name(&push, &name).await,
+        PushOperation::DeleteName { name, kind } => {
+            repositories::delete_name(&push, &name, kind).await
+        }
+        PushOperation::Settings => housekeeping::change_settings(&push, body).await,
+        PushOperation::Squash { branch } => housekeeping::squash(&push, &branch, body).await,
         PushOperation::XetToken { branch } => xet::begin(&push, &branch),
         PushOperation::XetChunks { session, hash } => {
             xet::offer_chunks(&push, &session, &hash, &mut memory).await

@@ -12,6 +12,8 @@
 //! | `request` | the caller, the repository and the errors of a push |
 //! | `limits`, `body` | the limits, and reading a request's body within them |
 //! | `repositories` | creating repositories, branches and tags |
+//! | `housekeeping`, `copying` | settings, squashing, and deleting or moving a repository |
+//! | `forms` | the JSON bodies of those requests |
 //! | `preupload`, `gitignore` | telling a client how to send each file |
 //! | `xet`, `lfs` | the two ways to send large files |
 //! | `pieces`, `staging` | receiving those files, and keeping them until their commit |
@@ -25,10 +27,13 @@ mod body;
 pub(crate) mod changes;
 mod chunk_lists;
 mod commit;
+mod copying;
 pub(crate) mod dispatch;
 pub(crate) mod expiry;
 mod files;
+pub(crate) mod forms;
 pub(crate) mod gitignore;
+mod housekeeping;
 mod lfs;
 mod limits;
 pub(crate) mod memory;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{
-    CommitList, HubListing, HubTag, RepoOrigin, RepoStore, Repository, TAG_RULE, is_full, is_tag,
+    CommitList, HubListing, HubTag, RefKind, RepoOrigin, RepoStore, Repository, TAG_RULE, is_full,
+    is_tag, ref_kind, tag_refusal,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
@@ -99,11 +100,16 @@ impl RepoPush {
         let Some((etag, body)) = self.repo().read(&repository.tag_key(branch)).await? else {
             self.check_no_directory(branch).await?;
             if branch == "main" {
-                return Ok(None);
+                // The repository may have been deleted or moved during the push.
+                let exists = self.repo().exists().await?;
+                return if exists { Ok(None) } else { Err(absent(repository).into()) };
             }
             let message = format!("{repository} has no branch {branch}; create it first");
             return Err(HubError::no_revision(message).into());
         };
+        if ref_kind(self.repo(), branch).await? == Some(RefKind::Tag) {
+            return Err(HubError::bad_request(tag_refusal(repository, branch)).into());
+        }
         Ok(Some((etag, HubTag::parse(&body).ok_or_else(|| self.broken(branch))?.commit)))
     }
 
@@ -124,6 +130,11 @@ impl RepoPush {
         let message = format!("{prefix} is a plain directory; write it with S3, or use a branch");
         Err(HubError::conflict(message).into())
     }
+}
+
+pub(super) fn absent(name: &Repository) -> HubError {
+    let message = format!("{} does not exist; create it first", name.url_path());
+    HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message)
 }
 
 /// Fails unless the ID of a branch's `current` commit starts with `parent`.

@@ -1,6 +1,6 @@
 //! The paths of pushes.
 
-use holdfast_hub_format::{RepoKind, Repository, is_hex};
+use holdfast_hub_format::{RefKind, RepoKind, Repository, is_hex};
 use http::Method;
 
 use crate::route::decode_parts;
@@ -10,6 +10,8 @@ pub(super) const SESSION_DIGITS: usize = 32;
 
 pub(crate) enum PushRoute {
     CreateRepository,
+    DeleteRepository,
+    MoveRepository,
     ValidateCard,
     Repository(Repository, PushOperation),
 }
@@ -20,7 +22,9 @@ pub(crate) enum PushOperation {
     Commit { branch: String },
     CreateBranch { name: String },
     CreateTag { revision: String },
-    DeleteName { name: String },
+    DeleteName { name: String, kind: RefKind },
+    Settings,
+    Squash { branch: String },
     XetToken { branch: String },
     XetChunks { session: String, hash: String },
     Xorb { session: String, hash: String },
@@ -37,6 +41,8 @@ impl PushRoute {
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         match (method.as_str(), parts.as_slice()) {
             ("POST", ["api", "repos", "create"]) => Some(Self::CreateRepository),
+            ("DELETE", ["api", "repos", "delete"]) => Some(Self::DeleteRepository),
+            ("POST", ["api", "repos", "move"]) => Some(Self::MoveRepository),
             ("POST", ["api", "validate-yaml"]) => Some(Self::ValidateCard),
             ("POST", [name @ .., "info", "lfs", "objects", "batch"]) => {
                 let repository = Repository::parse(name.join("/").strip_suffix(".git")?)?;
@@ -64,7 +70,11 @@ impl PushOperation {
             ("POST", &["commit", branch]) => Self::Commit { branch: branch.into() },
             ("POST", &["branch", name]) => Self::CreateBranch { name: name.into() },
             ("POST", &["tag", revision]) => Self::CreateTag { revision: revision.into() },
-            ("DELETE", &["branch" | "tag", name]) => Self::DeleteName { name: name.into() },
+            ("DELETE", &[kind, name]) => {
+                Self::DeleteName { name: name.into(), kind: RefKind::parse(kind)? }
+            }
+            ("PUT", ["settings"]) => Self::Settings,
+            ("POST", &["super-squash", branch]) => Self::Squash { branch: branch.into() },
             ("GET", &["xet-write-token", branch]) => Self::XetToken { branch: branch.into() },
             ("GET", ["xet-write", _, "v1", "chunks", _, hash]) => {
                 Self::XetChunks { session: session()?, hash: hex(hash, 64)? }

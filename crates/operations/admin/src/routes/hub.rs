@@ -1,10 +1,13 @@
-//! The model hub's pulls, size limit and status.
+//! The model hub's pulls, size limit, rule for pruning, and status.
 
 use std::sync::Arc;
 
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_hub::{HubError, HubNode};
-use holdfast_hub_format::{CommitUses, HubStatus, PullRequest, PullView, Repository, is_revision};
+use holdfast_hub_format::{
+    CommitUses, HubStatus, PullRequest, PullView, Repository, RepositoryView, StandingPrune,
+    is_revision,
+};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -49,10 +52,7 @@ pub(crate) async fn pull(
     }
     let repository = hub.find_name(&name, &pull.revision).await.map_err(failure)?;
     let bucket = hub.bucket_name();
-    let settings = match admin.store.settings(bucket).await {
-        Err(StoreError::NoSuchBucket { .. }) => Arc::default(),
-        settings => settings?,
-    };
+    let settings = settings_of(admin, bucket).await?;
     let keys = repository.prefix() + "*";
     let pinning = pull.pin.then_some("s3:PutObject");
     for action in ["s3:FetchModel", "s3:GetObject"].into_iter().chain(pinning) {
@@ -84,6 +84,60 @@ pub(crate) async fn set_limit(admin: &Admin, request: &AdminRequest<'_>) -> Admi
         }
         None => "the hub has no size limit, and evicts nothing".to_owned(),
     })
+}
+
+/// The repositories that the caller may list. The hub finds their names itself, because a policy
+/// for `models/team/*` does not allow a listing of `models/`.
+#[dyn_async]
+pub(crate) async fn repositories(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Vec<RepositoryView>> {
+    let hub = hub_of(admin)?;
+    let bucket = hub.bucket_name();
+    let settings = settings_of(admin, bucket).await?;
+    let mut views = Vec::new();
+    for name in hub.repository_names().await.map_err(failure)? {
+        if request.permissions.may_list((bucket, &name.prefix()), &settings).await? {
+            views.extend(hub.view(&name).await.map_err(failure)?);
+        }
+    }
+    Ok(views)
+}
+
+/// The nodes prune under the hub's own identity, so the caller must be allowed to delete too.
+#[dyn_async]
+pub(crate) async fn set_prune_rule(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    rule: Option<StandingPrune>,
+) -> AdminResult<String> {
+    let hub = hub_of(admin)?;
+    let mut reply = "the nodes do not prune the hub by themselves".to_owned();
+    if let Some(rule) = &rule {
+        if !rule.is_valid() {
+            let why = "the rule must be for ORG/, for ORG/NAME or for all repositories";
+            return Err(invalid("InvalidArgument", why));
+        }
+        let bucket = hub.bucket_name();
+        let settings = settings_of(admin, bucket).await?;
+        let keys = format!("{}*", rule.prefix);
+        let action = "s3:DeleteObject";
+        if !request.permissions.evaluate(action, (bucket, &keys), &settings).await?.is_allowed() {
+            return Err(deny(request, action, &format!("{bucket}/{keys}")));
+        }
+        reply = format!("every hour, the nodes prune {rule}; `hub prune --never` ends that");
+    }
+    hub.set_prune_rule(rule).await?;
+    Ok(reply)
+}
+
+/// The first push or pull creates the bucket.
+async fn settings_of(admin: &Admin, bucket: &str) -> Result<Arc<BucketSettings>, StoreError> {
+    match admin.store.settings(bucket).await {
+        Err(StoreError::NoSuchBucket { .. }) => Ok(Arc::default()),
+        settings => settings,
+    }
 }
 
 fn hub_of(admin: &Admin) -> AdminResult<&Arc<HubNode>> {
