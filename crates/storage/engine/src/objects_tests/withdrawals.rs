@@ -50,7 +50,7 @@ async fn register_setting(admin: &Engine, (name, value): (&str, &str)) -> Bucket
     record.epoch += 1;
     record.settings_id = Bytes::copy_from_slice(&admin.sets().draw_operation().to_bytes());
     record.settings.insert(name.to_owned(), value.to_owned());
-    let draft = Draft::record(admin.sets().draw_operation(), record.to_bytes());
+    let draft = Draft::record(admin.sets().draw_operation(), record.to_bytes(admin.level()));
     let decide = |_: Option<&Candidate>| Ok(DraftDecision::Write(draft.clone(), ()));
     admin.sets().update_registry(&RegisterKey::bucket("b"), decide).await.unwrap();
     record.stamp()
