@@ -49,6 +49,7 @@ pub use self::{
         COMMIT_FILES_MAX, CommitFile, CommitList, CommitUpstream, HASH_HEADER, VERIFIED_HEADER,
         short_hash,
     },
+    conditional::{create_ref, delete_ref, move_ref},
     eviction::FetchedFiles,
     history::{HistoryEntry, read_history},
     locks::{CommitHold, HOLD_SECONDS, SWEEP_SECONDS, is_full},

@@ -5,8 +5,9 @@
 use bytes::Bytes;
 use holdfast_hub_format::{
     COMMIT_FILES_MAX, CachePins, CommitUses, HubListing, HubReader, HubStore, HubToken, RefKind,
-    RepoStore, Repository, RevisionSummary, TAG_RANGE, TAG_RULE, TokenScope, is_commit,
-    is_file_path, is_revision, is_tag, read_catalog, remove_untagged,
+    RepoStore, Repository, RevisionSummary, TAG_RANGE, TAG_RULE, TokenScope, create_ref,
+    delete_ref, is_commit, is_file_path, is_revision, is_tag, move_ref, read_catalog,
+    remove_untagged,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
@@ -124,16 +125,16 @@ async fn apply(client: &UserClient, form: HubChangeForm) -> ConsoleResult {
     let repo = RepoStore { store: &UserBucket::open(client)?, repository };
     let (tag, is_done) = match &form.change {
         RevisionChange::Tag { tag, revision, kind } if is_tag(tag) && is_commit(revision) => {
-            (tag, repo.create_ref(tag, revision, *kind).await?)
+            (tag, create_ref(repo, tag, revision, *kind).await?)
         }
         RevisionChange::Move { tag, revision, shown } if is_tag(tag) && is_commit(revision) => {
-            (tag, repo.move_ref(tag, shown, revision).await?)
+            (tag, move_ref(repo, tag, shown, revision).await?)
         }
         RevisionChange::Untag { tag, shown } if is_revision(tag) => {
             if read_pins(client, repository).await?.revisions.contains(tag) {
                 return Err(pinned_error(repository, tag));
             }
-            (tag, repo.delete_ref(tag, shown).await?)
+            (tag, delete_ref(repo, tag, shown).await?)
         }
         RevisionChange::Remove { revision, tags, modified } => {
             return remove(client, repo, revision, (tags, modified)).await;
@@ -158,7 +159,7 @@ async fn remove(
         return Err(pinned_error(repo.repository, revision));
     }
     for tag in tags {
-        if !repo.delete_ref(tag, revision).await? {
+        if !delete_ref(repo, tag, revision).await? {
             return Err(out_of_date(tag));
         }
     }
