@@ -35,7 +35,7 @@ export function warm({ target, machines, pin, check } = {}) {
       machines: chosen.value.replaceAll(" ", ""),
     };
     const accepted = JSON.parse(await command(`${CACHE}/warm`, { query }));
-    notify(`Caches are fetching ${accepted.target}`);
+    notify(`Requested ${accepted.target} on the caches`);
     showPage();
     /** @type {string[]} */
     const notes = accepted.notes ?? [];

@@ -112,6 +112,6 @@ function requestSection({ target, pinned }, gateways, allowed) {
       allowed.warm && !pinned && textButton("Pin", pin),
       allowed.forget && textButton("Withdraw", () => withdraw(target, check)),
     ],
-    table([["Machine", "grow"], ["State"], ["Cached", "end"]], rows),
+    rows.length > 0 && table([["Machine", "grow"], ["State"], ["Cached", "end"]], rows),
   );
 }

@@ -132,16 +132,22 @@ function tabBar({ repository: { name }, revision, tab }) {
 }
 
 /**
+ * The start of a text that any writer of the repository can choose.
+ * @param {string} text
+ */
+const excerpt = (text) => visible(text.length > 200 ? `${text.slice(0, 200)}…` : text);
+
+/**
  * A revision's ID, author and time.
  * @param {HubRevision} item
  */
 function byline({ revision, author, modified }) {
-  const more = [author && visible(author), modified && date(modified)].filter(Boolean);
-  return [h("code", {}, shortName(revision)), muted(more.map((text) => ` · ${text}`).join(""))];
+  const time = modified && [" · ", h("time", {}, date(modified))];
+  return [h("code", {}, shortName(revision)), muted(author && ` · ${excerpt(author)}`, time)];
 }
 
 /** @param {HubRevision} item */
-const titleOf = ({ title, kind }) => visible(title) || UNTITLED[kind];
+const titleOf = ({ title, kind }) => excerpt(title) || UNTITLED[kind];
 
 /**
  * The chooser of the revision, above what `draw` makes of its files.

@@ -36,7 +36,7 @@ export default async function render(page) {
   fill(
     main,
     heading("Models", button("Create token", createToken, "key", "primary")),
-    names.length ? repositoryTable(names, signal) : emptyNotice(),
+    names.length ? repositoryTable(names, page) : emptyNotice(),
     fetches,
   );
   const showFailure = (/** @type {unknown} */ error) => errorBox("Listing fetches failed", error);
@@ -48,8 +48,8 @@ function emptyNotice() {
   return emptyState("layers", "No models that you may list", ...hint);
 }
 
-/** @param {string[]} names @param {AbortSignal} signal */
-function repositoryTable(names, signal) {
+/** @param {string[]} names @param {Page} page */
+function repositoryTable(names, { main, signal }) {
   /** @type {Map<string, Promise<HubRepository>>} */
   const known = new Map();
   /** @type {Promise<unknown>} */
@@ -59,8 +59,7 @@ function repositoryTable(names, signal) {
     const [marks, size, updated] = [h("p"), h("span"), muted()];
     // One at a time, and only for the rows that a search has not replaced meanwhile.
     queue = queue.then(async () => {
-      if (!known.has(name)) await new Promise(requestAnimationFrame);
-      if (!known.has(name) && !marks.isConnected) return;
+      if (!main.contains(marks)) return;
       const reading = known.get(name) ?? readRepository(name, signal, false);
       known.set(name, reading);
       try {
