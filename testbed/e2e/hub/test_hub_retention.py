@@ -105,23 +105,23 @@ def test_a_pull_allows_a_repository_and_its_pin_loads_without_upstream(cluster, 
 
 def test_a_tag_moves_when_the_new_weights_are_stored(cluster, upstream, hubs, reader):
     sibling = {"consolidated.bin": b"never loaded"}
-    unused = {"onnx/w.bin": b"never loaded", "late.txt": b"1"} | sibling
+    unused = {"onnx/w.bin": b"never loaded", "late.txt": b"a"} | sibling
     first = upstream.add("o/moving", {"config.json": b"1", "w.bin": WEIGHTS} | unused)
     for path in ("config.json", "w.bin"):
         assert hubs[0].get(f"o/moving/resolve/main/{path}").status == 200
     shards = {"w-1.bin": weights(1), "w-2.bin": weights(2), "w.bin.index.json": b"[]"}
-    changed = {"config.json": b"2", "onnx/w.bin": b"changed", "late.txt": b"2"}
+    changed = {"config.json": b"2", "onnx/w.bin": b"changed", "late.txt": b"b"}
     second = upstream.add("o/moving", changed | shards | sibling)
     second.earlier = first
     second.stall_at = MIB
     assert hubs[1].get("o/moving/resolve/main/config.json").body == b"1"
     until("the new weights should be fetched", lambda: second.sent_bytes >= 2 * MIB)
     assert reader.get("o/moving/resolve/main/w.bin").body == first.files["w.bin"]
-    assert hubs[0].get("o/moving/resolve/main/late.txt").body == b"1"
+    assert hubs[0].get("o/moving/resolve/main/late.txt").body == b"a"
     second.stall_at = sys.maxsize
     until("main should move", lambda: reader.get("o/moving/resolve/main/config.json").body == b"2")
     assert {path: reader.get(f"o/moving/resolve/main/{path}").body for path in shards} == shards
-    assert reader.get("o/moving/resolve/main/late.txt").body == b"2"
+    assert reader.get("o/moving/resolve/main/late.txt").body == b"b"
     assert second.sent_bytes == 2 * len(WEIGHTS) + 4
     until("the hold should be released", lambda: not keys(cluster, "models/o/moving/.locks/"))
 
