@@ -124,7 +124,7 @@ fn a_mutated_list_is_refused_or_safe() {
 fn released_lists_are_read_and_future_ones_are_named() {
     let file = json!({ "size": 1, "oid": "a".repeat(40), "etag": "\"e\"" });
     assert!(check(json!({ "version": 1, "files": { "w": file } }).to_string().as_bytes(), 0));
-    let refusal = CommitList::parse(br#"{"files": 7, "version": 3}"#).unwrap_err();
+    let refusal = CommitList::parse(br#"{"files": 7, "version": 4}"#).unwrap_err();
     assert!(refusal.contains("newer Holdfast"), "{refusal}");
 }
 
