@@ -96,9 +96,11 @@ def test_hf_uploads_through_a_balancer_and_stores_unchanged_files_once(cluster, 
     hub.hf(folder / "home", "upload", "o/cli", write_files(source, changed))
     assert hub.files("o/cli") == expected | changed
     assert uploads(cluster, "o/cli") == []
-    assert sum(key.endswith("/model.bin") for key in versions(cluster, "o/cli")) == 1
+    sha256 = hashlib.sha256(FILES["model.bin"]).hexdigest()
+    assert [key for key in versions(cluster, "o/cli") if key.endswith((sha256, "/model.bin"))] == [
+        f"models/o/cli/.files/{sha256}"
+    ]
     cluster.adminctl("hub", "verify", "o/cli")
-    cluster.adminctl("hub", "materialize", "o/cli@main")
     key = f"models/o/cli/{api.model_info('o/cli').sha}/model.bin"
     assert cluster.s3().get_object(Bucket="hub", Key=key)["Body"].read() == FILES["model.bin"]
 
@@ -250,7 +252,6 @@ def test_a_git_directory_cannot_be_pushed_but_a_stored_one_is_read_and_deleted(c
     where = {"Bucket": "hub", "Key": f"models/o/git/.commits/{revision}"}
     listed = cluster.s3().get_object(**where)["Body"].read()
     cluster.s3().put_object(**where, Body=listed.replace(b'"config"', b'".git/config"'))
-    put(cluster, f"models/o/git/{revision}", {".git/config": b"2"})
     assert hub.files("o/git") == {"w": b"1", ".git/config": b"2"}
     assert commit(hub, "o/git", ("deletedFile", {"path": ".git/config"})).status == 200
     assert hub.files("o/git") == {"w": b"1"}
@@ -265,7 +266,12 @@ def test_a_file_above_50_gb_is_offered_by_xet_and_downloads_that_way(cluster, hu
     assert "X-Xet-Hash" not in hub.request("HEAD", path).headers
     where = {"Bucket": "hub", "Key": f"models/{name}/.commits/{revision}"}
     listed = cluster.s3().get_object(**where)["Body"].read()
-    cluster.s3().put_object(**where, Body=listed.replace(b":%d," % len(content), b":50000000001,"))
+    # Only in the commit's own directory may an object have another size than its entry.
+    cluster.s3().delete_object(**where)
+    etag = cluster.s3().put_object(Bucket="hub", Key=f"models/{name}/{revision}/w", Body=b"stand-in")["ETag"]
+    overstated = json.loads(listed)
+    overstated["files"]["w"] |= {"size": 50_000_000_001, "etag": etag, "by_content": False}
+    cluster.s3().put_object(**where, Body=json.dumps(overstated))
     offer = hub.request("HEAD", path).headers
     cluster.s3().put_object(**where, Body=listed)
     program = """if True:
