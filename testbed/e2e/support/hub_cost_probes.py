@@ -114,6 +114,9 @@ class GrowingHub:
         def count_step(steps: Callable[[], dict[str, Counter[str]]], name: str) -> Counter[str]:
             return steps()[name]
 
-        for steps in (lambda: self.push_by_lfs(b"%d" % next(self.numbers), "w"), self.send_by_xet, self.change_names):
+        def push_new_file() -> dict[str, Counter[str]]:
+            return self.push_by_lfs(b"%d" % next(self.numbers), "w")
+
+        for steps in (push_new_file, self.send_by_xet, self.change_names):
             for name in steps():
                 yield Probe("Hub", name, partial(count_step, steps, name))

@@ -68,7 +68,7 @@ class MeteredLink:
         """Runs `hf upload`, and presses Ctrl-C once the node has got this many bytes."""
         self.is_full.clear()
         self.limit = self.sent + after_bytes
-        command = [Path(sys.executable).with_name("hf"), "upload", *map(str, args)]
+        command = [str(Path(sys.executable).with_name("hf")), "upload", *map(str, args)]
         env = self.hub.environment(home) | {"HF_HUB_DISABLE_UPDATE_CHECK": "1"}
         with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
             try:

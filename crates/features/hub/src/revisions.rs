@@ -176,7 +176,11 @@ impl RepoAccess<'_> {
             let snapshot = self.list_directory(name).await?;
             commits.extend(snapshot.map(|snapshot| (name.clone(), snapshot.commit.clone())));
         }
-        for tag in self.stored_names().await?.tags {
+        let stored = self.client.bucket.repository(self.repository);
+        let mut tags = stored.list(&self.repository.tag_key("")).await?;
+        tags.retain(|tag| is_revision(&tag.path));
+        for object in tags {
+            let tag = object.path;
             commits.extend(self.current_tag(&tag).await?.map(|it| (tag, it.served)));
         }
         match directories {

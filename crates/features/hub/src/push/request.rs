@@ -66,7 +66,7 @@ impl RepoPush {
         RepoStore { store: &self.client, repository: &self.repository }
     }
 
-    /// The user to whom the token's access key belongs.
+    /// The user that owns the token's access key.
     pub(super) async fn author(&self) -> PushResult<Option<String>> {
         let users = self.client.bucket.gateway.users().directory().await?;
         Ok(self
