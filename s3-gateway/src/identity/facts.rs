@@ -41,6 +41,8 @@ pub(crate) struct RequestFacts {
     is_origin_tested: OnceLock<()>,
     /// Whether the request comes from the node itself ([`LocalIdentity::Node`]).
     pub(crate) is_internal: bool,
+    /// Whether the request comes from within this process, under any identity.
+    pub(crate) is_local: bool,
     /// The time of the request, in seconds since 1970.
     now: i64,
     /// The cluster's region. It may differ from the region in the signature, because signatures for
@@ -119,6 +121,7 @@ impl RequestFacts {
             origin,
             is_origin_tested: OnceLock::new(),
             is_internal: LocalIdentity::is_node(parts),
+            is_local: LocalIdentity::of(parts).is_some(),
             now,
             region,
             signature: parts.extensions.get().copied().unwrap_or_default(),

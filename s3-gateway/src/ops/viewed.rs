@@ -66,12 +66,12 @@ async fn resolve(
 }
 
 /// `adminctl` looks for files with HEAD, and with listings that have metadata. A request of the hub
-/// can have the same `User-Agent`, which is its client's, but has no signature.
+/// can have the same `User-Agent`, because it passes on that of its client.
 pub(super) fn reader_of(authority: &RequestAuthorizer) -> ViewReader {
     let facts = &authority.facts;
     let agent = facts.headers.get(header::USER_AGENT);
-    let is_tool = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"holdfast/"))
-        && facts.headers.contains_key(header::AUTHORIZATION);
+    let is_tool =
+        agent.is_some_and(|agent| agent.as_bytes().starts_with(b"holdfast/")) && !facts.is_local;
     let is_search = facts.routed_operation() == "HeadObject" || wants_attributes(&facts.uri);
     if is_tool && is_search { ViewReader::Writer } else { ViewReader::Client }
 }
