@@ -22,7 +22,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from harness import BIN, ROOT, TIMEOUT, client, free_port, is_ready, run, shared, until
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, find_program, running_minio
-from support.hub_models import download_original, push, read_files
+from support.hub_models import content_hash, content_key, damage, download_original, push, read_files
 from support.metrics import documented, samples
 from support.model_hub import SETTINGS, HubClient, hub_client
 from support.processes import status_field
@@ -343,13 +343,13 @@ def test_a_commit_that_claims_another_files_hash_does_not_supply_that_files_byte
     right, wrong = os.urandom(MIB), os.urandom(MIB)
     forged = "a" * 40
     directory = "models/acme/claimed"
-    other = push(holdfast.cluster, folder, "acme/other", {"w.bin": right})
-    claim = s3.head_object(Bucket="hub", Key=f"models/acme/other/{other}/w.bin")["Metadata"]
+    push(holdfast.cluster, folder, "acme/other", {"w.bin": right})
+    claim = {"hub-hash": content_hash(right)}
     written = s3.put_object(Bucket="hub", Key=f"{directory}/{forged}/w.bin", Body=wrong, Metadata=claim)
     honest = push(holdfast.cluster, folder, "acme/claimed", {"w.bin": right})
     listed = json.load(s3.get_object(Bucket="hub", Key=f"{directory}/.commits/{honest}")["Body"])
-    listed["files"]["w.bin"]["etag"] = written["ETag"]
-    s3.put_object(Bucket="hub", Key=f"{directory}/.commits/{forged}", Body=json.dumps(listed).replace(honest, forged))
+    listed["files"]["w.bin"] |= {"etag": written["ETag"], "by_content": False}
+    s3.put_object(Bucket="hub", Key=f"{directory}/.commits/{forged}", Body=json.dumps(listed))
     for commit, body in [(forged, wrong), (honest, right)] * 2:
         assert hub.get(f"acme/claimed/resolve/{commit}/w.bin").body == body
         assert get(cache.s3(holdfast.keys), f"{directory}/{commit}/w.bin", "hub", Range="bytes=0-")[1][2] == body
@@ -536,29 +536,22 @@ def test_after_a_new_readme_hub_and_s3_clients_hit_the_weights_that_were_warmed(
         assert cache.metric("disk_cache_written_bytes_total") < len(MODEL) + MIB
     assert get(s3, new, "hub")[1] == get(holdfast.s3, new, "hub")[1]
 
-    # The cached bytes do not depend on the older commit.
-    stored = holdfast.s3.get_object(Bucket="hub", Key=old)
-    holdfast.s3.delete_object(Bucket="hub", Key=old)
-    assert cache.hits(s3, new, MODEL, "hub")
-    holdfast.s3.put_object(Bucket="hub", Key=old, Body=MODEL, Metadata=stored["Metadata"])
-
-    # A rewritten object is no longer a copy, even with its old metadata.
-    metadata = holdfast.s3.head_object(Bucket="hub", Key=new)["Metadata"]
-    holdfast.s3.put_object(Bucket="hub", Key=new, Body=MODEL[::-1], Metadata=metadata)
-    assert get(s3, new, "hub")[1][2] == MODEL[::-1]
-
-    # A list that claims another file's hash gives no access to that file.
-    claimed = "models/acme/warmed/" + "a" * 40
-    listed = json.load(s3.get_object(Bucket="hub", Key=f"models/acme/warmed/.commits/{commits[0]}")["Body"])
-    written = s3.put_object(Bucket="hub", Key=f"{claimed}/model.safetensors", Body=bytes(len(MODEL)), Metadata=metadata)
-    listed["files"]["model.safetensors"]["etag"] = written["ETag"]
-    document = json.dumps(listed).replace(commits[0], "a" * 40)
-    s3.put_object(Bucket="hub", Key=f"models/acme/warmed/.commits/{'a' * 40}", Body=document)
-    allow = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": [f"arn:aws:s3:::hub/{claimed}/*"]}
+    # A caller who may read one commit gets no other, although both have the cached bytes.
+    allow = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": [f"arn:aws:s3:::hub/{new}"]}
     (folder / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
-    writer = cache.s3(holdfast.add_reader("claimant", folder / "policy"))
-    assert get(writer, old, "hub")[1][0] == 403
-    assert get(writer, f"{claimed}/model.safetensors", "hub")[1][2] == bytes(len(MODEL))
+    reader = cache.s3(holdfast.add_reader("claimant", folder / "policy"))
+    assert get(reader, old, "hub")[1][0] == 403
+    assert cache.hits(reader, new, MODEL, "hub")
+
+    # The cached bytes do not depend on the older commit.
+    nodes.adminctl("hub", "remove", f"acme/warmed@{commits[0]}", "--yes")
+    assert cache.hits(s3, new, MODEL, "hub")
+
+    # Nor are they served for a private repository, or for a file that was rewritten.
+    holdfast.s3.put_object(Bucket="hub", Key="models/acme/warmed/.private")
+    assert get(reader, new, "hub")[1][0] == 403
+    damage(nodes, content_key("acme/warmed", MODEL, lfs=True), MODEL[::-1])
+    assert get(s3, new, "hub")[1][0] == 409
 
 
 def test_a_caches_key_changes_only_its_own_reports_and_learns_only_what_it_may_read(holdfast, nodes, cache_of, folder):

@@ -10,11 +10,9 @@ import subprocess
 from functools import partial
 
 import pytest
-from botocore.exceptions import BotoCoreError
 from console import add_user, allow, console_url, expect, root_keys
 from harness import BIN, TIMEOUT, shared, until
 from support.cache_gateway import Gateway, put, put_parts
-from support.hub_models import push
 from support.hub_pulls import keys
 from support.hub_upstream import pull_upstream
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
@@ -301,36 +299,16 @@ def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
     assert gateway.metric("disk_cache_written_bytes_total") == written
     assert gateway.metric("disk_cache_miss_bytes_total") == 0
 
-    # The first copy gives no access that the commit's own does not, and is not needed.
+    # The first commit gives no access to the file of a later one, and is not needed.
     path = f"acme/readme/resolve/{commit}/model.bin"
     for name, denied, status in [("no-own", commit, 403), ("no-first", first, 200)]:
         denial = allow("s3:GetObject", f"hub/models/acme/readme/{denied}/*", Effect="Deny")
         user, password = add_user(nodes, name, allow("s3:GetObject", "hub/*"), denial)
         token = nodes.ask("--user", user, "--password", password, "hub", "token")["token"]
         assert HubClient(gateway.url, token).get(path).status == status
-    nodes.s3(1).put_object(Bucket="hub", Key=f"models/acme/readme/{first}/model.bin", Body=bytes(4 * MIB))
+    nodes.adminctl("hub", "remove", f"acme/readme@{first}", "--yes")
     assert hub.get(path).body == files["model.bin"]
     assert gateway.s3.get_object(Bucket="hub", Key=f"{directory}model.bin")["Body"].read() == files["model.bin"]
-
-
-def test_a_corrupt_older_copy_does_not_fail_a_gateways_reads(start, folder):
-    weights = os.urandom(20 * MIB)
-    with shared(1, 2, env=SETTINGS | {"HOLDFAST_READ_CACHE": "off"}) as nodes:
-        older = push(nodes, folder, "acme/m", {"w": weights, "README.md": b"first"})
-        mark = weights[15 * MIB + 100 :][:32]
-        files = [path for drive in (1, 2) for path in nodes.drive(1, drive).rglob("*") if path.is_file()]
-        places = [(path, path.read_bytes().find(mark)) for path in files if path.stat().st_size > MIB]
-        newer = push(nodes, folder, "acme/m", {"w": weights, "README.md": b"second"})
-        for path, offset in filter(lambda place: place[1] >= 0, places):
-            with path.open("r+b") as file:
-                file.seek(offset)
-                file.write(bytes(32))
-                file.flush()
-                os.fsync(file)
-        gateway = Gateway(nodes, start, folder / "cache", "64MiB")
-        with pytest.raises(BotoCoreError):
-            gateway.s3.get_object(Bucket="hub", Key=f"models/acme/m/{older}/w")["Body"].read()
-        assert gateway.s3.get_object(Bucket="hub", Key=f"models/acme/m/{newer}/w")["Body"].read() == weights
 
 
 @pytest.fixture

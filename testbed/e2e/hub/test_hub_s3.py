@@ -1,0 +1,290 @@
+"""Every commit is a complete directory for S3 clients, which cannot damage it."""
+
+import json
+import os
+import random
+import urllib.request
+from datetime import UTC, datetime
+
+import pytest
+from botocore.exceptions import ClientError
+from console import add_user, allow
+from harness import ROOT, client, run, shared, until
+from support.hub_models import content_key, damage, push, put, put_old_commit, read_files
+from support.hub_upstream import pull_upstream
+from support.model_hub import hub_client
+from support.releases import RELEASED_LEVEL
+from support.releases import old as old
+from support.s3_calls import error_of, read, set_versioning, tag_set
+from support.units import MIB
+
+WEIGHTS = random.Random(1).randbytes(MIB)
+FIRST = {"README.md": b"first", "empty": b"", "a-b": b"1", "a/b": b"2", "a/c/d+e": b"3", "a0": b"4", "w.bin": WEIGHTS}
+SECOND = FIRST | {"README.md": b"second", "copy/w.bin": WEIGHTS}
+REFUSED = "InvalidBucketState"
+FORCE = ("x-minio-force-delete", "true")
+
+
+@pytest.fixture(scope="module")
+def upstream():
+    with pull_upstream() as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def cluster(upstream):
+    with shared(1, 1, env=upstream.settings("pulled/*")) as made:
+        made.s3().create_bucket(Bucket="hub")
+        yield made
+
+
+@pytest.fixture(scope="module")
+def s3(cluster):
+    return cluster.s3()
+
+
+@pytest.fixture(params=["by-content", "shared"])
+def model(request, cluster, folder):
+    """The name of a repository with two commits, and the directory of the second."""
+    name = f"o/{os.urandom(4).hex()}"
+    if request.param == "shared":
+        commit = put_old_commit(cluster, name, SECOND, put_old_commit(cluster, name, FIRST))
+    else:
+        commit = [push(cluster, folder, name, files) for files in (FIRST, SECOND)][-1]
+    return name, f"models/{name}/{commit}/"
+
+
+def entries(s3, operation, size=1000, **arguments):
+    """The keys and common prefixes of all pages."""
+    found = []
+    for page in s3.get_paginator(operation).paginate(Bucket="hub", PaginationConfig={"PageSize": size}, **arguments):
+        rows = [it for kind in ("Contents", "Versions", "CommonPrefixes") for it in page.get(kind, [])]
+        assert len(rows) <= size
+        found += sorted(it.get("Key") or it["Prefix"] for it in rows)
+    return found
+
+
+def load(s3, directory):
+    keys = entries(s3, "list_objects_v2", Prefix=directory)
+    return {key.removeprefix(directory): read(s3, "hub", key) for key in keys}
+
+
+def stored_weights(s3, name):
+    listed = s3.list_objects_v2(Bucket="hub", Prefix=f"models/{name}/")["Contents"]
+    return [it["Key"] for it in listed if it["Size"] == len(WEIGHTS)]
+
+
+def aws(cluster, *args, check=True):
+    keys = {"AWS_ACCESS_KEY_ID": cluster.facts["access_key"], "AWS_SECRET_ACCESS_KEY": cluster.facts["secret_key"]}
+    env = os.environ | keys | {"AWS_ENDPOINT_URL": cluster.endpoints[0], "AWS_EC2_METADATA_DISABLED": "true"}
+    return run(ROOT / "target/ci-aws/bin/aws", "s3", *args, env=env, check=check)
+
+
+def test_every_kind_of_read_finds_an_unchanged_file(s3, model):
+    _, directory = model
+    assert load(s3, directory) == SECOND
+    where = {"Bucket": "hub", "Key": f"{directory}w.bin"}
+    for listed in s3.list_objects_v2(Bucket="hub", Prefix=directory)["Contents"]:
+        head = s3.head_object(Bucket="hub", Key=listed["Key"])
+        assert [head[it] for it in ("ContentLength", "ETag", "LastModified")] == [
+            listed[it] for it in ("Size", "ETag", "LastModified")
+        ]
+    etag = s3.head_object(**where)["ETag"]
+    assert s3.get_object(**where, Range="bytes=5-9", IfMatch=etag)["Body"].read() == WEIGHTS[5:10]
+    assert s3.get_object(**where, PartNumber=1)["Body"].read() == WEIGHTS
+    assert error_of(s3.get_object, **where, IfNoneMatch=etag) == "304"
+    assert error_of(s3.get_object, **where, IfMatch='"other"') == "PreconditionFailed"
+    assert s3.get_object_attributes(**where, ObjectAttributes=["ObjectSize"])["ObjectSize"] == len(WEIGHTS)
+    assert s3.get_object_tagging(**where)["TagSet"] == [] and s3.get_object_acl(**where)["Grants"]
+    assert urllib.request.urlopen(s3.generate_presigned_url("get_object", where)).read() == WEIGHTS
+    assert error_of(s3.get_object, Bucket="hub", Key=f"{directory}absent") == "NoSuchKey"
+
+    target = {"Bucket": "hub", "Key": "copied"}
+    s3.copy_object(**target, CopySource=where)
+    assert read(s3, "hub", "copied") == WEIGHTS
+    target["UploadId"] = s3.create_multipart_upload(**target)["UploadId"]
+    part = s3.upload_part_copy(**target, PartNumber=1, CopySource=where, CopySourceRange="bytes=1-3")["CopyPartResult"]
+    s3.complete_multipart_upload(**target, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]})
+    assert read(s3, "hub", "copied") == WEIGHTS[1:4]
+
+
+def test_listings_equal_those_of_a_real_directory(cluster, s3, model):
+    _, directory = model
+    real = f"real/{directory}"
+    put(cluster, real[:-1], SECOND)
+    shapes = [("", ""), ("/", "/"), ("", "/"), ("/a", "/"), ("/a/", "/"), ("/", "b"), ("/a/c/d+", ""), ("/z", "")]
+    for operation, size in [("list_objects", 1), ("list_objects_v2", 2), ("list_object_versions", 3)]:
+        for prefix, delimiter in shapes:
+            found, expected = (
+                entries(s3, operation, size, Prefix=it[:-1] + prefix, Delimiter=delimiter) for it in (directory, real)
+            )
+            assert [f"real/{it}" for it in found] == expected, (operation, prefix, delimiter)
+    assert entries(s3, "list_objects_v2", Prefix=directory, StartAfter=f"{directory}copy") == [
+        directory + it for it in ("copy/w.bin", "empty", "w.bin")
+    ]
+
+
+def test_a_repository_shows_its_commits_as_directories_and_stores_no_copies(cluster, s3, folder):
+    commits = [push(cluster, folder, "o/tree", FIRST | {"README.md": b"%d" % it}) for it in range(4)]
+    commits.append(put_old_commit(cluster, "o/tree", {"old": b"old"}))
+    put(cluster, "models/o/tree", {"8": b"a file", "9/plain": b"a directory"})
+    names = sorted([f"{it}/" for it in commits] + ["8", "9/"])
+    for operation in ("list_objects", "list_objects_v2", "list_object_versions"):
+        for size in (1, 2, 1000):
+            listed = entries(s3, operation, size, Prefix="models/o/tree/", Delimiter="/")
+            assert [it.removeprefix("models/o/tree/") for it in listed if "/." not in it] == names
+    directory = f"models/o/tree/{commits[0]}/"
+    assert entries(s3, "list_objects_v2", Prefix=directory[:-9], Delimiter="/") == [directory]
+    assert stored_weights(s3, "o/tree") == [content_key("o/tree", WEIGHTS)]
+
+
+def test_permissions_are_those_of_the_named_key(cluster, s3, model):
+    name, directory = model
+    for key in stored_weights(s3, name):
+        s3.put_object_tagging(Bucket="hub", Key=key, Tagging=tag_set(kind="weights"))
+    tagged = allow("s3:GetObject", f"hub/{directory}*", Condition={"Null": {"s3:ExistingObjectTag/kind": "false"}})
+    statements = [tagged, allow("s3:GetObject", f"hub/{directory}a*"), allow("s3:PutObject", "hub/mine")]
+    user = client(cluster.endpoints[0], *add_user(cluster, f"reader-{name[2:]}", *statements))
+    assert read(user, "hub", f"{directory}a0") == b"4"
+    user.copy_object(Bucket="hub", Key="mine", CopySource=f"hub/{directory}a0")
+    assert read(user, "hub", f"{directory}w.bin") == WEIGHTS
+    assert error_of(user.get_object, Bucket="hub", Key=f"{directory}empty") == "AccessDenied"
+    assert error_of(user.copy_object, Bucket="hub", Key="mine", CopySource=f"hub/{directory}empty") == "AccessDenied"
+    assert error_of(user.list_objects_v2, Bucket="hub", Prefix=directory) == "AccessDenied"
+
+    statements = [allow("s3:GetObject", "hub/*"), allow("s3:GetObject", "hub/*.bin", Effect="Deny")]
+    hub = hub_client(cluster, add_user(cluster, f"no-weights-{name[2:]}", *statements))
+    assert [hub.get(f"{name}/resolve/main/{path}").status for path in ("a0", "w.bin")] == [200, 403]
+
+
+def test_a_read_keeps_its_commit_from_a_prune(cluster, s3, folder):
+    oldest, *_ = (push(cluster, folder, "o/used", {"w": b"%d" % it}) for it in range(4))
+
+    def planned():
+        read(s3, "hub", f"models/o/used/{oldest}/w")
+        plan = cluster.adminctl("hub", "prune", "o/used", "--keep", "1", "--older-than", "0s", "--dry-run", "--json")
+        return plan.stdout
+
+    until("the commit that is read should be the one to keep", lambda: oldest not in planned(), details=planned)
+
+
+def test_a_file_that_is_not_fetched_or_damaged_fails_a_loader(cluster, upstream, s3, folder):
+    files = {"config.json": b"{}", "w.bin": WEIGHTS, "other.bin": b"another format"}
+    directory = f"models/pulled/m/{upstream.add('pulled/m', files).commit}/"
+    assert hub_client(cluster).get("pulled/m/resolve/main/config.json").body == b"{}"
+    with pytest.raises(ClientError, match="is not fetched; run `adminctl hub pull pulled/m@"):
+        load(s3, directory)
+    # A pull selects the directory's files, if those include weights.
+    cluster.adminctl("hub", "pull", "pulled/m", "--include", "config.json")
+    assert entries(s3, "list_objects_v2", Prefix=directory) == [directory + it for it in sorted(files)]
+    cluster.adminctl("hub", "pull", "pulled/m", "--exclude", "other.bin")
+    assert load(s3, directory) == {"config.json": b"{}", "w.bin": WEIGHTS}
+    cluster.adminctl("hub", "pull", "pulled/m")
+    assert load(s3, directory) == files
+
+    directory = f"models/o/damaged/{push(cluster, folder, 'o/damaged', FIRST)}/"
+    for body in (WEIGHTS[::-1], None):
+        damage(cluster, content_key("o/damaged", WEIGHTS), body)
+        with pytest.raises(ClientError, match="adminctl hub verify --repair o/damaged"):
+            load(s3, directory)
+    s3.put_object(Bucket="hub", Key=content_key("o/damaged", WEIGHTS), Body=WEIGHTS)
+    assert load(s3, directory) == FIRST
+
+
+def test_writes_and_deletes_do_not_damage_a_commit(cluster, s3, model):
+    name, directory = model
+    stored = stored_weights(s3, name)
+    for key in (stored[0], f"{directory}w.bin", f"{directory}new"):
+        where = {"Bucket": "hub", "Key": key}
+        with pytest.raises(ClientError, match=f"adminctl hub remove {name}@"):
+            s3.put_object(**where, Body=b"other")
+        assert error_of(s3.create_multipart_upload, **where) == REFUSED
+        assert error_of(s3.copy_object, **where, CopySource=f"hub/{directory}a0") == REFUSED
+    for key in (stored[0], f"{directory}w.bin"):
+        with pytest.raises(ClientError, match=f"adminctl hub remove {name}@"):
+            s3.delete_object(Bucket="hub", Key=key)
+    put(cluster, f"models/{name}", {"notes": b"mine"})
+    keys = [*stored, f"models/{name}/notes"]
+    done = s3.delete_objects(Bucket="hub", Delete={"Objects": [{"Key": it} for it in keys]})
+    assert [it["Key"] for it in done["Errors"]] == stored and len(done["Deleted"]) == 1
+
+    forcing = cluster.s3()
+    forcing.meta.events.register("before-sign.s3.*", lambda request, **_: request.headers.add_header(*FORCE))
+    for prefix in (directory[:-1], stored[0].rsplit("/", 1)[0]):
+        assert error_of(forcing.delete_object, Bucket="hub", Key=prefix) == REFUSED
+    assert load(s3, directory) == SECOND == hub_client(cluster).files(name)
+    forcing.delete_object(Bucket="hub", Key=f"models/{name}")
+    assert entries(s3, "list_objects_v2", Prefix=f"models/{name}/") == []
+
+
+def test_a_mirror_restores_a_repository_that_s3_tools_have_deleted(cluster, s3, model, folder):
+    name, directory = model
+    url = f"s3://hub/models/{name}/"
+    copies = len(stored_weights(s3, name))
+    aws(cluster, "sync", url, folder / "mirror")
+    assert list(read_files(folder / "mirror").values()).count(WEIGHTS) == copies
+    aws(cluster, "rm", "--recursive", url)
+    assert entries(s3, "list_objects_v2", Prefix=f"models/{name}/") == []
+    aws(cluster, "sync", folder / "mirror", url)
+    assert load(s3, directory) == SECOND == hub_client(cluster).files(name)
+
+
+@pytest.mark.skipif(RELEASED_LEVEL > 7, reason="only release 0.5 has `materialize`")
+def test_the_previous_adminctl_materializes_and_prunes_without_damage(cluster, s3, old):
+    """It must not take a file that the view shows for a copy that is stored in the commit's directory."""
+    commit = put_old_commit(cluster, "o/earlier", SECOND, put_old_commit(cluster, "o/earlier", FIRST))
+    command = [old.with_name("adminctl"), "--endpoint", cluster.endpoints[0], "hub"]
+    for args in (["materialize"], ["prune", "--keep", "0", "--older-than", "0s", "--yes"], ["verify"]):
+        run(*command, *args, "o/earlier", env=os.environ | cluster.login)
+    assert {it.split("/")[3] for it in stored_weights(s3, "o/earlier")} == {commit}
+    assert load(s3, f"models/o/earlier/{commit}/") == SECOND
+
+
+def test_a_lifecycle_rule_takes_only_what_no_commit_needs(cluster, s3, folder):
+    older, new = (push(cluster, folder, "o/aging", files) for files in (FIRST, SECOND))
+    put(cluster, "models/o/aging", {".private": b"", f".files/{'0' * 40}": b"unused"})
+
+    def expire(*prefixes):
+        rule = {"Status": "Enabled", "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)}}
+        rules = [rule | {"ID": it, "Filter": {"Prefix": f"models/o/aging/{it}"}} for it in prefixes]
+        s3.put_bucket_lifecycle_configuration(Bucket="hub", LifecycleConfiguration={"Rules": rules})
+        job = cluster.ask("jobs", "lifecycle", "hub", "--now")["id"]
+        until("the job should end", lambda: cluster.ask("jobs", "show", job)["state"] == "done")
+        s3.delete_bucket_lifecycle(Bucket="hub")
+        return entries(s3, "list_objects_v2", Prefix="models/o/aging/")
+
+    left = expire(".files/", ".private")
+    assert "models/o/aging/.private" in left and f"models/o/aging/.files/{'0' * 40}" not in left
+    assert load(s3, f"models/o/aging/{older}/") == FIRST
+    assert [it[-40:] for it in expire(".commits/", ".files/") if "/.commits/" in it] == [new]
+    assert load(s3, f"models/o/aging/{new}/") == SECOND
+
+
+def test_a_file_that_a_running_push_holds_is_kept(cluster, s3):
+    key = content_key("o/held", WEIGHTS)
+    hold = f".locks/{'a' * 40}.0"
+    s3.put_object(Bucket="hub", Key=key, Body=WEIGHTS)
+    put(cluster, "models/o/held", {hold: json.dumps([key.removeprefix("models/o/held/")]).encode()})
+    assert error_of(s3.delete_object, Bucket="hub", Key=key) == REFUSED
+    s3.delete_object(Bucket="hub", Key=f"models/o/held/{hold}")
+    s3.delete_object(Bucket="hub", Key=key)
+
+
+def test_only_the_current_version_of_a_file_is_needed(upstream, folder):
+    with shared(1, 1, env=upstream.settings()) as cluster:
+        s3 = cluster.s3()
+        s3.create_bucket(Bucket="hub")
+        set_versioning(s3, "hub")
+        where = {"Bucket": "hub", "Key": content_key("o/m", WEIGHTS)}
+        older = s3.put_object(**where, Body=b"wrong")["VersionId"]
+        directory = f"models/o/m/{push(cluster, folder, 'o/m', FIRST)}/"
+        (version,) = s3.list_object_versions(Bucket="hub", Prefix=f"{directory}w.bin")["Versions"]
+        assert read(s3, "hub", version["Key"], VersionId=version["VersionId"]) == WEIGHTS
+        assert error_of(s3.delete_object, **where, VersionId=version["VersionId"]) == REFUSED
+        s3.delete_object(**where, VersionId=older)
+        # This deletes lists and files with one request.
+        versions = s3.list_object_versions(Bucket="hub")
+        rows = versions["Versions"] + versions.get("DeleteMarkers", [])
+        everything = [{"Key": it["Key"], "VersionId": it["VersionId"]} for it in rows]
+        assert "Errors" not in s3.delete_objects(Bucket="hub", Delete={"Objects": everything})
+        s3.delete_bucket(Bucket="hub")
