@@ -14,7 +14,7 @@ from console import add_user, allow
 from harness import client, run, shared, until
 from huggingface_hub import HfApi, errors
 from support.balancer import balancer
-from support.hub_models import download_original, push, put, read_files
+from support.hub_models import content_key, damage, download_original, push, put, read_files
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 from support.replication import create_versioned, replicate, two_clusters, wait_equal
 from support.s3_calls import error_of
@@ -146,9 +146,9 @@ def test_a_push_stores_a_file_again_whose_object_is_gone(cluster, hub, api):
     sha256 = hashlib.sha256(b"1").hexdigest()
     for _ in range(2):
         stage(hub, "o/gone", b"1", sha256)
-        reply = commit(hub, "o/gone", ("lfsFile", {"path": "w", "oid": sha256}))
+        commit(hub, "o/gone", ("lfsFile", {"path": "w", "oid": sha256}))
         assert hub.files("o/gone") == {"w": b"1"}
-        cluster.s3().delete_object(Bucket="hub", Key=f"models/o/gone/{json.loads(reply.body)['commitOid']}/w")
+        damage(cluster, content_key("o/gone", b"1", lfs=True))
 
 
 def test_pushes_at_once_lose_no_file(hub, api):
