@@ -141,7 +141,7 @@ class Tab:
             self.page.evaluate(AXE.read_text())
         result = self.page.evaluate("axe.run({resultTypes: ['violations'], preload: false})")
         violations = [(rule["id"], rule["nodes"][0]["html"][:200]) for rule in result["violations"]]
-        assert not violations, self.page.url
+        assert not violations, (self.page.url, violations)
         assert self.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), self.page.url
 
 

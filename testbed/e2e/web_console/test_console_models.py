@@ -313,12 +313,12 @@ def test_a_team_with_a_prefix_policy_manages_its_models_and_tokens(tabs, cluster
     reader = new_token(tab, cluster)
     assert reader.files("team/m") == {"step": b"1"}
     with pytest.raises(errors.HfHubHTTPError, match="can only read"):
-        push("team/m", {"step": b"3"}, token=reader.token)
+        HfApi(hub.endpoint, reader.token).create_branch("team/m", branch="other")
     writer = new_token(tab, cluster, Push=True)
     push("team/new", {"w.bin": WEIGHTS}, token=writer.token)
     assert reader.files("team/new") == {"w.bin": WEIGHTS}
     with pytest.raises(errors.HfHubHTTPError):
-        push("rival/m", {"step": b"3"}, token=writer.token)
+        HfApi(hub.endpoint, writer.token).create_branch("rival/m", branch="other")
     cluster.adminctl("accesskey", "remove", json.loads(reader.get("api/whoami-v2").body)["name"])
     assert reader.get("api/models/team/m").status == 401
 

@@ -14,7 +14,7 @@ use holdfast_remote::s3::CallError;
 use http::{HeaderValue, Method, StatusCode, header, request::Parts};
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     client::{StoreRequest, UserClient},
@@ -90,12 +90,11 @@ pub(crate) async fn list_files(client: &UserClient, parts: &Parts) -> ConsoleRes
     let repository = &parse_repository(query.require("name")?)?;
     let revision = query.require("revision")?;
     let store = &UserBucket::open(client)?;
-    let entry = |path: &str, size: u64, is_stored: bool| json!({ "path": path, "size": size, "is_stored": is_stored });
     let mut files = Vec::new();
     if is_commit(revision) {
         let list = RepoStore { store, repository }.read_with_fetched(revision).await?;
         let list = list.ok_or_else(|| out_of_date(revision))?;
-        files.extend(list.files.iter().map(|(path, it)| entry(path, it.size, it.is_stored())));
+        files.extend(list.files.iter().map(|(path, it)| file_entry(path, it.size, it.is_stored())));
     } else if is_revision(revision) {
         let mut listing = HubListing::new(store, repository.files_prefix(revision));
         while let Some(object) = listing.next_entry().await? {
@@ -104,13 +103,17 @@ pub(crate) async fn list_files(client: &UserClient, parts: &Parts) -> ConsoleRes
                 return Err(ConsoleError::invalid(message));
             }
             if is_file_path(&object.path) {
-                files.push(entry(&object.path, object.size, true));
+                files.push(file_entry(&object.path, object.size, true));
             }
         }
     } else {
         return Err(ConsoleError::invalid("the revision's name is not valid"));
     }
     Ok(json_response(&files.into()))
+}
+
+fn file_entry(path: &str, size: u64, is_stored: bool) -> Value {
+    json!({ "path": path, "size": size, "is_stored": is_stored })
 }
 
 /// Changes a tag, or removes a revision. The change continues if the browser disconnects,
