@@ -11,7 +11,7 @@ mod expected_owner;
 mod found;
 mod last_allowed;
 mod minio_rules;
-mod privacy;
+pub(crate) mod privacy;
 
 use std::{cell::Cell, fmt, sync::Arc};
 
@@ -31,7 +31,11 @@ use holdfast_services::site::RESCUE_BUCKET_PREFIX;
 use parking_lot::Mutex;
 
 pub(crate) use self::authorizer::Authorizer;
-use self::{found::FoundObject, last_allowed::LastAllowed, privacy::KnownMarkers};
+use self::{
+    found::FoundObject,
+    last_allowed::LastAllowed,
+    privacy::{KnownMarkers, PrivacyCheck},
+};
 use crate::{
     activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
     identity::{
@@ -265,7 +269,7 @@ impl RequestAuthorizer {
     ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let (verdict, absence) = self.explain_by_rules(asked, settings).await?;
         if let Some(view) = self.view_of(&asked.bucket)
-            && let Some(why) = Box::pin(self.private_refusal(view, asked, settings)).await?
+            && let Some(why) = Box::pin(PrivacyCheck(self).refusal(view, asked, settings)).await?
         {
             let private = AccessVerdict::new(Effect::Denied, DecisionReason::Text(why.to_owned()));
             return Ok((if verdict.is_allowed() { private } else { verdict }, None));

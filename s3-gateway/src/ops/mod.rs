@@ -50,8 +50,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use holdfast_engine_api::{
-    ObjectStore,
-    api::{ObjectInfo, UploadInfo},
+    ObjectStore, StoreError,
+    api::{GetObject, ObjectInfo, UploadInfo},
     meta::ObjectMeta,
     settings::Versioning,
 };
@@ -129,6 +129,14 @@ impl Gateway {
             return None;
         }
         self.expiries.header(&settings, of.key.as_bytes(), meta)
+    }
+
+    /// Directs a read to the object that its key stands for, if the bucket has a view.
+    async fn resolve(&self, get: GetObject) -> Result<GetObject, StoreError> {
+        match self.authority.view_of(&get.bucket) {
+            Some(view) => Box::pin(viewed::resolve(&self.authority, view, get)).await,
+            None => Ok(get),
+        }
     }
 
     /// Reports that the request has read or written its object.

@@ -23,17 +23,8 @@ const DELETE_GRACE: Duration = Duration::from_secs(1);
 const WRITES: [&str; 4] =
     ["PutObject", "CopyObject", "CreateMultipartUpload", "CompleteMultipartUpload"];
 
-impl Gateway {
-    /// Directs a read to the object that its key stands for.
-    pub(crate) async fn resolve(&self, get: GetObject) -> Result<GetObject, StoreError> {
-        match self.authority.view_of(&get.bucket) {
-            Some(view) => Box::pin(resolve(&self.authority, view, get)).await,
-            None => Ok(get),
-        }
-    }
-}
-
-async fn resolve(
+/// Directs a read to the object that its key stands for.
+pub(super) async fn resolve(
     authority: &RequestAuthorizer,
     view: &dyn BucketView,
     mut get: GetObject,

@@ -13,6 +13,7 @@ use holdfast_engine_api::{
 };
 
 use crate::{
+    identity::authority::privacy::PrivacyCheck,
     ops::{Gateway, viewed::reader_of},
     query,
     view::{BucketView, ViewedListing},
@@ -119,7 +120,7 @@ impl ViewLister<'_> {
     async fn find_hidden(self, keys: &[&Bytes]) -> Result<HiddenDirectories, StoreError> {
         let authority = &*self.gateway.authority;
         let mut markers = BTreeSet::new();
-        if !authority.is_never_shut_out() {
+        if !PrivacyCheck(authority).is_never_shut_out() {
             for key in keys {
                 markers.extend(self.view.private_marker(&String::from_utf8_lossy(key)));
             }
@@ -128,7 +129,7 @@ impl ViewLister<'_> {
         let settings = authority.authorizer.store.known_settings(bucket).await?;
         let mut checks = Vec::new();
         for marker in &markers {
-            checks.push(authority.is_shut_out(bucket, marker, &settings));
+            checks.push(PrivacyCheck(authority).is_shut_out(bucket, marker, &settings));
         }
         let mut hidden = BTreeSet::new();
         for (is_shut_out, marker) in try_join_all(checks).await?.into_iter().zip(&markers) {

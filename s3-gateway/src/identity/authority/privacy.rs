@@ -34,10 +34,14 @@ const LISTINGS: [&str; 3] =
 #[derive(Default)]
 pub(super) struct KnownMarkers(Mutex<BTreeMap<String, Arc<OnceCell<bool>>>>);
 
-impl RequestAuthorizer {
+/// One request's access to private repositories.
+#[derive(Clone, Copy)]
+pub(crate) struct PrivacyCheck<'a>(pub(crate) &'a RequestAuthorizer);
+
+impl PrivacyCheck<'_> {
     /// Why a private repository refuses an action, if it does.
-    pub(super) async fn private_refusal(
-        &self,
+    pub(super) async fn refusal(
+        self,
         view: &dyn BucketView,
         asked: &RequiredAction,
         settings: &BucketSettings,
@@ -46,7 +50,7 @@ impl RequestAuthorizer {
             return Ok(None);
         }
         let marker = if LISTINGS.contains(&asked.action) {
-            let query = query::pairs(self.facts.uri.query().unwrap_or_default());
+            let query = query::pairs(self.0.facts.uri.query().unwrap_or_default());
             let prefix = asked.prefix.as_deref().or(query::value(&query, "prefix"));
             view.private_marker(prefix.unwrap_or_default())
         } else {
@@ -63,22 +67,22 @@ impl RequestAuthorizer {
     }
 
     /// Whether the caller is root, or the other site of a primary and standby pair.
-    pub(crate) fn is_never_shut_out(&self) -> bool {
-        self.caller.is_root() || self.caller.is_site()
+    pub(crate) fn is_never_shut_out(self) -> bool {
+        self.0.caller.is_root() || self.0.caller.is_site()
     }
 
     /// Whether `marker` exists, and the caller lacks the permissions that it requires.
     pub(crate) async fn is_shut_out(
-        &self,
+        self,
         bucket: &str,
         marker: &str,
         settings: &BucketSettings,
     ) -> Result<bool, StoreError> {
-        let known = self.markers.0.lock().entry(marker.to_owned()).or_default().clone();
+        let known = self.0.markers.0.lock().entry(marker.to_owned()).or_default().clone();
         let decide = || async {
             let key = marker.to_owned().into();
             let get = GetObject { bucket: bucket.to_owned(), key, ..GetObject::default() };
-            match self.authorizer.store.head_object(get).await {
+            match self.0.authorizer.store.head_object(get).await {
                 Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchBucket { .. }) => {
                     return Ok(false);
                 }
@@ -86,7 +90,7 @@ impl RequestAuthorizer {
                 Ok(_) => {}
             }
             let read = RequiredAction::new(READ_PRIVATE, bucket, marker);
-            let may_read = self.decide(&read, settings, None).await?.is_allowed();
+            let may_read = self.0.decide(&read, settings, None).await?.is_allowed();
             Ok(!(may_read || self.may_write(bucket, marker, settings).await?))
         };
         known.get_or_try_init(decide).await.copied()
@@ -95,7 +99,7 @@ impl RequestAuthorizer {
     /// Whether the caller could store the marker. A policy may allow that only with a header that
     /// names an encryption, which a read does not have.
     async fn may_write(
-        &self,
+        self,
         bucket: &str,
         marker: &str,
         settings: &BucketSettings,
@@ -107,16 +111,16 @@ impl RequestAuthorizer {
             ("s3:ReplicateObject", ""),
         ];
         for (action, encryption) in attempts {
-            let mut headers = self.facts.headers.clone();
+            let mut headers = self.0.facts.headers.clone();
             if !encryption.is_empty() {
                 let mode = HeaderValue::from_static(encryption);
                 headers.insert("x-amz-server-side-encryption", mode);
             }
-            let writer = Self::new(
-                self.authorizer.clone(),
-                self.caller.clone(),
+            let writer = RequestAuthorizer::new(
+                self.0.authorizer.clone(),
+                self.0.caller.clone(),
                 Vec::new(),
-                Arc::new(self.facts.with_headers(headers)),
+                Arc::new(self.0.facts.with_headers(headers)),
                 DecisionRecorder::default(),
             );
             let write = RequiredAction::new(action, bucket, marker);
