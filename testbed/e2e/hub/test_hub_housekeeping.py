@@ -259,6 +259,8 @@ def test_a_deleted_repository_leaves_nothing(cluster, hub, api, reader, folder):
     with pytest.raises(errors.RepositoryNotFoundError):
         api.delete_repo("o/doomed")
     api.delete_repo("o/doomed", missing_ok=True)
+    put(cluster, "models/o/doomed", {f".files/{'0' * 64}": b"of a killed push"})
+    create(api, "o/doomed")
 
 
 def test_a_move_keeps_commits_tags_and_privacy(cluster, hub, api, reader, folder):

@@ -38,7 +38,7 @@ pub(crate) async fn follow_moves(
     name: &Repository,
 ) -> Result<(Repository, RepoOrigin), CallError> {
     let found = locate(bucket, name).await?;
-    if found.1 != RepoOrigin::Absent {
+    if is_in_use(bucket, &found.0, found.1).await? {
         return Ok(found);
     }
     let mut next = read_other_name(bucket.repository(name), &name.moved_key()).await?;
@@ -48,12 +48,24 @@ pub(crate) async fn follow_moves(
     for _ in 0..MOVES_MAX {
         let Some(other) = next else { break };
         let origin = bucket.repository(&other).origin().await?;
-        if origin != RepoOrigin::Absent {
+        if is_in_use(bucket, &other, origin).await? {
             return Ok((other, origin));
         }
         next = read_other_name(bucket.repository(&other), &other.moved_key()).await?;
     }
     Ok(found)
+}
+
+/// A move can leave files without a commit at the old name, which then still counts as local.
+async fn is_in_use(
+    bucket: &ServedBucket,
+    name: &Repository,
+    origin: RepoOrigin,
+) -> Result<bool, CallError> {
+    match origin {
+        RepoOrigin::Local => bucket.repository(name).exists().await,
+        _ => Ok(origin == RepoOrigin::Upstream),
+    }
 }
 
 /// The stored names that equal `name` apart from letter case. They come from listings, because

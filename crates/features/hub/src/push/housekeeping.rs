@@ -117,7 +117,7 @@ pub(super) async fn rename(
     let target = RepoStore { store: client, repository: &to };
     let is_unfinished = read_other_name(target, &to.incoming_key()).await?.as_ref() == Some(from);
     if !is_unfinished {
-        if !push.exists {
+        if !(push.exists && push.repo().exists().await?) {
             // A client repeats a move whose response was lost.
             let moved = read_other_name(push.repo(), &from.moved_key()).await?;
             if moved.as_ref() == Some(&to) && target.exists().await? {

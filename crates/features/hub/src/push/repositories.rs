@@ -53,7 +53,8 @@ pub(super) async fn create(
         require_level(&client, PRIVACY).await?;
     }
     let push = RepoPush::open(node, client, &name).await?;
-    if push.exists {
+    // The files of an interrupted first push are not a repository yet.
+    if push.exists && push.repo().exists().await? {
         return refuse_existing(&push, is_private == Some(true)).await;
     }
     create_bucket(&push.client).await?;
