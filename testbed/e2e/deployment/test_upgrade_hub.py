@@ -10,8 +10,11 @@ from contextlib import ExitStack
 
 import pytest
 from harness import free_port, shared, until, wait_ready
+from huggingface_hub import HfApi
+from support.balancer import balancer
+from support.hub_pushes import open_uploads
 from support.hub_upstream import pull_upstream
-from support.model_hub import HubClient, hub_client
+from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 from support.releases import LEVEL, NEW, RELEASED_LEVEL, Load, marks, restart
 from support.releases import old as old
 from support.replication import create_versioned, root_keys, two_clusters, wait_equal, with_keys
@@ -173,3 +176,35 @@ def test_nodes_of_both_releases_share_one_fetch(old):
                     load.result()
             # Each part is one request.
             assert upstream.count(blobs) == (2 if number % 4 == 0 else 1)
+
+
+@pytest.mark.long("it needs the previous release")
+def test_nodes_of_both_releases_share_one_push_whose_weights_are_later_skipped(old, folder):
+    files = {"w.bin": os.urandom(2 << 20)}
+    xorbs = []
+
+    def push(url, readme):
+        HfApi(f"{url}/_hub", token).upload_folder(repo_id="o/m", folder_path=write_files(folder, files | readme))
+        for node in cluster.endpoints:
+            assert HubClient(node, token).files("o/m") == files | readme
+
+    with shared(3, 1, holdfastd=old, env=SETTINGS) as cluster:
+        restart(cluster, 1, NEW)
+        cluster.wait_healthy()
+        token = hub_client(cluster, write=True).token
+        HfApi(f"{cluster.endpoints[1]}/_hub", token).create_repo("o/m")
+        for order in (cluster.endpoints, cluster.endpoints[::-1]):
+            files[f"{len(files)}.bin"] = os.urandom(1 << 20)
+            with balancer(order) as url:
+                push(url, {"README.md": b"mixed"})
+        for node in (2, 3):
+            restart(cluster, node, NEW)
+        cluster.wait_healthy()
+        cluster.adminctl("level", "raise", "--yes")
+        until("each node should know the level", lambda: set(marks(cluster)) == {LEVEL})
+        left = open_uploads(cluster.s3(), "o/m")
+        with balancer(cluster.endpoints, lambda path, _: xorbs.append("/xorbs/" in path)) as url:
+            push(url, {"README.md": b"records the chunks"})
+            xorbs.clear()
+            push(url, {"README.md": b"sends no weights"})
+        assert not any(xorbs) and len(open_uploads(cluster.s3(), "o/m")) <= len(left)
