@@ -480,7 +480,8 @@ def test_a_repository_of_the_previous_release_is_moved_and_squashed_once_the_lev
         api = api_of(hub)
         commits = create(api, "o/m", 3)
         files = hub.files("o/m")
-        restart(cluster, 1, NEW)
+        cluster.fault("stop-node", 1)
+        restart(cluster, 1, NEW, stop=False)
         cluster.wait_healthy()
         assert history(api, "o/m")[:3] == commits[::-1]
         for change in (lambda: api.update_repo_settings("o/m", private=True), lambda: api.move_repo("o/m", "o/n")):

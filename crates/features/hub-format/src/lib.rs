@@ -59,7 +59,7 @@ pub use self::{
         is_inner_path, is_revision, is_tag,
     },
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
-    refs::{REF_KIND_HEADER, RefKind, check_pushable, list_tags, ref_kind, tag_refusal},
+    refs::{RefKind, check_pushable, list_tags, ref_kind, tag_refusal},
     relocation::{
         FileCopier, RepoMove, delete_markers, delete_repository, has_private_marker,
         read_other_name, set_private,

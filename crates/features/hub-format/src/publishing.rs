@@ -11,11 +11,11 @@ use holdfast_remote::s3::CallError;
 use http::Method;
 
 use crate::{
-    CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, REF_KIND_HEADER, RefKind,
-    RepoStore, is_commit, is_full,
+    CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, RefKind, RepoStore, is_commit,
+    is_full,
     placement::{check_files, place_files},
     read_tag,
-    refs::{RefWrite, tag_refusal},
+    refs::{REF_KIND_HEADER, RefWrite, tag_refusal},
     store::{contended, replacing, was_written},
 };
 

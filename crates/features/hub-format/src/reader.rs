@@ -9,7 +9,7 @@ use holdfast_remote::s3::{
 };
 use holdfast_sigv4::text::decode_query;
 
-use crate::{REF_KIND_HEADER, RefKind, Repository, VERIFIED_HEADER, is_commit};
+use crate::{RefKind, Repository, VERIFIED_HEADER, is_commit, refs::REF_KIND_HEADER};
 
 /// The byte range that nodes read from a tag's object, so that a large object in its place is not
 /// loaded into memory.

@@ -13,7 +13,7 @@ use crate::{CommitHold, HubTag, RepoStore, Repository, replacing, store::was_wri
 
 /// The [`RefKind`] of a name. Release 0.5 did not write it, and let pushes move every name, so a
 /// name without it counts as a branch.
-pub const REF_KIND_HEADER: &str = "x-amz-meta-hub-ref";
+pub(crate) const REF_KIND_HEADER: &str = "x-amz-meta-hub-ref";
 
 /// Whether pushes may move a name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub enum RefKind {
 }
 
 impl RefKind {
-    /// The value of [`REF_KIND_HEADER`], and the word in messages.
+    /// The value in the metadata, and the word in messages.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
