@@ -32,6 +32,13 @@ pub trait BucketView: Send + Sync {
         reader: ViewReader,
     ) -> Result<ViewedListing, StoreError>;
 
+    /// If the key is that of a *content*, an object that stores a file under its hash, the
+    /// directory in which the view shows it.
+    fn directory_of_content(&self, key: &str) -> Option<String>;
+
+    /// The keys that are known to show a content; `None` if it is certain that no key does.
+    async fn keys_of_content(&self, key: &str) -> Result<Option<Vec<String>>, StoreError>;
+
     /// Notes that an authorized client has read a key of the view, or listed such a prefix.
     fn note_read(&self, key: &str);
 

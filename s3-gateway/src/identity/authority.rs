@@ -7,6 +7,7 @@
 
 mod authorizer;
 pub(crate) mod authorship;
+mod contents;
 mod expected_owner;
 mod found;
 mod last_allowed;
@@ -32,6 +33,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::authorizer::Authorizer;
 use self::{
+    contents::ContentCheck,
     found::FoundObject,
     last_allowed::LastAllowed,
     privacy::{KnownMarkers, PrivacyCheck},
@@ -66,6 +68,7 @@ pub(crate) struct RequestAuthorizer {
     pub(crate) resolved_key: Mutex<Option<String>>,
     allowed: LastAllowed,
     markers: KnownMarkers,
+    contents: ContentCheck,
 }
 
 impl RequestAuthorizer {
@@ -87,6 +90,7 @@ impl RequestAuthorizer {
             resolved_key: Mutex::default(),
             allowed: LastAllowed::default(),
             markers: KnownMarkers::default(),
+            contents: ContentCheck::default(),
         }
     }
 
@@ -273,6 +277,12 @@ impl RequestAuthorizer {
         {
             let private = AccessVerdict::new(Effect::Denied, DecisionReason::Text(why.to_owned()));
             return Ok((if verdict.is_allowed() { private } else { verdict }, None));
+        }
+        if verdict.is_allowed()
+            && self.contents.is_needed()
+            && let Some(refusal) = Box::pin(ContentCheck::refusal(self, asked, settings)).await?
+        {
+            return Ok((refusal, None));
         }
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
             let why = DecisionReason::Text(
@@ -557,6 +567,7 @@ impl RequestAuthorizer {
         let bucket = rules.policy.as_ref();
         let bucket = bucket.map(|policy| ExplainedPolicy { name: "the bucket's policy", policy });
         let policies = Policies { identity, limits, bucket };
+        self.contents.note_policies(self, asked, &ask, &policies);
         let PolicyDecision { effect, by, is_by_minio_rules } =
             holdfast_iam::decide_within(&ask, &policies, &self.facts.budget);
         let why = DecisionReason::of(effect, by, identity);

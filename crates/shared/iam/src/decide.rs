@@ -182,6 +182,20 @@ fn dialect_first<'a, 'p: 'a>(
     first.chain(policies.filter(move |named| named.policy.dialect() != dialect))
 }
 
+impl Policies<'_> {
+    /// Whether the sender of an allowed read may be refused other objects whose ARNs start with
+    /// `prefix`, because of their keys. It is true in case of doubt.
+    #[must_use]
+    pub fn divide_reads(&self, read: &PermissionQuery<'_>, prefix: &str, budget: &Budget) -> bool {
+        let meter = budget.meter();
+        let Some(query) = ResolvedQuery::new(read, &meter) else { return true };
+        let mut all = self.identity.iter().chain(self.limits).chain(&self.bucket);
+        let is_divided = all.any(|named| named.policy.divides_reads(&query, prefix));
+        budget.charge(&meter);
+        is_divided
+    }
+}
+
 impl PolicyDecision {
     const fn new(effect: Effect, by: Option<Reason>, is_by_minio_rules: bool) -> Self {
         Self { effect, by, is_by_minio_rules }

@@ -111,6 +111,19 @@ impl Pattern {
         meter.exceeds(PART_STEPS) || search() == Some(true) || meter.is_exhausted()
     }
 
+    /// Whether the pattern may match some texts that start with `prefix`, but not all of them.
+    pub(crate) fn divides(&self, prefix: &str, context: PolicyContext<'_>) -> bool {
+        let Some(filled) = self.filled(context, ARN_BYTES_MAX) else { return false };
+        let start = match filled.runs[0].first() {
+            Some(PatternPart::Text(text)) => text.as_str(),
+            _ => "",
+        };
+        let may_match =
+            start.starts_with(prefix) || (filled.fixed().is_none() && prefix.starts_with(start));
+        let ends_with_star = filled.has_star() && filled.runs.last().is_some_and(Vec::is_empty);
+        may_match && !(ends_with_star && filled.matches(prefix, context.meter))
+    }
+
     /// Whether each variable has a value in this request.
     pub(crate) fn has_variable_values(&self, context: PolicyContext<'_>) -> bool {
         !context.meter.exceeds(PART_STEPS) && self.filled(context, usize::MAX).is_some()

@@ -49,6 +49,13 @@ pub(super) fn split_repository(key: &str) -> Option<(Repository, &str)> {
     Some((repository, parts.next()?))
 }
 
+/// Splits a key below `.files/` into its repository and the content hash.
+pub(super) fn split_content(key: &str) -> Option<(Repository, &str)> {
+    let (repository, _) = split_repository(key)?;
+    let hash = key.strip_prefix(&repository.content_key(""))?;
+    Some((repository, hash))
+}
+
 /// Whether an object was verified to have a file's content.
 pub(super) fn has_content(meta: &ObjectMeta, file: &CommitFile) -> bool {
     let has_etag = meta.size == file.size && file.etag.trim_matches('"') == meta.etag;
@@ -123,6 +130,31 @@ impl CommitReader {
             }
         }
         Ok(None)
+    }
+
+    /// The keys of all commits' files with this content hash. `None` if there are none, and every
+    /// list is readable.
+    pub(super) async fn keys_with_hash(
+        &self,
+        repository: &Repository,
+        hash: &str,
+    ) -> Result<Option<Vec<String>>, StoreError> {
+        let mut lists = self.list_all(&repository.commit_key("")).await?;
+        lists.retain(|(name, _)| is_commit(name));
+        let mut keys = Vec::new();
+        let mut has_damage = false;
+        for (commit, object) in lists {
+            match self.load(repository, &commit, &object.meta.etag).await? {
+                Some(Ok(snapshot)) => {
+                    let files = snapshot.list.files.iter();
+                    let equal = files.filter(|(_, file)| file.content_hash() == hash);
+                    keys.extend(equal.map(|(path, _)| format!("{}{path}", snapshot.prefix)));
+                }
+                Some(Err(_)) => has_damage = true,
+                None => {}
+            }
+        }
+        Ok((has_damage || !keys.is_empty()).then_some(keys))
     }
 
     /// The current version of an object; `None` if it is missing.

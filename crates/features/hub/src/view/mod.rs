@@ -23,7 +23,7 @@ use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::view::{BucketView, ViewReader, ViewedListing, ViewedObject, ViewedWrite};
 
 use self::{
-    commits::{CommitPath, CommitReader, split_repository},
+    commits::{CommitPath, CommitReader, split_content, split_repository},
     guard::CommitGuard,
 };
 use crate::{
@@ -99,6 +99,15 @@ impl BucketView for CommitView {
             return Ok(ViewedListing::Page(page));
         }
         Ok(ViewedListing::Prefixes(pages::list_commits(&self.reader, &prefix, list).await?))
+    }
+
+    fn directory_of_content(&self, key: &str) -> Option<String> {
+        split_content(key).map(|(repository, _)| repository.prefix())
+    }
+
+    async fn keys_of_content(&self, key: &str) -> Result<Option<Vec<String>>, StoreError> {
+        let Some((repository, hash)) = split_content(key) else { return Ok(None) };
+        self.reader.keys_with_hash(&repository, hash).await
     }
 
     fn note_read(&self, key: &str) {

@@ -210,6 +210,12 @@ impl Policy {
         principals.flat_map(principals::Principals::users)
     }
 
+    /// See [`crate::Policies::divide_reads`].
+    pub(crate) fn divides_reads(&self, query: &ResolvedQuery<'_>, prefix: &str) -> bool {
+        let divides = |one: &Statement| one.divides_reads(query, self.dialect(), prefix);
+        self.statements.iter().any(|one| divides(one) || query.meter.exceeds(2))
+    }
+
     /// The first Deny that applies to the request if `denies` is set, otherwise the first Allow.
     /// The caller must check `query.meter`, which limits the work of an evaluation. If the meter is
     /// exhausted, the result is meaningless.

@@ -130,6 +130,24 @@ impl Statement {
             && self.conditions.iter().all(is_met)
     }
 
+    /// Whether the statement may refuse the sender of a read other objects below the ARN `prefix`,
+    /// or allows this read but not all of those.
+    pub(super) fn divides_reads(
+        &self,
+        query: &ResolvedQuery<'_>,
+        dialect: Dialect,
+        prefix: &str,
+    ) -> bool {
+        let context = PolicyContext { ask: query.ask, dialect, meter: query.meter };
+        let matters = if self.denies {
+            let mut reads = crate::actions::find("s3:GetObject").into_iter().chain([query.action]);
+            reads.any(|action| self.targets.has_action(action)) && self.covers_principal(context)
+        } else {
+            self.applies(query, dialect)
+        };
+        matters && self.targets.divides(prefix, context)
+    }
+
     pub(super) fn covers_principal(&self, context: PolicyContext<'_>) -> bool {
         let is_anonymous = context.ask.principal == Principal::Anonymous;
         match &self.principals {

@@ -120,6 +120,12 @@ impl Targets {
         self.resources.iter().filter(|all| !all.is_negated).flat_map(|all| &all.patterns)
     }
 
+    /// Whether the statement may cover some resources that start with `prefix`, but not all.
+    pub(super) fn divides(&self, prefix: &str, context: PolicyContext<'_>) -> bool {
+        let mut patterns = self.resources.iter().flat_map(|all| &all.patterns);
+        patterns.any(|pattern| pattern.divides(prefix, context))
+    }
+
     /// Whether the `Action` element covers `action` on at least some resources.
     pub(crate) fn has_action(&self, action: &Action) -> bool {
         self.actions.as_ref().is_none_or(|all| all.here.has(action) || all.anywhere.has(action))
