@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 from console import add_user, allow
 from harness import ROOT, client, run, shared, until
-from support.hub_models import content_key, damage, push, put, put_old_commit, read_files
+from support.hub_models import content_hash, content_key, damage, push, put, put_old_commit, read_files
 from support.hub_upstream import pull_upstream
 from support.model_hub import hub_client
 from support.releases import RELEASED_LEVEL
@@ -189,6 +189,23 @@ def test_a_file_that_is_not_fetched_or_damaged_fails_a_loader(cluster, upstream,
             load(s3, directory)
     s3.put_object(Bucket="hub", Key=content_key("o/damaged", WEIGHTS), Body=WEIGHTS)
     assert load(s3, directory) == FIRST
+
+
+def test_a_partial_pull_of_an_earlier_release_lists_only_its_stored_files(cluster, s3):
+    stored = {"README.md": b"shared", "a/config.json": b"{}", "w.bin": WEIGHTS}
+    files = stored | {"a/other.bin": b"another format", "onnx/w.onnx": b"a third format"}
+    listed = {path: {"size": len(body), "oid": content_hash(body)} for path, body in files.items()}
+    base = put_old_commit(cluster, "o/partial", {"README.md": b"shared"})
+    etag = s3.head_object(Bucket="hub", Key=f"models/o/partial/{base}/README.md")["ETag"]
+    listed["README.md"] |= {"directory": base, "etag": etag}
+    directory = f"models/o/partial/{'a' * 40}/"
+    put(cluster, directory[:-1], {path: stored[path] for path in ("a/config.json", "w.bin")})
+    document = {"version": 2, "files": listed, "on_demand": True}
+    put(cluster, "models/o/partial/.commits", {"a" * 40: json.dumps(document).encode()})
+    assert load(s3, directory) == stored
+    for prefix, names in [("", ["README.md", "a/", "w.bin"]), ("a/", ["a/config.json"]), ("onnx/", [])]:
+        found = entries(s3, "list_objects", 1, Prefix=directory + prefix, Delimiter="/")
+        assert found == [directory + it for it in names]
 
 
 def test_writes_and_deletes_do_not_damage_a_commit(cluster, s3, model):

@@ -396,6 +396,13 @@ impl CommitList {
         is_unselected && !file.is_stored()
     }
 
+    /// Whether pull-through wrote this list in the layout of release 0.5, which does not record
+    /// what a pull has selected. S3 listings of such a commit show only the files that are stored.
+    #[must_use]
+    pub fn has_unknown_selection(&self) -> bool {
+        self.on_demand && self.left_out.is_none() && !self.files.values().any(|it| it.by_content)
+    }
+
     /// Records the result of a pull. `located` is this list with the files that are stored now. A
     /// selection that cannot be loaded, such as a model without weights, leaves nothing out.
     pub fn record_pull(&mut self, located: &Self) {

@@ -1,6 +1,6 @@
 //! The pages of listings that come from commit lists.
 
-use std::ops::Bound;
+use std::{collections::BTreeSet, ops::Bound};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -36,7 +36,12 @@ pub(super) async fn list_files(
     snapshot: &RepoSnapshot,
     list: &ListObjects,
 ) -> Result<ObjectPage, StoreError> {
-    let PageNames { paths, prefixes, next } = select(&snapshot.list, &snapshot.prefix, list);
+    let fetched = match snapshot.list.has_unknown_selection() {
+        true => Some(list_fetched(reader, &snapshot.prefix, list).await?),
+        false => None,
+    };
+    let PageNames { paths, prefixes, next } =
+        select(&snapshot.list, fetched.as_ref(), &snapshot.prefix, list);
     let mut objects = Vec::new();
     for batch in paths.chunks(LOOKUPS_AT_ONCE) {
         let mut lookups = Vec::new();
@@ -56,6 +61,19 @@ pub(super) async fn list_files(
         }
     }
     Ok(ObjectPage { objects, prefixes, next, resume_at: None })
+}
+
+/// The paths of the objects in a commit's own directory that match a listing's prefix. The commit's
+/// list does not record which files are fetched.
+async fn list_fetched(
+    reader: &CommitReader,
+    directory: &str,
+    list: &ListObjects,
+) -> Result<BTreeSet<String>, StoreError> {
+    let prefix = str::from_utf8(&list.prefix).unwrap_or_default();
+    let start = prefix.strip_prefix(directory).unwrap_or_default();
+    let objects = reader.list_all(&format!("{directory}{start}")).await?;
+    Ok(objects.into_iter().map(|(rest, _)| format!("{start}{rest}")).collect())
 }
 
 /// What a HEAD of the file returns or, if that fails, what the list knows.
@@ -82,8 +100,14 @@ async fn describe(
     }))
 }
 
-/// Applies a listing's prefix, delimiter, marker and limit to the files in `directory`.
-fn select<'a>(commit: &'a CommitList, directory: &str, list: &ListObjects) -> PageNames<'a> {
+/// Applies a listing's prefix, delimiter, marker and limit to the files in `directory`. With
+/// `fetched`, it takes only those paths and the files that the list records as stored.
+fn select<'a>(
+    commit: &'a CommitList,
+    fetched: Option<&BTreeSet<String>>,
+    directory: &str,
+    list: &ListObjects,
+) -> PageNames<'a> {
     let start = list.prefix.clone().max(list.after.clone());
     let start = start.strip_prefix(directory.as_bytes()).unwrap_or_default();
     let start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
@@ -91,7 +115,11 @@ fn select<'a>(commit: &'a CommitList, directory: &str, list: &ListObjects) -> Pa
     let mut last = list.after.clone();
     let mut key = directory.as_bytes().to_vec();
     let files = commit.files.range::<str, _>((Bound::Included(start), Bound::Unbounded));
-    for (path, _) in files.filter(|(path, file)| !commit.is_left_out(path, file)) {
+    let shown = files.filter(|&(path, file)| match fetched {
+        Some(fetched) => file.is_stored() || fetched.contains(path),
+        None => !commit.is_left_out(path, file),
+    });
+    for (path, _) in shown {
         key.truncate(directory.len());
         key.extend_from_slice(path.as_bytes());
         let Some(rest) = key.strip_prefix(&list.prefix[..]) else { continue };
