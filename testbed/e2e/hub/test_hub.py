@@ -45,7 +45,7 @@ def test_a_plain_directory_is_a_repository(cluster, hub, folder, kind, name, pre
 
 
 def test_ranges_through_a_gateway(cluster, hub, folder, start):
-    commit = push(cluster, folder, "o/ranges", FILES)
+    push(cluster, folder, "o/ranges", FILES)
     port = free_port()
     options = ("--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints)
     wait_ready(start("gateway", *options, env=cluster.facts["env"] | SETTINGS), port)
@@ -53,8 +53,7 @@ def test_ranges_through_a_gateway(cluster, hub, folder, start):
     files = HfFileSystem(endpoint=gateway.endpoint, token=hub.token)
     assert files.glob("o/ranges/**/w*") == ["o/ranges/a b/c/weights"]
     assert files.cat_file("o/ranges/a b/c/weights", 257, 260) == b"\1\2\3"
-    path = gateway.request("GET", "o/ranges/resolve/main/config.json", {"Range": "bytes=1-"}).headers["Location"]
-    assert path == f"/_hub/o/ranges/resolve/{commit}/config.json"
+    path = "o/ranges/resolve/main/config.json"
     part = gateway.request("GET", path, {"Range": "bytes=1-", "If-Range": gateway.get(path).headers["ETag"]})
     assert (part.status, part.headers["Content-Range"], part.body) == (206, "bytes 1-1/2", b"}")
     assert gateway.request("GET", path, {"Range": "bytes=1-", "If-Range": '"other"'}).body == b"{}"

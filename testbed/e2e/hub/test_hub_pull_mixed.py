@@ -109,7 +109,7 @@ def test_a_proxys_page_is_not_passed_on_as_a_range(upstream, hub):
     model = upstream.add("o/blocked", {"w.bin": WEIGHTS})
     model.files["w.bin"] = b"<html>This site is blocked</html>"
     model.has_ranges = False
-    reply = hub.request("GET", f"o/blocked/resolve/{model.commit}/w.bin", {"Range": "bytes=0-7"})
+    reply = hub.request("GET", "o/blocked/resolve/main/w.bin", {"Range": "bytes=0-7"})
     assert reply.error == (503, "Unavailable")
     assert "33 bytes" in json.loads(reply.body)["error"]
 

@@ -530,8 +530,7 @@ def test_after_a_new_readme_hub_and_s3_clients_hit_the_weights_that_were_warmed(
         nodes.adminctl("cache", "warm", "acme/warmed", "--pin")
         old, new = (f"models/acme/warmed/{commit}/model.safetensors" for commit in (commits[0], commits[-1]))
         assert cache.hits(s3, new, MODEL, "hub")
-        path = f"acme/warmed/resolve/{commits[-1]}/model.safetensors"
-        assert hub.request("GET", path, {"Range": "bytes=7-"}).body == MODEL[7:]
+        assert hub.request("GET", "acme/warmed/resolve/main/model.safetensors", {"Range": "bytes=7-"}).body == MODEL[7:]
         assert cache.metric("disk_cache_miss_bytes_total") == 0
         assert cache.metric("disk_cache_written_bytes_total") < len(MODEL) + MIB
     assert get(s3, new, "hub")[1] == get(holdfast.s3, new, "hub")[1]

@@ -44,14 +44,12 @@ pub(crate) async fn serve(
     path: &str,
 ) -> HubResult {
     let client = access.client;
-    let is_range_of_commit = client.range().is_some() && snapshot.list_etag.is_some();
     let mut response = match snapshot.list.files.get(path) {
         None => HubError::no_entry(path).into_response(),
         // A client first sends a *probe*, a request for the file's size. It then downloads and
         // resumes from the URL that the probe was redirected to. That URL must name the commit,
         // because a tag or a directory can change between the requests.
-        // Other ranges are redirected too, unless the commit is that of a plain directory.
-        Some(_) if !is_commit(revision) && (is_probe(client) || is_range_of_commit) => {
+        Some(_) if is_probe(client) && !is_commit(revision) => {
             let repository = access.repository.url_path();
             let pinned = format!("{ROOT}{repository}/resolve/{}/{path}", snapshot.commit);
             let mut redirect = Response::new(HubBody::default());
