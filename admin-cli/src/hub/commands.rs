@@ -113,7 +113,7 @@ pub(crate) enum HubCommand {
     Prune(HubPruneArgs),
     /// Delete a tag, an alias, a revision with its tags, or a whole repository.
     ///
-    /// Files that other commits share are kept.
+    /// Files that other commits share are kept. What caches pin is refused until `cache forget`.
     Remove(HubRemoveArgs),
     /// Print an HF_TOKEN that reads the hub with the permissions of --user.
     ///

@@ -12,6 +12,7 @@ use super::{
     bucket::HubBucket,
     commands::{HubRemoveArgs, RevisionTarget},
     failure, note,
+    prune::read_uses,
     publish::removed_meanwhile,
 };
 use crate::{
@@ -103,6 +104,7 @@ async fn find_commit(bucket: &HubBucket, target: &RevisionTarget) -> Result<Stri
 }
 
 pub(super) async fn remove(
+    client: &Client,
     bucket: &HubBucket,
     args: &HubRemoveArgs,
 ) -> Result<String, ClientError> {
@@ -111,6 +113,9 @@ pub(super) async fn remove(
     let mut revision = args.target.revision.clone();
     if let Some(name) = &mut revision {
         if let Some(tagged) = revisions.iter().find(|it| it.tags.contains(name)) {
+            if read_uses(client, repository).await.map_err(failure)?.cache_pins.has_revision(name) {
+                return Err(pinned_error(repository, name));
+            }
             bucket.repo(repository).delete_tag(name).await.map_err(failure)?;
             return Ok(format!("removed the tag {name}; commit {} is kept", tagged.revision));
         }
@@ -121,15 +126,37 @@ pub(super) async fn remove(
         }
         revisions.retain(|it| it.revision == *name);
     }
+    require_unpinned(client, &revisions).await?;
     if !revisions.is_empty() && !args.yes {
         note(&format!("This deletes:\n{}", revision_table(&revisions)));
         if !is_confirmed() {
             return Err(ClientError::NotConfirmed);
         }
+        // A pin may have been added during the prompt.
+        require_unpinned(client, &revisions).await?;
     }
     let target = RevisionTarget { repository: repository.clone(), revision };
     let names: Vec<String> = revisions.into_iter().map(|it| it.revision).collect();
     remove_confirmed(bucket, &target, &names, args.forget).await.map_err(failure)
+}
+
+/// Fails if caches pin any of these revisions, which are of one repository.
+async fn require_unpinned(
+    client: &Client,
+    revisions: &[RevisionSummary],
+) -> Result<(), ClientError> {
+    let Some(first) = revisions.first() else { return Ok(()) };
+    let pins = read_uses(client, &first.name).await.map_err(failure)?.cache_pins;
+    let pinned = revisions.iter().find(|it| pins.covers(it));
+    pinned.map_or(Ok(()), |it| Err(pinned_error(&it.name, &it.revision)))
+}
+
+fn pinned_error(repository: &Repository, name: &str) -> ClientError {
+    ClientError::Hub(format!(
+        "caches pin {}@{name}; `adminctl cache status` shows the pins, and `adminctl cache forget` \
+         ends one",
+        repository.url_path()
+    ))
 }
 
 async fn remove_confirmed(

@@ -90,7 +90,7 @@ pub(crate) async fn run(
             return settings::change_rule(client, args).await;
         }
         HubCommand::Prune(args) => return prune::run(client, &bucket, args, json).await,
-        HubCommand::Remove(args) => return manage::remove(&bucket, args).await,
+        HubCommand::Remove(args) => return manage::remove(client, &bucket, args).await,
         HubCommand::Token { expires_in, write } => {
             let scope = if *write { TokenScope::Write } else { TokenScope::Read };
             return token(client, *expires_in, scope, json).await;

@@ -1,7 +1,7 @@
 //! `adminctl hub prune`: plans the deletions in every repository, asks once, and then deletes.
 
 use comfy_table::Cell;
-use holdfast_hub_format::{PruneRules, RemovalReport, Repository, plan_prune, prune};
+use holdfast_hub_format::{CommitUses, PruneRules, RemovalReport, Repository, plan_prune, prune};
 use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
@@ -84,11 +84,18 @@ async fn read_rules(
     repository: &Repository,
     args: &HubPruneArgs,
 ) -> Result<PruneRules, CallError> {
-    let uses = client.call(routes::HUB_USES, &[("repository", &repository.url_path())]).await;
-    let unknown = |why| CallError::Invalid(format!("the use of its commits is unknown: {why}"));
-    let uses = uses.map_err(unknown)?;
+    let uses = read_uses(client, repository).await?;
     let age_seconds = args.older_than.as_secs();
     Ok(PruneRules { keep: args.keep, age_seconds, now_seconds: now_seconds(), uses })
+}
+
+/// When a repository's commits were last used, and what caches pin of it.
+pub(super) async fn read_uses(
+    client: &Client,
+    repository: &Repository,
+) -> Result<CommitUses, CallError> {
+    let uses = client.call(routes::HUB_USES, &[("repository", &repository.url_path())]).await;
+    uses.map_err(|why| CallError::Invalid(format!("the use of its commits is unknown: {why}")))
 }
 
 fn describe(rows: &[PrunedRepository<'_>], verb: &str) -> String {

@@ -357,6 +357,23 @@ def test_a_model_that_caches_pin_is_neither_deleted_nor_moved(cluster, api):
     api.delete_repo("o/pinned")
 
 
+@pytest.mark.parametrize("pin", ["{name}", "{name}@{commit}", "s3://hub/models/{name}/{commit}/"])
+def test_adminctl_does_not_remove_what_caches_pin(cluster, hub, api, pin):
+    name = f"in-service/m{len(pin)}"
+    older, commit = create(api, name, 2)
+    api.create_tag(name, tag="v1")
+    pin = pin.format(name=name, commit=commit)
+    cluster.adminctl("cache", "warm", pin, "--pin", "--no-wait")
+    for target in [name, f"{name}@{commit[:8]}", *([f"{name}@main"] if pin == name else [])]:
+        assert "`adminctl cache forget`" in refusal(cluster, "hub", "remove", target, "--yes")
+    for unpinned in ("v1", older):
+        cluster.adminctl("hub", "remove", f"{name}@{unpinned}", "--yes")
+    assert hub.get(f"{name}/resolve/main/f0").status == 200
+    cluster.adminctl("cache", "forget", pin)
+    cluster.adminctl("hub", "remove", name, "--yes")
+    assert not api.repo_exists(name)
+
+
 def test_a_team_with_a_prefix_policy_lists_and_manages_its_models(cluster, api, folder):
     create(api, "strangers/m")
     listing = allow("s3:ListBucket", "hub", Condition={"StringLike": {"s3:prefix": "models/team/*"}})

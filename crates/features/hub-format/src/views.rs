@@ -9,6 +9,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use crate::RevisionSummary;
+
 /// `GET hub`: what the nodes fetch, and what fails.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -196,8 +198,16 @@ pub struct CachePins {
 
 impl CachePins {
     /// Whether a pin names this tag or commit ID.
-    pub(crate) fn has_revision(&self, name: &str) -> bool {
+    #[must_use]
+    pub fn has_revision(&self, name: &str) -> bool {
         self.revisions.iter().any(|it| it == name)
+    }
+
+    /// Whether caches pin a revision by its name, by a tag, or by a prefix of keys.
+    #[must_use]
+    pub fn covers(&self, revision: &RevisionSummary) -> bool {
+        let mut names = revision.tags.iter().chain([&revision.revision]);
+        names.any(|name| self.has_revision(name)) || self.overlaps(&revision.prefix)
     }
 
     /// Whether a pinned prefix covers `prefix`, or some keys below it.

@@ -5,9 +5,8 @@
 use bytes::Bytes;
 use holdfast_hub_format::{
     COMMIT_FILES_MAX, CachePins, CommitUses, HubListing, HubReader, HubStore, HubToken, RefKind,
-    RepoStore, Repository, RevisionSummary, TAG_RANGE, TAG_RULE, TokenScope, create_ref,
-    delete_ref, is_commit, is_file_path, is_revision, is_tag, move_ref, read_catalog,
-    remove_untagged,
+    RepoStore, Repository, TAG_RANGE, TAG_RULE, TokenScope, create_ref, delete_ref, is_commit,
+    is_file_path, is_revision, is_tag, move_ref, read_catalog, remove_untagged,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
@@ -72,7 +71,7 @@ pub(crate) async fn describe_repository(client: &UserClient, parts: &Parts) -> C
     };
     let pins_error = pins.as_ref().err().map(|error| error.message.clone());
     let pins = pins.unwrap_or_default();
-    let pinned = revisions.iter().filter(|it| is_pinned(&pins, it));
+    let pinned = revisions.iter().filter(|it| pins.covers(it));
     let pinned: Vec<&str> = pinned.map(|it| it.revision.as_str()).collect();
     Ok(json_response(&json!({
         "name": repository.url_path(),
@@ -134,7 +133,7 @@ async fn apply(client: &UserClient, form: HubChangeForm) -> ConsoleResult {
             (tag, move_ref(repo, tag, shown, revision).await?)
         }
         RevisionChange::Untag { tag, shown } if is_revision(tag) => {
-            if read_pins(client, repository).await?.revisions.contains(tag) {
+            if read_pins(client, repository).await?.has_revision(tag) {
                 return Err(pinned_error(repository, tag));
             }
             (tag, delete_ref(repo, tag, shown).await?)
@@ -158,7 +157,7 @@ async fn remove(
     let current = revisions.iter().find(|it| it.revision == revision);
     let current = current.filter(|it| it.tags == tags && it.modified == modified);
     let current = current.ok_or_else(|| out_of_date(revision))?;
-    if is_pinned(&read_pins(client, repo.repository).await?, current) {
+    if read_pins(client, repo.repository).await?.covers(current) {
         return Err(pinned_error(repo.repository, revision));
     }
     for tag in tags {
@@ -175,12 +174,6 @@ async fn read_pins(client: &UserClient, repository: &Repository) -> ConsoleResul
     let request = StoreRequest::new(Method::GET, "/_admin/v1/hub/uses", &[("repository", &name)]);
     let uses = serde_json::from_str::<CommitUses>(&client.fetch(request, Bytes::new()).await?);
     Ok(uses.map_err(|why| ConsoleError::unavailable(format!("read the pins: {why}")))?.cache_pins)
-}
-
-/// Whether caches pin a revision by its name, by a tag, or by a prefix of keys.
-fn is_pinned(pins: &CachePins, revision: &RevisionSummary) -> bool {
-    let mut names = revision.tags.iter().chain([&revision.revision]);
-    names.any(|name| pins.revisions.contains(name)) || pins.overlaps(&revision.prefix)
 }
 
 fn parse_repository(name: &str) -> ConsoleResult<Repository> {
