@@ -263,7 +263,7 @@ def test_a_lifecycle_rule_takes_only_what_no_commit_needs(cluster, s3, folder):
 
     def expire(*prefixes):
         rule = {"Status": "Enabled", "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)}}
-        rules = [rule | {"ID": it, "Filter": {"Prefix": f"models/o/aging/{it}"}} for it in prefixes]
+        rules = [rule | {"ID": f"rule{it}", "Filter": {"Prefix": f"models/o/aging/{it}"}} for it in prefixes]
         s3.put_bucket_lifecycle_configuration(Bucket="hub", LifecycleConfiguration={"Rules": rules})
         job = cluster.ask("jobs", "lifecycle", "hub", "--now")["id"]
         until("the job should end", lambda: cluster.ask("jobs", "show", job)["state"] == "done")
@@ -275,6 +275,10 @@ def test_a_lifecycle_rule_takes_only_what_no_commit_needs(cluster, s3, folder):
     assert load(s3, f"models/o/aging/{older}/") == FIRST
     assert [it[-40:] for it in expire(".commits/", ".files/") if "/.commits/" in it] == [new]
     assert load(s3, f"models/o/aging/{new}/") == SECOND
+    # One pass each would take the tag, the list and the files.
+    for _ in range(3):
+        expire("")
+    assert hub_client(cluster).files("o/aging") == SECOND
 
 
 def test_a_file_that_a_running_push_holds_is_kept(cluster, s3):

@@ -117,8 +117,10 @@ impl CommitGuard {
             };
             let list_of = key.strip_prefix(&repository.commit_key("")).filter(|_| is_expiry);
             if !is_file(&repository, key) && list_of.is_none() {
-                let opens = is_expiry && key == repository.private_key();
-                refusals.push(opens.then(|| "the repository would become public".to_owned()));
+                refusals.push(match is_expiry {
+                    true => self.refuse_expiry(&repository, key).await?,
+                    false => None,
+                });
                 continue;
             }
             let prefix = repository.prefix();
@@ -132,6 +134,24 @@ impl CommitGuard {
             });
         }
         Ok(refusals)
+    }
+
+    /// A rule for the whole bucket matches the tags too. If they expired, its next pass would take
+    /// their commits. A tag that follows upstream can be fetched again.
+    async fn refuse_expiry(
+        &self,
+        repository: &Repository,
+        key: &str,
+    ) -> Result<Option<String>, StoreError> {
+        if key == repository.private_key() {
+            return Ok(Some("the repository would become public".to_owned()));
+        }
+        if !key.starts_with(&repository.tag_key("")) {
+            return Ok(None);
+        }
+        let (_, body) = self.reader.read(key).await?.unwrap_or_default();
+        let tag = HubTag::parse(&body).filter(|tag| !tag.follows_upstream);
+        Ok(tag.map(|tag| format!("it keeps the commit {}", tag.commit)))
     }
 
     async fn refuse_delete(
