@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -285,6 +286,17 @@ def test_a_move_keeps_commits_tags_and_privacy(cluster, hub, api, reader, folder
     assert not any(map(api_of(reader).repo_exists, ["o/before", "p/after", "p/last"]))
     create(api, "o/before", private=False)
     assert reader.files("o/before") == {"f0": b"0"} and history(api, "p/last") == expected[0]
+
+
+def test_a_move_keeps_the_time_at_which_a_commit_lost_its_tag(cluster, api):
+    commits = create(api, "o/released", 3)
+    api.create_tag("o/released", tag="v1", revision=commits[0])
+    pushed = int(time.time())
+    until("the next second should begin", lambda: int(time.time()) > pushed)
+    api.delete_tag("o/released", tag="v1")
+    api.move_repo("o/released", "o/renamed")
+    cluster.adminctl("hub", "prune", "o/renamed", "--keep", "1", "--older-than", "0s", "--yes")
+    assert history(api, "o/renamed") == [commits[2], commits[0]]
 
 
 def test_a_move_keeps_encryption(cluster, hub, api):

@@ -22,6 +22,7 @@ use crate::{
     names::{COMMITS, TAGS},
     read_history, ref_kind,
     refs::RefWrite,
+    removal::read_untagged,
     remove_revisions,
     store::{contended, was_written},
 };
@@ -116,6 +117,7 @@ impl RepoMove<'_> {
         let finishing = async {
             cancel_holds(from).await?;
             for _ in 0..ROUNDS_MAX {
+                self.copy_untagged().await?;
                 self.copy_commits().await?;
                 if self.move_refs().await? {
                     return remove_everything(from).await;
@@ -201,6 +203,18 @@ impl RepoMove<'_> {
                 // A prune has removed the commit meanwhile.
                 Err(_) if from.read_list(commit).await?.is_none() => {}
                 Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Without these times, a prune would take a commit that has just lost its tag for unused.
+    async fn copy_untagged(&self) -> Result<(), CallError> {
+        let Self { from, to, .. } = *self;
+        let copied = read_untagged(to).await?;
+        for (commit, seconds) in read_untagged(from).await? {
+            if copied.get(&commit).is_none_or(|known| *known < seconds) {
+                to.put(&to.repository.untagged_key(&commit), seconds.to_string().into()).await?;
             }
         }
         Ok(())

@@ -159,10 +159,7 @@ async fn expired_commits(
 ) -> Result<Vec<String>, CallError> {
     let mut in_use: BTreeSet<String> = read_holds(repo, holds_since).await?.into_keys().collect();
     in_use.extend(read_tags(repo).await?.into_values());
-    let mut replaced_at = BTreeMap::new();
-    for object in repo.list(&repo.repository.untagged_key("")).await? {
-        replaced_at.insert(object.path.clone(), object.modified_seconds()?);
-    }
+    let mut replaced_at = read_untagged(repo).await?;
     let mut unused = Vec::new();
     for object in repo.list(&repo.repository.commit_key("")).await? {
         if is_commit(&object.path)
@@ -191,6 +188,23 @@ async fn expired_commits(
     let age = |used_at: u64| rules.now_seconds.saturating_sub(used_at.max(rules.uses.known_since));
     unused.retain(|(used_at, ..)| age(*used_at) >= rules.age_seconds);
     Ok(unused.into_iter().map(|(_, _, commit)| commit).collect())
+}
+
+/// When a tag has last left each commit, in seconds since 1970. The copy that a move has made has
+/// that time as its content.
+#[dyn_async]
+pub(crate) async fn read_untagged(repo: RepoStore<'_>) -> Result<BTreeMap<String, u64>, CallError> {
+    let mut times = BTreeMap::new();
+    for object in repo.list(&repo.repository.untagged_key("")).await? {
+        let mut seconds = object.modified_seconds()?;
+        if object.size > 0
+            && let Some((_, body)) = repo.read(&repo.repository.untagged_key(&object.path)).await?
+        {
+            seconds = String::from_utf8_lossy(&body).parse().unwrap_or(seconds);
+        }
+        times.insert(object.path, seconds);
+    }
+    Ok(times)
 }
 
 async fn select_pruned(
