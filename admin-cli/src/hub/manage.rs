@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use holdfast_hub_format::{
     FILES, RefKind, RemovalReport, RepoIndex, Repository, RevisionKind, RevisionSummary,
-    delete_markers, is_commit, read_catalog, read_tag, remove_revisions,
+    delete_markers, is_commit, may_have_versions, read_catalog, read_tag, remove_revisions,
 };
 use holdfast_preflight::text::printable;
 use holdfast_remote::s3::CallError;
@@ -184,7 +184,8 @@ async fn remove_confirmed(
     // A killed import may have left uploads, but no object.
     let prefix = revision.as_ref().map_or(repository.prefix(), |it| repository.files_prefix(it));
     bucket.abort_uploads(&prefix, &|_| true).await;
-    let had_move = revision.is_none() && delete_markers(repo, has_writers).await?;
+    let had_move = revision.is_none()
+        && delete_markers(repo, has_writers || may_have_versions(bucket).await?).await?;
     let has_forgotten = (should_forget && forget(bucket, target).await?) || had_move;
     if revision.is_none()
         && names.is_empty()

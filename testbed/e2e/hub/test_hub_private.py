@@ -7,6 +7,7 @@ import urllib.request
 import pytest
 from console import add_user, allow
 from harness import client, shared
+from huggingface_hub import HfApi, errors
 from support.hub_models import content_key, push, put
 from support.model_hub import SETTINGS, HubClient, hub_client
 from support.s3_calls import error_of, read, set_versioning
@@ -137,3 +138,22 @@ def test_only_a_writer_changes_the_marker(cluster):
     assert (error["Code"], status_of(url)) == ("AccessDenied", 403)
     owner.delete_object(**marker)
     assert status_of(url) == 200
+
+
+@pytest.mark.parametrize("tool", ["client", "adminctl"])
+def test_the_old_versions_of_a_deleted_repository_stay_private(cluster, tool):
+    name = f"gone/{tool}"
+    hub = hub_client(cluster, write=True)
+    api = HfApi(hub.endpoint, hub.token)
+    api.create_repo(name, repo_type="dataset", private=True)
+    api.upload_file(repo_id=name, repo_type="dataset", path_in_repo="rows.txt", path_or_fileobj=b"rows")
+    (stored,) = cluster.s3().list_object_versions(Bucket="hub", Prefix=f"datasets/{name}/.files/")["Versions"]
+    if tool == "client":
+        api.delete_repo(name, repo_type="dataset")
+    else:
+        cluster.adminctl("hub", "remove", f"datasets/{name}", "--yes")
+    s3, _ = user_of(cluster, f"after-{tool}", READS)
+    assert error_of(s3.get_object, Bucket="hub", Key=stored["Key"], VersionId=stored["VersionId"]) == "AccessDenied"
+    with pytest.raises(errors.HfHubHTTPError, match="old versions"):
+        api.create_repo(name, repo_type="dataset", private=False)
+    api.create_repo(name, repo_type="dataset", private=True)

@@ -62,7 +62,7 @@ pub use self::{
     refs::{RefKind, check_pushable, list_tags, ref_kind, tag_refusal},
     relocation::{
         FileCopier, RepoMove, delete_markers, delete_repository, has_private_marker,
-        read_other_name, set_private,
+        may_have_versions, read_other_name, set_private,
     },
     removal::{
         PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions,

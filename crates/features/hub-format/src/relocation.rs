@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::CallError;
+use holdfast_remote::s3::{CallError, expect_root};
 use http::Method;
 
 use crate::{
-    CommitFile, CommitHold, CommitList, FILES, HubTag, RepoStore, Repository, is_commit,
+    CommitFile, CommitHold, CommitList, FILES, HubReader, HubTag, RepoStore, Repository, is_commit,
     is_revision,
     locks::{SweepLock, clear_locks, read_holds},
     names::{COMMITS, TAGS},
@@ -67,12 +67,22 @@ pub async fn set_private(repo: RepoStore<'_>, is_private: bool) -> Result<(), Ca
     }
 }
 
-/// The last step of deleting a repository. If it `had_writers`, it stays private, because they
-/// can still store files. Returns whether a move had marked the name.
+/// Whether deleted objects may remain as old versions. True if the caller may not find out.
 #[dyn_async]
-pub async fn delete_markers(repo: RepoStore<'_>, had_writers: bool) -> Result<bool, CallError> {
+pub async fn may_have_versions(bucket: &dyn HubReader) -> Result<bool, CallError> {
+    match bucket.get("", &[("versioning", "")]).await {
+        Err(error) if error.has_code("NoSuchBucket") => Ok(false),
+        Err(error) if error.has_code("AccessDenied") => Ok(true),
+        body => Ok(expect_root(&body?, "VersioningConfiguration")?.child("Status").is_some()),
+    }
+}
+
+/// The last step of deleting a repository. It stays private if it `may_have_files`, which are old
+/// versions, or those that writers can still store. Returns whether a move had marked the name.
+#[dyn_async]
+pub async fn delete_markers(repo: RepoStore<'_>, may_have_files: bool) -> Result<bool, CallError> {
     delete_if_present(repo, &repo.repository.local_key()).await?;
-    if !had_writers {
+    if !may_have_files {
         set_private(repo, false).await?;
     }
     let was_source = delete_if_present(repo, &repo.repository.moved_key()).await?;
@@ -80,8 +90,9 @@ pub async fn delete_markers(repo: RepoStore<'_>, had_writers: bool) -> Result<bo
 }
 
 /// Deletes a repository, or what a move has copied to it so far. Returns false if there was none.
+/// `has_versions` is the result of [`may_have_versions`].
 #[dyn_async]
-pub async fn delete_repository(repo: RepoStore<'_>) -> Result<bool, CallError> {
+pub async fn delete_repository(repo: RepoStore<'_>, has_versions: bool) -> Result<bool, CallError> {
     let incoming = repo.repository.incoming_key();
     if read_revisions(repo).await?.is_empty() && repo.read(&incoming).await?.is_none() {
         return Ok(false);
@@ -90,7 +101,7 @@ pub async fn delete_repository(repo: RepoStore<'_>) -> Result<bool, CallError> {
     let deleting = async {
         let had_writers = cancel_holds(repo).await?;
         remove_everything(repo).await?;
-        delete_markers(repo, had_writers).await.map(|_| true)
+        delete_markers(repo, had_writers || has_versions).await.map(|_| true)
     };
     lock.run(deleting).await
 }

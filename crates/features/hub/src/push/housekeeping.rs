@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_hub_format::{
     CommitList, RepoMove, RepoOrigin, RepoStore, Repository, delete_repository, has_private_marker,
-    read_other_name, set_private, short_hash,
+    may_have_versions, read_other_name, set_private, short_hash,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
@@ -94,7 +94,8 @@ pub(super) async fn delete(
     let name = read_json::<NameForm>(body).await?.repository(client.access_key())?;
     let push = open_for_removal(node, client, &name).await?;
     finish_alone(node, &name, async move {
-        if delete_repository(push.repo()).await.map_err(explain)? {
+        let has_versions = may_have_versions(&*push.client.bucket).await.map_err(explain)?;
+        if delete_repository(push.repo(), has_versions).await.map_err(explain)? {
             return Ok(());
         }
         Err(absent(&push.repository))

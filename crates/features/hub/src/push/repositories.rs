@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{
-    CommitList, HubStore as _, RefKind, has_private_marker, is_tag, read_other_name, read_tag,
-    ref_kind, set_private,
+    CommitList, HubStore as _, RefKind, has_private_marker, is_tag, may_have_versions,
+    read_other_name, read_tag, ref_kind, set_private,
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::ClusterLevel;
@@ -62,7 +62,17 @@ pub(super) async fn create(
         let message = format!("{old} is being moved to {name}; repeat that move, or delete {name}");
         return Err(HubError::bad_request(message).into());
     }
-    // The marker comes before any file. Without a wish, one that a move has left stays.
+    if is_private == Some(false)
+        && has_private_marker(push.repo()).await?
+        && may_have_versions(&*push.client.bucket).await?
+    {
+        return Err(HubError::bad_request(format!(
+            "{name} was private, and the bucket may have old versions of its files; create it as \
+             private, or choose another name"
+        ))
+        .into());
+    }
+    // The marker comes before any file. Without a wish, one that a move or a deletion left stays.
     if let Some(is_private) = is_private {
         set_private(push.repo(), is_private).await?;
     }
