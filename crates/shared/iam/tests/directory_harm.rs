@@ -95,7 +95,7 @@ fn log_pages() {
     removed.change(Change::RemoveUser { user: "alice".into() }, NOW).expect("removed");
     let pages = [cluster(), removed].map(|after| {
         change_log::append(&before, &after, &[], &keys(), ClusterLevel::NEWEST, &mut |it| {
-            it.fill(7)
+            it.fill(7);
         })
         .expect("logged")
     });
