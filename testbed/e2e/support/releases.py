@@ -23,7 +23,7 @@ ADDS_A_LEVEL = RELEASED_LEVEL < LEVEL
 @pytest.fixture
 def old() -> Path:
     if "HOLDFAST_RELEASED_BIN" not in os.environ:
-        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
+        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with the programs of the previous release")
     return Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
 
 
