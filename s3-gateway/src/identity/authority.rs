@@ -551,14 +551,13 @@ impl RequestAuthorizer {
             Some(self.authorizer.users.root()).filter(|root| principal != Principal::User(root));
         let is_of_root = self.authorizer.owner_name(&asked.bucket, rules).is_empty();
         let owner = if is_of_root { root.unwrap_or_default() } else { owner };
-        let object_tags = object.map(|object| &object.tags[..]);
         let wants = Cell::new(false);
         let facts = DecisionFacts {
             request: &self.facts,
             asked: Some(asked),
             owner,
             sender,
-            object_tags,
+            object_tags: object.map(|object| &object.tags[..]),
             wants_tags: &wants,
         };
         let resource = asked.resource();

@@ -157,6 +157,44 @@ def test_permissions_are_those_of_the_named_key(cluster, s3, model):
     assert [hub.get(f"{name}/resolve/main/{path}").status for path in ("a0", "w.bin")] == [200, 403]
 
 
+@pytest.mark.parametrize("rule", ["suffix", "commit", "narrow-allow", "not-resource"])
+def test_a_file_is_not_read_by_its_hash_if_all_its_paths_are_refused(cluster, s3, folder, rule):
+    name = f"o/{rule}"
+    push(cluster, folder / "first", name, {"a.txt": b"open"})
+    commit = push(cluster, folder / "second", name, {"a.txt": b"open", "a.bin": b"open", "w.bin": WEIGHTS})
+    everything = allow("s3:*", "hub", "hub/*")
+    reads = "s3:GetObject s3:GetObjectVersion"
+    statements = {
+        "suffix": [everything, allow(reads, "hub/*.bin", Effect="Deny")],
+        "commit": [everything, allow(reads, f"hub/models/{name}/{commit}/*", Effect="Deny")],
+        "narrow-allow": [allow(reads, f"hub/models/{name}/.*", "hub/*.txt"), allow("s3:PutObject", "hub/mine")],
+        "not-resource": [allow("s3:*", NotResource="arn:aws:s3:::hub/*.bin")],
+    }[rule]
+    user = client(cluster.endpoints[0], *add_user(cluster, f"by-hash-{rule}", *statements))
+    where = {"Bucket": "hub", "Key": content_key(name, WEIGHTS)}
+    target = {"Bucket": "hub", "Key": "mine"}
+    assert error_of(user.get_object, **where) == "AccessDenied"
+    assert error_of(user.get_object, **where, VersionId="null") == "AccessDenied"
+    assert error_of(user.copy_object, **target, CopySource=where) == "AccessDenied"
+    upload = user.create_multipart_upload(**target)["UploadId"]
+    assert error_of(user.upload_part_copy, **target, UploadId=upload, PartNumber=1, CopySource=where) == "AccessDenied"
+    assert user.head_object(**where)["ContentLength"] == len(WEIGHTS)
+
+    assert read(user, "hub", content_key(name, b"open")) == b"open"
+    user.copy_object(**target, CopySource=f"hub/{content_key(name, b'open')}")
+    unnamed = content_key(name, b"unnamed")
+    s3.put_object(Bucket="hub", Key=unnamed, Body=b"unnamed")
+    assert read(user, "hub", unnamed) == b"unnamed"
+
+    # An unreadable list may name any file. It stops only those for whom the lists are searched.
+    put(cluster, f"models/{name}", {f".commits/{'0' * 40}": b"damaged"})
+    assert error_of(user.get_object, Bucket="hub", Key=unnamed) == "AccessDenied"
+    statements = [allow(reads, "hub/models/o/*"), allow(reads, "hub/models/other/*.bin", Effect="Deny")]
+    mirror = client(cluster.endpoints[0], *add_user(cluster, f"mirror-{rule}", *statements))
+    for reader in (s3, mirror):
+        assert [read(reader, "hub", key) for key in (where["Key"], unnamed)] == [WEIGHTS, b"unnamed"]
+
+
 def test_a_read_keeps_its_commit_from_a_prune(cluster, s3, folder):
     oldest, *_ = (push(cluster, folder, "o/used", {"w": b"%d" % it}) for it in range(4))
 
