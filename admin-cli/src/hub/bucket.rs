@@ -203,19 +203,31 @@ impl HubBucket {
         Ok(true)
     }
 
-    /// Aborts the multipart uploads below `prefix` whose keys are selected. An interrupted command
-    /// leaves only a few, so one page of the listing is enough. A failure only wastes space, so it
-    /// is reported as a warning.
+    /// Aborts the multipart uploads below `prefix` whose keys are selected. A failure only wastes
+    /// space, so it is reported as a warning.
     pub(super) async fn abort_uploads(&self, prefix: &str, selects: &dyn Fn(&str) -> bool) {
         let aborting = async {
-            let xml = self.get("", &[("uploads", ""), ("prefix", prefix)]).await?;
-            let page = expect_root(&xml, "ListMultipartUploadsResult")?;
-            let uploads = page.children.iter().filter(|child| child.name == "Upload");
-            for upload in uploads.filter(|it| selects(it.text_of("Key"))) {
-                note(&format!("aborting an unfinished upload of {}", upload.text_of("Key")));
-                self.upload(upload.text_of("Key"), upload.text_of("UploadId")).abort().await?;
+            let mut after: Option<(String, String)> = None;
+            loop {
+                let mut query = vec![("uploads", ""), ("prefix", prefix)];
+                if let Some((key, id)) = &after {
+                    query.extend([("key-marker", &**key), ("upload-id-marker", &**id)]);
+                }
+                let xml = self.get("", &query).await?;
+                let page = expect_root(&xml, "ListMultipartUploadsResult")?;
+                after = None;
+                for upload in page.children.iter().filter(|child| child.name == "Upload") {
+                    let (key, id) = (upload.text_of("Key"), upload.text_of("UploadId"));
+                    if selects(key) {
+                        note(&format!("aborting an unfinished upload of {key}"));
+                        self.upload(key, id).abort().await?;
+                    }
+                    after = Some((key.to_owned(), id.to_owned()));
+                }
+                if after.is_none() || page.text_of("IsTruncated") != "true" {
+                    return Ok::<(), CallError>(());
+                }
             }
-            Ok::<(), CallError>(())
         };
         if let Err(error) = aborting.await {
             note(&format!("warning: unfinished uploads may be left below {prefix}: {error}"));

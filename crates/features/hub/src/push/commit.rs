@@ -49,8 +49,7 @@ pub(super) async fn serve(
 ) -> PushResult {
     let mut memory = memory;
     let changes = CommitChanges::parse(&read_document(body, &mut memory).await?)?;
-    let node = push.node.clone();
-    let is_patient = slow::is_patient(push.client.user_agent());
+    let caller = push.clone();
     let name = format!("{}@{branch}", push.repository.url_path());
     let work = async move {
         memory.grow_to(memory.held_bytes() + LIST_BYTES).await;
@@ -70,10 +69,7 @@ pub(super) async fn serve(
         let url = format!("{}/commit/{commit}", push.url());
         Ok::<_, HubError>(json!({ "commitOid": commit, "commitUrl": url }).to_string())
     };
-    if is_patient {
-        return Ok(slow::respond_late(&node, name, Box::pin(work)).await?);
-    }
-    Ok(slow::respond(&node, name, Box::pin(work)).await?)
+    Ok(slow::respond(&caller, name, Box::pin(work)).await?)
 }
 
 /// Returns the commit's ID.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use holdfast_hub_format::{
-    CommitList, RepoMove, RepoOrigin, RepoStore, Repository, delete_repository, has_private_marker,
-    may_have_versions, read_other_name, set_private, short_hash,
+    CommitList, FILES, RepoMove, RepoOrigin, RepoStore, Repository, delete_repository,
+    has_private_marker, may_have_versions, read_other_name, set_private, short_hash,
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
@@ -19,6 +19,7 @@ use super::{
     repositories::{PRIVACY, require_level},
     request::{PushError, PushResult, RepoPush, absent},
     slow,
+    staging::{STAGING, abort_all},
 };
 use crate::{
     client::HubClient,
@@ -93,7 +94,7 @@ pub(super) async fn delete(
 ) -> PushResult {
     let name = read_json::<NameForm>(body).await?.repository(client.access_key())?;
     let push = open_for_removal(node, client, &name).await?;
-    finish_alone(node, &name, async move {
+    take_away(&push.clone(), async move {
         let has_versions = may_have_versions(&*push.client.bucket).await.map_err(explain)?;
         if delete_repository(push.repo(), has_versions).await.map_err(explain)? {
             return Ok(());
@@ -132,7 +133,7 @@ pub(super) async fn rename(
             return Err(HubError::conflict(message).into());
         }
     }
-    finish_alone(node, &from.clone(), async move {
+    take_away(&push.clone(), async move {
         // Without this, a prune would take the commits that are in service for unused.
         for commit in push.node.uses(&push.repository).await?.used_at.keys() {
             note_use(&push.node, &to, commit);
@@ -177,14 +178,33 @@ async fn require(client: &HubClient, action: &'static str, name: &Repository) ->
     Err(HubError::new(StatusCode::FORBIDDEN, "AccessDenied", message))
 }
 
-/// The work continues if its client leaves, because it has a lock for which writers wait.
-async fn finish_alone(
-    node: &HubNode,
-    name: &Repository,
+/// Runs the `work` that deletes or moves a repository, and then deletes what its pushes have
+/// staged. It continues if its client leaves, because it has a lock for which writers wait.
+async fn take_away(
+    push: &RepoPush,
     work: impl Future<Output = HubResult<()>> + Send + 'static,
 ) -> PushResult {
-    let work = async move { work.await.map(|()| "{}".to_owned()) };
-    Ok(slow::respond(node, name.url_path(), Box::pin(work)).await?)
+    let removed = push.clone();
+    let work = async move {
+        work.await?;
+        abort_pushes(&removed).await;
+        Ok::<_, HubError>("{}".to_owned())
+    };
+    Ok(slow::respond(push, push.repository.url_path(), Box::pin(work)).await?)
+}
+
+/// Aborts the uploads of the repository's unfinished pushes. What cannot be aborted now expires.
+#[dyn_async]
+async fn abort_pushes(push: &RepoPush) {
+    let bucket = &push.client.bucket;
+    let mut uploads = Vec::new();
+    for upload in bucket.uploads_below(&push.repository.prefix()).await.unwrap_or_default() {
+        let key = String::from_utf8_lossy(&upload.key).into_owned();
+        if Repository::split_key(&key).is_some_and(|it| it.1 == STAGING || it.1 == FILES) {
+            uploads.push((key, upload.upload.to_string()));
+        }
+    }
+    abort_all(bucket, uploads).await;
 }
 
 fn explain(error: CallError) -> HubError {

@@ -8,10 +8,8 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use tokio::time::timeout;
 
-use crate::{
-    pull::state::HubNode,
-    response::{HubBody, HubError, HubResult, json_response, set_header},
-};
+use super::request::RepoPush;
+use crate::response::{HubBody, HubError, HubResult, json_response, set_header};
 
 /// A space every 5 seconds, because `huggingface_hub` 1.0 to 1.4 give up after 10.
 const SPACES_PER_DAY: u32 = 17_280;
@@ -20,37 +18,21 @@ const SPACES_PER_DAY: u32 = 17_280;
 const PATIENT_PAUSES: u32 = 6;
 
 /// Whether a client is a version of `huggingface_hub` that waits for a silent response.
-pub(super) fn is_patient(agent: &str) -> bool {
+fn is_patient(agent: &str) -> bool {
     let hasty = ["1.0.", "1.1.", "1.2.", "1.3.", "1.4."];
     agent.split_once("hf_hub/").is_some_and(|it| !hasty.iter().any(|old| it.1.starts_with(old)))
 }
 
-/// Like [`respond`], but silent for 30 seconds, in which an error still gets its status and words.
-pub(super) async fn respond_late(
-    node: &HubNode,
-    name: String,
-    work: BoxFuture<'static, HubResult<String>>,
-) -> HubResult {
-    respond_after(node, name, work, PATIENT_PAUSES).await
-}
-
-/// Responds with the JSON that `work` returns. The work continues if the client leaves, so that it
-/// releases what it holds. `name` identifies it in the log.
+/// Responds with the JSON that `work` returns. A patient client hears nothing for 30 seconds, in
+/// which an error still gets its status and words. The work continues if the client leaves, so that
+/// it releases what it holds. `name` identifies it in the log.
 pub(super) async fn respond(
-    node: &HubNode,
+    push: &RepoPush,
     name: String,
     work: BoxFuture<'static, HubResult<String>>,
 ) -> HubResult {
-    respond_after(node, name, work, 1).await
-}
-
-async fn respond_after(
-    node: &HubNode,
-    name: String,
-    work: BoxFuture<'static, HubResult<String>>,
-    silent_pauses: u32,
-) -> HubResult {
-    let pause = node.day() / SPACES_PER_DAY;
+    let silent_pauses = if is_patient(push.client.user_agent()) { PATIENT_PAUSES } else { 1 };
+    let pause = push.node.day() / SPACES_PER_DAY;
     let mut outcome = tokio::spawn(work).map(|joined| joined.map_err(HubError::unavailable)?);
     if let Ok(json) = timeout(pause * silent_pauses, &mut outcome).await {
         return Ok(json_response(json?));
