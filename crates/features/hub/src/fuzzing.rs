@@ -71,7 +71,7 @@ pub fn parse_housekeeping(body: &[u8], query: &str) -> bool {
     }
     let settings = serde_json::from_slice::<SettingsForm>(body).map(|it| it.is_private());
     let message = serde_json::from_slice::<SquashForm>(body).map(SquashForm::message);
-    let page = history::parse_page(query).inspect(|(_, limit)| assert!(*limit > 0));
+    let page = history::parse_page(query).inspect(|page| assert!(page.limit > 0));
     let has_value = matches!(settings, Ok(Ok(Some(_)))) || matches!(message, Ok(Ok(Some(_))));
     page.is_ok() && (has_value || !names.is_empty())
 }
