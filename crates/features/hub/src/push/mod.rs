@@ -15,6 +15,7 @@
 //! | `housekeeping`, `copying` | settings, squashing, and deleting or moving a repository |
 //! | `forms` | the JSON bodies of those requests |
 //! | `preupload`, `gitignore` | telling a client how to send each file |
+//! | `new_files` | finding out beforehand whether the files can fit |
 //! | `xet`, `lfs` | the two ways to send large files |
 //! | `pieces`, `staging` | receiving those files, and keeping them until their commit |
 //! | `sessions`, `expiry` | deleting what was staged once it is not needed, or after a day |
@@ -37,6 +38,7 @@ mod housekeeping;
 mod lfs;
 mod limits;
 pub(crate) mod memory;
+mod new_files;
 mod pieces;
 mod preupload;
 mod repositories;

@@ -1,7 +1,5 @@
 //! Tells a client which files to send ahead of its commit, and which the branch has already.
 
-use std::collections::BTreeSet;
-
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use holdfast_hub_format::{CommitFile, HubStore as _};
 use holdfast_macros::dyn_async;
@@ -15,8 +13,8 @@ use super::{
     changes::{check_count, check_path, check_size},
     gitignore::{GITIGNORE_BYTES_MAX, IgnoreRules},
     limits::INLINE_BYTES_MAX,
+    new_files::NewFiles,
     request::{BranchHead, PushResult, RepoPush},
-    space::{CountedPushes, check_space},
 };
 use crate::{info::CARD, response::json_response};
 
@@ -48,9 +46,7 @@ pub(super) async fn describe(push: &RepoPush, branch: &str, body: &mut Incoming)
         Some(text) => IgnoreRules::parse(&text)?,
         None => IgnoreRules::parse(&stored_gitignore(push, &head).await?)?,
     };
-    // Only a file whose size is new is certain to need space.
-    let sizes: BTreeSet<u64> = head.list.files.values().map(|file| file.size).collect();
-    let mut new_files = BTreeSet::new();
+    let mut new_files = NewFiles::default();
     let mut files = Vec::new();
     for file in planned.files {
         check_path(&file.path)?;
@@ -63,14 +59,13 @@ pub(super) async fn describe(push: &RepoPush, branch: &str, body: &mut Incoming)
             "shouldIgnore": is_ignored,
             "oid": present.map(CommitFile::content_hash),
         }));
-        if !is_ignored && !sizes.contains(&file.size) {
-            new_files.insert((file.size, file.sample));
+        if !is_ignored {
+            new_files.add(file.path, file.size, &file.sample);
         }
         // Many rules and deep paths take a while.
         tokio::task::yield_now().await;
     }
-    let bytes = new_files.iter().map(|(size, _)| size).sum();
-    check_space(push, bytes, CountedPushes::OfOtherRepositories).await?;
+    new_files.check_space(push, &head).await?;
     Ok(json_response(json!({ "files": files }).to_string()))
 }
 
