@@ -54,7 +54,6 @@ pub use self::{
         settings::PullSettings,
         state::{HubConfig, HubNode, HubPeers, PullConfig, PullCounters},
     },
-    push::space::staged_bytes,
     response::{HubBody, HubError},
     retry::RetryStatus,
     route::{is_hub_path, note_scheme},

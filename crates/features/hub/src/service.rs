@@ -24,7 +24,10 @@ use crate::{
         state::{HubConfig, HubNode},
         uses,
     },
-    push::{self, discard_body, expiry::PushExpiry, memory::PushMemory, route::PushRoute},
+    push::{
+        self, discard_body, expiry::PushExpiry, memory::PushMemory, route::PushRoute,
+        space::StagedUsage,
+    },
     response::{HubBody, HubError, HubResult, json_response, set_header},
     revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
     route::{ROOT, RepoOperation, RepoRoute, form_values, is_set},
@@ -71,6 +74,7 @@ impl Hub {
             let has_drives = !config.is_gateway;
             let has_upstream = config.pull.is_some() && has_drives;
             let node = owner::create_node(ServedBucket { gateway, name, clock }, config);
+            node.bucket.gateway.services().usage.include(Box::new(StagedUsage::new(&node)));
             if has_drives {
                 workers.start(PushExpiry(node.clone()));
                 workers.start(HubPruning::new(node.clone()));

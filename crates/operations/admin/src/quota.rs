@@ -13,15 +13,7 @@ pub(crate) async fn bucket_usage(
     admin: &Admin,
     only: Option<&str>,
 ) -> AdminResult<Vec<BucketUsageView>> {
-    let mut buckets: BTreeMap<String, BucketReport> = match only {
-        Some(only) => [(only.to_owned(), admin.store.bucket_usage(only).await?)].into(),
-        None => admin.store.usage().await?,
-    };
-    if let Some(hub) = &admin.hub {
-        for (bucket, report) in &mut buckets {
-            report.usage.bytes += holdfast_hub::staged_bytes(hub, bucket).await?;
-        }
-    }
+    let buckets = admin.usage.current(only).await?;
     let view = |(bucket, BucketReport { usage, quota, .. })| BucketUsageView {
         bucket,
         objects: usage.objects,

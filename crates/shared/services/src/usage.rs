@@ -1,8 +1,12 @@
 //! The usage of all buckets, for reports that have to respond even while the store does not.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use holdfast_engine_api::{ObjectStore, api::BucketReport};
+use holdfast_engine_api::{ObjectStore, StoreError, api::BucketReport};
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketUsage, seam::Clock};
 use parking_lot::Mutex;
@@ -35,24 +39,80 @@ impl Usage {
     }
 }
 
+/// Data in one bucket's open uploads that counts as used, although the store leaves it out.
+#[dyn_async]
+pub trait StagedData: Send + Sync {
+    /// The bucket's name.
+    fn bucket(&self) -> &str;
+
+    /// The data's size.
+    async fn bytes(&self) -> Result<u64, StoreError>;
+}
+
 /// Queries the store for the usage, and keeps the last result.
 pub struct UsageCounter {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     last: Mutex<Option<Arc<Usage>>>,
+    staged: OnceLock<Box<dyn StagedData>>,
+    last_staged_bytes: Mutex<u64>,
 }
 
 impl UsageCounter {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, clock, last: Mutex::default() }
+        let (last, staged, last_staged_bytes) = Default::default();
+        Self { store, clock, last, staged, last_staged_bytes }
+    }
+
+    /// Adds `staged` to all later results. Only the first call has an effect.
+    pub fn include(&self, staged: Box<dyn StagedData>) {
+        let _ = self.staged.set(staged);
+    }
+
+    /// The current usage of one bucket, or of all.
+    ///
+    /// # Errors
+    /// When a query fails.
+    #[dyn_async]
+    pub async fn current(
+        &self,
+        only: Option<&str>,
+    ) -> Result<BTreeMap<String, BucketReport>, StoreError> {
+        let mut buckets: BTreeMap<String, BucketReport> = match only {
+            Some(only) => [(only.to_owned(), self.store.bucket_usage(only).await?)].into(),
+            None => self.store.usage().await?,
+        };
+        if let Some(staged) = self.staged.get()
+            && let Some(report) = buckets.get_mut(staged.bucket())
+        {
+            report.usage.bytes += staged.bytes().await?;
+        }
+        Ok(buckets)
+    }
+
+    /// A failure to count the staged data must not keep the other figures from being renewed.
+    async fn staged_or_last(&self) -> Option<(&str, u64)> {
+        let staged = self.staged.get()?;
+        if let Ok(Ok(bytes)) = tokio::time::timeout(WAIT, staged.bytes()).await {
+            *self.last_staged_bytes.lock() = bytes;
+        }
+        let bytes = *self.last_staged_bytes.lock();
+        Some((staged.bucket(), bytes))
     }
 
     /// Returns the current usage. If the query fails or times out, returns the last result, if any.
     #[dyn_async]
     pub async fn current_or_last(&self) -> Option<Arc<Usage>> {
         let counted_at = self.clock.wall_micros();
-        match tokio::time::timeout(WAIT, self.store.usage()).await {
-            Ok(Ok(buckets)) => {
+        let stored = tokio::time::timeout(WAIT, self.store.usage());
+        let (stored, staged) = tokio::join!(stored, self.staged_or_last());
+        match stored {
+            Ok(Ok(mut buckets)) => {
+                if let Some((bucket, bytes)) = staged
+                    && let Some(report) = buckets.get_mut(bucket)
+                {
+                    report.usage.bytes += bytes;
+                }
                 let usage = Some(Arc::new(Usage { counted_at, buckets }));
                 self.last.lock().clone_from(&usage);
                 return usage;

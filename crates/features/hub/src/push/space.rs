@@ -1,12 +1,16 @@
 //! Counts what pushes have staged, and refuses those that cannot fit. The engine's usage and quota
 //! leave out open uploads, in which all staged data is.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
 
 use futures::future::try_join_all;
 use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{FILES, Repository};
 use holdfast_macros::dyn_async;
+use holdfast_services::usage::StagedData;
 use holdfast_types::amount::show_bytes;
 
 use super::{
@@ -32,17 +36,29 @@ pub(super) enum CountedPushes {
     All,
 }
 
-/// The bytes that unfinished pushes and fetches have stored in `bucket`, which is 0 unless it is
-/// the hub's.
-///
-/// # Errors
-/// When the uploads cannot be listed.
-#[dyn_async]
-pub async fn staged_bytes(node: &HubNode, bucket: &str) -> Result<u64, StoreError> {
-    if bucket != node.bucket.name {
-        return Ok(0);
+/// What unfinished pushes and fetches have stored in the hub's bucket.
+pub(crate) struct StagedUsage {
+    bucket: String,
+    /// Weak, because the node holds the services, which hold this.
+    node: Weak<HubNode>,
+}
+
+impl StagedUsage {
+    pub(crate) fn new(node: &Arc<HubNode>) -> Self {
+        Self { bucket: node.bucket.name.clone(), node: Arc::downgrade(node) }
     }
-    count_staged(node, None).await
+}
+
+#[dyn_async]
+impl StagedData for StagedUsage {
+    fn bucket(&self) -> &str {
+        &self.bucket
+    }
+
+    async fn bytes(&self) -> Result<u64, StoreError> {
+        let Some(node) = self.node.upgrade() else { return Ok(0) };
+        count_staged(&node, None).await
+    }
 }
 
 /// Fails unless `bytes` more fit into the bucket's quota and on the drives.
@@ -103,7 +119,8 @@ pub(super) async fn check_quota(
     Err(HubError::too_large(message).into())
 }
 
-/// The size of a whole piece never changes, so a node asks for it once.
+/// The size of a whole piece never changes, so a node asks for it once, even if the count is
+/// then cancelled.
 #[dyn_async]
 async fn count_staged(node: &HubNode, except: Option<&Repository>) -> Result<u64, StoreError> {
     let bucket = &node.bucket;
@@ -123,6 +140,7 @@ async fn count_staged(node: &HubNode, except: Option<&Repository>) -> Result<u64
             unknown.push((key, upload.upload, is_piece));
         }
     }
+    *node.piece_sizes.lock() = sizes;
     for batch in unknown.chunks(LOOKUPS_AT_ONCE) {
         let mut lookups = Vec::new();
         for (key, id, _) in batch {
@@ -132,10 +150,9 @@ async fn count_staged(node: &HubNode, except: Option<&Repository>) -> Result<u64
             let size: u64 = parts.iter().map(|it| it.part.size).sum();
             total += size;
             if *is_piece && parts.first().is_some_and(|it| it.part.number == 1) {
-                sizes.insert(*id, size);
+                node.piece_sizes.lock().insert(*id, size);
             }
         }
     }
-    *node.piece_sizes.lock() = sizes;
     Ok(total)
 }
