@@ -5,7 +5,7 @@ import itertools
 import json
 import os
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -69,6 +69,15 @@ def history(api, name, revision=None):
     return [it.commit_id for it in api.list_repo_commits(name, revision=revision)]
 
 
+def follow(hub, page):
+    """Yields the commits of a page of a history, and of the pages after it."""
+    while True:
+        yield from (it["id"] for it in json.loads(page.body))
+        if not (link := page.headers["Link"]):
+            return
+        page = hub.get(link.split(">")[0].removeprefix(f"<{hub.node}"))
+
+
 def refs(api, name):
     found = api.list_repo_refs(name)
     return {it.ref: it.target_commit for it in found.branches + found.tags}
@@ -92,14 +101,14 @@ def test_history_has_messages_authors_and_pages(cluster, hub, api):
     assert [it.commit_id for it in listed[:-1]] == commits[::-1]
     assert (listed[0].title, listed[0].message, listed[0].authors) == ("Title", "Two\nlines", [api.whoami()["name"]])
     assert "step 2" in cluster.adminctl("hub", "list", "o/story").stdout
+    for query in ("limit=1", "limit=5"):
+        assert hub.get(f"api/models/o/story/commits/main?{query}").headers["X-Total-Count"] == "5"
     page = hub.get("api/models/o/story/commits/main?limit=2")
-    assert page.headers["X-Total-Count"] == "5"
     upload(api, "o/story", "between two pages")
-    paged = json.loads(page.body)
-    while link := page.headers["Link"]:
-        page = hub.get(link.split(">")[0].removeprefix(f"<{hub.node}"))
-        paged += json.loads(page.body)
-    assert [it["id"] for it in paged] == [it.commit_id for it in listed]
+    assert list(follow(hub, page)) == [it.commit_id for it in listed]
+    assert list(follow(hub, hub.get("api/models/o/story/commits/main?limit=3&p=1"))) == history(api, "o/story")[3:]
+    assert hub.get("api/models/o/story/commits/main?from=../x").error == (400, "BadRequest")
+    assert hub.get(f"api/models/o/story/commits/main?from={'0' * 40}").error == (404, "RevisionNotFound")
     assert hub.get("api/models/o/story/commits/main?p=-1").error == (400, "BadRequest")
     assert hub.get("api/models/o/story/commits/none").error == (404, "RevisionNotFound")
     assert hub.get("api/models/o/story/discussions").status == 404
@@ -126,6 +135,8 @@ def test_history_of_an_earlier_release_ends_where_its_cycle_closes(cluster, hub,
     put(cluster, "models/o/cycle", {".refs/main": c.encode()})
     assert history(api, "o/cycle") == [c, a, b]
     assert hub.get("api/models/o/cycle/commits/main?limit=1&p=2").headers["Link"] is None
+    paged = list(itertools.islice(follow(hub, hub.get("api/models/o/cycle/commits/main?limit=1")), 10))
+    assert paged == [c, a, b]
 
 
 def test_a_tag_refuses_pushes_before_they_upload(cluster, hub, api, folder):
@@ -326,8 +337,7 @@ def test_an_interrupted_move_continues_when_it_is_repeated(cluster, hub, api, re
     stopped = hub_client(
         cluster, add_user(cluster, f"stopped{step}", allow("s3:*", "hub", "hub/*"), denial), write=True
     )
-    # A response that has begun with spaces can only break off.
-    with pytest.raises(Exception, match=r"repeat it|incomplete"):
+    with pytest.raises(errors.HfHubHTTPError, match="repeat it"):
         api_of(stopped).move_repo(source, target)
     assert hub.files(source) == expected[2] and not api_of(reader).repo_exists(target)
     create(api, f"from/other{step}")
@@ -336,6 +346,21 @@ def test_an_interrupted_move_continues_when_it_is_repeated(cluster, hub, api, re
     api.move_repo(source, target)
     assert (history(api, target), refs(api, target), hub.files(target)) == expected
     assert keys(cluster, source) == {".moved", ".private"} and ".incoming" not in keys(cluster, target)
+
+
+def test_a_move_that_fails_late_says_why(cluster, api):
+    create(api, "o/late")
+    put(cluster, "models/o/late", {".refs/broken": b"0" * 40})
+    # The move waits for this lock for longer than the 5 seconds after which other clients get a response.
+    lock = {"Bucket": "hub", "Key": "models/p/late/.locks/sweep.0"}
+    cluster.s3().put_object(**lock)
+    with ThreadPoolExecutor() as pool:
+        moving = pool.submit(api.move_repo, "o/late", "p/late")
+        until("the move should begin", lambda: ".incoming" in keys(cluster, "p/late"))
+        assert not wait([moving], timeout=6).done
+        cluster.s3().delete_object(**lock)
+        with pytest.raises(errors.HfHubHTTPError, match="o/late@broken has no commit"):
+            moving.result()
 
 
 def test_a_move_loses_no_push_that_was_acknowledged(cluster, hub, api):

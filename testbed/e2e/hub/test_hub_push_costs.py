@@ -16,6 +16,7 @@ from huggingface_hub import HfApi, errors
 from support.balancer import balancer
 from support.hub_models import push
 from support.hub_pushes import MIB, metered_link, object_sizes, open_uploads, part_sizes, watching_space
+from support.metrics import samples, scrape
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 
 PYTHON_0_36 = Path(__file__).parents[3] / "target/ci-hub-0.36/bin/python"
@@ -70,6 +71,11 @@ def quota(cluster, free_bytes):
 
 def used_bytes(cluster):
     return cluster.ask("bucket", "usage")[0]["bytes"]
+
+
+def measured_bytes(cluster):
+    page = samples(scrape(cluster, "/minio/v2/metrics/bucket")[1])
+    return next(size for name, size in page.items() if name.startswith('minio_bucket_usage_total_bytes{bucket="hub"'))
 
 
 def prune(cluster, name):
@@ -234,12 +240,24 @@ def test_a_push_that_cannot_fit_is_refused_before_it_uploads(cluster, s3, link, 
             upload("o/large", {f"{it}.bin": os.urandom(MIB) for it in range(5)})
         assert link.sent - before < MIB // 4
         assert begin_lfs(link.hub, "o/large", bytes(5 * MIB)).status == 413
-        # Only the transfer shows whether a file of the same size has changed.
-        with pytest.raises(Exception, match=r"but the quota .* leaves"):
+        with pytest.raises(errors.HfHubHTTPError, match=r"needs 6\S* MiB more, but the quota .* leaves"):
             upload("o/quota", {"model.bin": os.urandom(6 * MIB)})
+        assert link.sent - before < MIB // 4
+        # Only the transfer shows whether a file of the same size and start has changed.
+        with pytest.raises(Exception, match=r"but the quota .* leaves"):
+            upload("o/quota", {"model.bin": weights["model.bin"][:512] + os.urandom(6 * MIB - 512)})
         assert object_sizes(s3, "o/quota") == stored
         assert open_uploads(s3, "o/quota") == open_uploads(s3, "o/large") == []
         upload("o/quota", weights | {"README.md": b"new", "small.bin": os.urandom(3 * MIB)})
+
+
+def test_files_that_the_repository_has_need_no_space(cluster, upload):
+    first, second = os.urandom(2 * MIB), os.urandom(2 * MIB)
+    for content in (first, second):
+        upload("o/full", {"model.bin": content})
+    with quota(cluster, MIB):
+        upload("o/full", {"model.bin": second, "copy.bin": second})
+        upload("o/full", {"model.bin": first})
 
 
 def test_a_push_that_the_drives_cannot_hold_is_refused_before_it_uploads(link, api):
@@ -260,12 +278,39 @@ def test_staged_files_count_in_usage_and_quota_until_their_commit_is_refused(clu
     with quota(cluster, 4 * MIB):
         line = stage(link.hub, "o/staged", os.urandom(3 * MIB))
         assert used_bytes(cluster) - before >= 3 * MIB
+        until("the metric should agree", lambda: measured_bytes(cluster) == used_bytes(cluster))
         assert b"of unfinished pushes" in begin_lfs(link.hub, "o/next", bytes(2 * MIB)).body
         assert (
             commit(link.hub, "o/staged", line, {"key": "file", "value": {"path": "w/a", "content": ""}}).status == 400
         )
         assert (open_uploads(s3, "o/staged"), used_bytes(cluster)) == ([], before)
         assert begin_lfs(link.hub, "o/next", bytes(2 * MIB)).status == 200
+
+
+@pytest.mark.parametrize("way", ["delete", "move", "remove"])
+def test_a_repository_takes_its_staged_files_with_it(cluster, s3, link, api, way):
+    name = f"gone/{way}"
+    for each in (name, f"{name}-not"):
+        api.create_repo(each)
+        line = stage(link.hub, each, b"weights")
+    if way == "delete":
+        api.delete_repo(name)
+    elif way == "move":
+        api.move_repo(name, "gone/elsewhere")
+    else:
+        cluster.adminctl("hub", "remove", name, "--yes")
+    assert open_uploads(s3, name) == []
+    assert commit(link.hub, f"{name}-not", line).status == 200
+
+
+@pytest.mark.long("it needs more than a page of uploads")
+def test_adminctl_removes_all_pieces_of_a_large_push(cluster, s3, api):
+    api.create_repo("gone/large")
+    keys = [f"models/gone/large/.uploads/0/{it // 3}" for it in range(1005)]
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda key: s3.create_multipart_upload(Bucket="hub", Key=key), keys))
+    cluster.adminctl("hub", "remove", "gone/large", "--yes")
+    assert open_uploads(s3, "gone/large") == []
 
 
 def test_slow_parts_block_no_other_push(s3, link, api, upload):
@@ -301,11 +346,11 @@ def test_a_commit_frees_pieces_as_it_copies_them_and_continues_after_a_kill():
             return sum("/.uploads/" in key for key in keys) < 4
 
         with ThreadPoolExecutor(1) as pool:
-            with watching_space(s3, "o/m") as samples:
+            with watching_space(s3, "o/m") as sizes:
                 pool.submit(commit, hub, "o/m", line)
                 until("the first piece should be freed", has_freed_a_piece)
             cluster.fault("kill-node", 1)
-        assert max(samples) < len(content) + 100 * MIB
+        assert max(sizes) < len(content) + 100 * MIB
         cluster.fault("start-node", 1)
         until("the repeated commit should succeed", lambda: commit(hub, "o/m", line).status == 200)
         assert hub.files("o/m") == {"w": content} and open_uploads(s3, "o/m") == []
