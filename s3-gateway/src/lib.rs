@@ -24,6 +24,7 @@
 //! | `admission` | admission control: queues, permits and memory budgets |
 //! | [`identity`] | authorization by policies and ACLs |
 //! | [`view`] | the hook through which the model hub shapes its bucket |
+//! | [`hub_bucket`] | the setting by which every node recognizes that bucket |
 //! | `body` | bodies of requests: framing, hashes, timeouts |
 //! | `idle_timeout` | the timeout for bodies that stall |
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
@@ -56,6 +57,7 @@ mod dates;
 mod error;
 mod extra_checksums;
 mod headers;
+pub mod hub_bucket;
 pub mod identity;
 mod idle_timeout;
 mod inventory;

@@ -120,7 +120,7 @@ pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService
         allows_public: config.allows_public,
         ignored_acls: config.ignored_acls,
         hub_bucket: config.hub_bucket.clone(),
-        view: OnceLock::new(),
+        hub_buckets: Arc::default(),
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });

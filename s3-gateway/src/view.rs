@@ -1,8 +1,8 @@
 //! [`BucketView`], the hook through which the model hub shapes its bucket for S3 clients.
 //!
-//! A *view* shows objects under keys where they are not stored, protects the objects that it shows,
-//! and names the directories that are private. It checks no permissions: the gateway authorizes
-//! each request for the key that the client has named.
+//! A *view* shows objects under keys where they are not stored, and protects the objects that it
+//! shows. It checks no permissions: the gateway authorizes each request for the key that the client
+//! has named.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -52,10 +52,6 @@ pub trait BucketView: Send + Sync {
         keys: &[DeleteKey],
         is_expiry: bool,
     ) -> Result<Vec<Option<String>>, StoreError>;
-
-    /// The key of the *marker* that would make this key or prefix private. While the marker exists,
-    /// everything in the marker's directory is private.
-    fn private_marker(&self, key: &str) -> Option<String>;
 }
 
 /// The sender of a read.

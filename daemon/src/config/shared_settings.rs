@@ -25,6 +25,7 @@ impl Config {
             ("HOLDFAST_WEBSITE_DOMAIN", website_domain.to_owned()),
             ("HOLDFAST_ENCRYPTION", format!("{:?}", self.kms.mode)),
             ("HOLDFAST_CORS_ALLOW_ORIGIN", origins.join(",")),
+            ("HOLDFAST_HUB_BUCKET", self.hub_bucket.clone().unwrap_or_default()),
             ("HOLDFAST_LDAP_*", self.ldap.as_ref().map(super::ldap::shared).unwrap_or_default()),
             ("HOLDFAST_PUBLIC_ACCESS", self.allows_public.to_string()),
             ("HOLDFAST_STS_MAX_DURATION", format!("{:?}", self.sts_duration_max)),

@@ -171,7 +171,7 @@ impl Process {
         config: &GatewayConfig,
         services: &Services,
         turns: BucketAssignment,
-        hub: &Hub,
+        gateway: &GatewayService,
     ) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
@@ -183,7 +183,7 @@ impl Process {
             day,
             turns.clone(),
             notifier,
-            hub.view(),
+            Some(gateway.hub_buckets()),
         );
         if let Some(expiry) = self.config.uploads_expiry {
             lifecycle::expire_uploads(jobs, activity, day, turns, expiry);
@@ -344,12 +344,14 @@ impl Process {
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, sources.peers.clone());
         let mut admin = self.admin_config(&config, &here, &reports, level, pools);
-        admin.local_site = Some(self.start_site(&config, &sources, replicator, reports.clone()));
+        let site = self.start_site(&config, &sources, replicator, reports.clone());
+        gateway.hub_buckets().install_standby(site.clone());
+        admin.local_site = Some(site);
         let hub = self.model_hub(&gateway, &config, &sources);
         admin.hub = hub.node();
         if sources.drives.is_some() {
             let own = BucketAssignment::following(&sources.server, admin.other_nodes.clone());
-            self.start_jobs(&config, &sources.services, own, &hub);
+            self.start_jobs(&config, &sources.services, own, &gateway);
         } else {
             disk_cache::attach(self, engine);
         }

@@ -40,6 +40,7 @@ use self::{
 };
 use crate::{
     activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
+    hub_bucket::{HUB, KnownViews},
     identity::{
         Caller,
         asks::RequiredAction,
@@ -66,6 +67,8 @@ pub(crate) struct RequestAuthorizer {
     pub(crate) default_encryption: Mutex<Option<Option<String>>>,
     /// The key of the object that a view has given for the key that the request reads.
     pub(crate) resolved_key: Mutex<Option<String>>,
+    /// Those from the start of the request, so that all its steps see the same ones.
+    views: KnownViews,
     allowed: LastAllowed,
     markers: KnownMarkers,
     contents: ContentCheck,
@@ -81,6 +84,7 @@ impl RequestAuthorizer {
         witness: DecisionRecorder,
     ) -> Self {
         Self {
+            views: authorizer.hub_buckets.known(),
             authorizer,
             caller,
             asked,
@@ -97,8 +101,24 @@ impl RequestAuthorizer {
     /// The view through which the caller sees a bucket. The node itself and the other site of a
     /// primary and standby pair see what is stored.
     pub(crate) fn view_of(&self, bucket: &str) -> Option<&dyn BucketView> {
-        let view = self.authorizer.view.get().filter(|view| view.bucket() == bucket)?;
-        (!self.facts.is_internal && !self.caller.is_site()).then_some(&**view)
+        let view = self.views.iter().find(|view| view.bucket() == bucket)?;
+        (!self.sees_stored()).then_some(&**view)
+    }
+
+    fn sees_stored(&self) -> bool {
+        self.facts.is_internal || self.caller.is_site()
+    }
+
+    /// Fails if this request is how the process learns that a bucket has a view. The client's retry
+    /// then gets that view.
+    fn require_view(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
+        let lacks_view =
+            settings.get(HUB).is_some() && !self.sees_stored() && self.view_of(bucket).is_none();
+        if !lacks_view || self.authorizer.hub_buckets.view(bucket, settings).is_none() {
+            return Ok(());
+        }
+        let message = format!("this node has just learned that {bucket} is a hub's bucket; retry");
+        Err(StoreError::Overloaded { message })
     }
 
     /// As [`Self::judge`], but returns `false` instead of `AccessDenied`.
@@ -272,8 +292,8 @@ impl RequestAuthorizer {
         settings: &BucketSettings,
     ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let (verdict, absence) = self.explain_by_rules(asked, settings).await?;
-        if let Some(view) = self.view_of(&asked.bucket)
-            && let Some(why) = Box::pin(PrivacyCheck(self).refusal(view, asked, settings)).await?
+        if self.view_of(&asked.bucket).is_some()
+            && let Some(why) = Box::pin(PrivacyCheck(self).refusal(asked, settings)).await?
         {
             let private = AccessVerdict::new(Effect::Denied, DecisionReason::Text(why.to_owned()));
             return Ok((if verdict.is_allowed() { private } else { verdict }, None));
@@ -654,6 +674,7 @@ impl AuthorizationHook for RequestAuthorizer {
         if !self.asked.is_empty() {
             self.witness.forget();
         }
+        self.require_view(bucket, settings)?;
         expected_owner::check(self, bucket, settings)?;
         for asked in self.asked.iter().filter(|asked| asked.bucket == bucket) {
             self.judge(asked, settings).await?;

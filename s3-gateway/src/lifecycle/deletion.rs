@@ -26,7 +26,7 @@ use super::{
     scans::{FinishedScan, LifecycleScans, active_rules, read_rules, scan_basis},
     schedule::{EarliestDue, Schedule},
 };
-use crate::{activity::Activity, inventory::UploadPages, view::BucketView};
+use crate::{activity::Activity, hub_bucket::HubBuckets, inventory::UploadPages};
 
 /// The job argument with the time at which the rules are evaluated. That time has passed the clock
 /// check in [`super::calendar`].
@@ -89,8 +89,8 @@ pub(super) struct ExpiryWork {
     pub(super) activity: Arc<Activity>,
     /// `None` for the job that only aborts idle uploads.
     pub(super) notifier: Option<Arc<Notifier>>,
-    /// Decides which objects of its bucket must stay.
-    pub(super) view: Option<Arc<dyn BucketView>>,
+    /// Their views decide which objects must stay.
+    pub(super) hub_buckets: Option<Arc<HubBuckets>>,
     pub(super) day: Duration,
     pub(super) kind: ExpiryKind,
     pub(super) scans: Arc<LifecycleScans>,
@@ -245,9 +245,9 @@ impl ExpiryPass {
         bucket: &str,
         due: &mut Vec<DueDeletion>,
     ) -> Result<(), StoreError> {
-        let Some(view) = self.work.view.as_ref().filter(|view| view.bucket() == bucket) else {
-            return Ok(());
-        };
+        let Some(hub_buckets) = &self.work.hub_buckets else { return Ok(()) };
+        let settings = self.work.store.known_settings(bucket).await?;
+        let Some(view) = hub_buckets.view(bucket, &settings) else { return Ok(()) };
         let current = due.iter().filter(|it| it.version.is_none());
         let keys: Vec<DeleteKey> =
             current.map(|it| DeleteKey { key: it.key.clone(), ..DeleteKey::default() }).collect();
@@ -491,7 +491,7 @@ mod tests {
             nodes: Arc::new(|| 1),
             batches: Arc::new(Semaphore::new(BATCHES_MAX)),
             notifier: None,
-            view: None,
+            hub_buckets: None,
             day,
             kind: ExpiryKind::Rules,
         };

@@ -22,7 +22,7 @@ use super::{
     deletion::{BATCHES_MAX, DUE_AT, ExpiryKind, ExpiryWork, FAILED, ROUND, UPLOADS_ONLY},
     scans::{LifecycleScans, active_rules, read_rules},
 };
-use crate::{activity::Activity, view::BucketView};
+use crate::{activity::Activity, hub_bucket::HubBuckets};
 
 /// Expiry times are rounded up to midnight UTC, so the first round after midnight finds nearly
 /// everything that is due that day. The others are for changed rules, and for scans that failed.
@@ -80,9 +80,9 @@ pub fn start_lifecycle_worker(
     day: Duration,
     turns: BucketAssignment,
     notifier: &Arc<Notifier>,
-    view: Option<Arc<dyn BucketView>>,
+    hub_buckets: Option<Arc<HubBuckets>>,
 ) {
-    start(jobs, activity, day, turns, Some(notifier.clone()), view, ExpiryKind::Rules);
+    start(jobs, activity, day, turns, Some(notifier.clone()), hub_buckets, ExpiryKind::Rules);
 }
 
 /// Starts the worker that aborts uploads that have received no part for `expiry`. Must be called
@@ -136,7 +136,7 @@ pub(super) fn start(
     day: Duration,
     turns: BucketAssignment,
     notifier: Option<Arc<Notifier>>,
-    view: Option<Arc<dyn BucketView>>,
+    hub_buckets: Option<Arc<HubBuckets>>,
     kind: ExpiryKind,
 ) {
     let scans = LifecycleScans::new(jobs.store.clone(), jobs.clock.clone(), day);
@@ -145,7 +145,7 @@ pub(super) fn start(
         store: jobs.store.clone(),
         activity,
         notifier,
-        view,
+        hub_buckets,
         day,
         kind,
         scans: scans.clone(),

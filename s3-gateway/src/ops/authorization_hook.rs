@@ -18,6 +18,7 @@ use holdfast_types::OperationId;
 
 use crate::{
     headers::minio_extensions,
+    hub_bucket::HUB,
     identity::{RequestAuthorizer, asks::RequiredAction},
     ops::{events::RequestEvents, grants::NamedAcl, leading_slash, viewed, write_gate},
     sse,
@@ -59,6 +60,9 @@ impl AuthorizationHook for RequestAuthorizationHook {
         write_gate::check(&self.authority, allowed, bucket, settings)?;
         if let Some(view) = self.authority.view_of(bucket) {
             Box::pin(viewed::check_change(&self.authority, view)).await?;
+        }
+        if settings.get(HUB).is_some() || self.authority.authorizer.is_kept_for_root(bucket) {
+            Box::pin(viewed::mark_bucket(&self.authority, bucket, settings)).await?;
         }
         if let Some(decided) = &self.decided {
             return decided.check(&self.authority, settings).await;

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use holdfast_engine_api::{
     StoreError, api::BucketPage, bucket_lock::BucketLock, settings::OBJECT_LOCK,
 };
-use holdfast_types::limits::PAGE_KEYS_MAX;
+use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -17,6 +17,7 @@ use crate::{
     dates::timestamp,
     error::{bucket_name, coded, denied, invalid, not_implemented, s3_error},
     headers::minio_extensions,
+    hub_bucket::{HUB, WITHOUT_PRIVATE},
     identity::{
         RequestAuthorizer,
         asks::RequiredAction,
@@ -139,7 +140,9 @@ async fn first_settings(
         }
         None => None,
     };
+    let is_hub = is_of_root && gateway.authority.authorizer.store.level() >= ClusterLevel::RECORDS;
     let settings = [
+        (HUB, is_hub.then(|| WITHOUT_PRIVATE.to_owned())),
         (names::OWNER, user),
         (names::OWNER_SINCE, since),
         (names::ACL, acl.is_public().then(|| acl.name().to_owned())),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_engine_api::{
     StoreError,
     api::{DeleteKey, Deleted, GetObject},
+    settings::BucketSettings,
 };
 use http::header;
 
@@ -96,6 +97,24 @@ pub(super) async fn check_change(
     tokio::time::sleep(DELETE_GRACE).await;
     let refusal = view.refuse_deletes(&keys, false).await?.pop().flatten();
     refusal.map_or(Ok(()), |message| Err(StoreError::InvalidBucketState { message }))
+}
+
+/// Stores the setting that a bucket of the hub needs before the request's object is written. A
+/// standby gets that setting from its primary.
+pub(super) async fn mark_bucket(
+    authority: &RequestAuthorizer,
+    bucket: &str,
+    settings: &BucketSettings,
+) -> Result<(), StoreError> {
+    let Some(asked) = authority.asked.first().filter(|it| it.bucket == bucket) else {
+        return Ok(());
+    };
+    if !["s3:PutObject", "s3:ReplicateObject"].contains(&asked.action) || authority.caller.is_site()
+    {
+        return Ok(());
+    }
+    let authorizer = &authority.authorizer;
+    authorizer.hub_buckets.prepare_write(&*authorizer.store, bucket, &asked.key, settings).await
 }
 
 /// Deletes the keys that the view does not need, and then those that this has freed. Returns one

@@ -11,8 +11,10 @@ use holdfast_engine_api::{
         ListObjects, ListUploads, ListVersions, ListedVersion, ObjectPage, UploadPage, VersionPage,
     },
 };
+use holdfast_types::limits::PAGE_KEYS_MAX;
 
 use crate::{
+    hub_bucket::private_marker,
     identity::authority::privacy::PrivacyCheck,
     ops::{Gateway, viewed::reader_of},
     query,
@@ -52,7 +54,7 @@ impl ViewLister<'_> {
             let keys: Vec<&Bytes> =
                 page.uploads.iter().map(|it| &it.key).chain(&page.prefixes).collect();
             let last = keys.iter().map(|key| (*key).clone()).max().unwrap_or_default();
-            let hidden = self.find_hidden(&keys).await?;
+            let hidden = self.find_hidden(&keys, &page.prefixes).await?;
             page.uploads.retain(|upload| hidden.end_of(&upload.key).is_none());
             page.prefixes.retain(|prefix| hidden.end_of(prefix).is_none());
             let is_empty = page.uploads.is_empty() && page.prefixes.is_empty();
@@ -101,7 +103,7 @@ impl ViewLister<'_> {
             };
             let keys = page.versions.iter().map(|row| &row.object.key).chain(&page.prefixes);
             let keys: Vec<&Bytes> = keys.chain(page.next.as_ref().map(|next| &next.0)).collect();
-            let hidden = self.find_hidden(&keys).await?;
+            let hidden = self.find_hidden(&keys, &page.prefixes).await?;
             page.versions.retain(|row| hidden.end_of(&row.object.key).is_none());
             page.prefixes.retain(|prefix| hidden.end_of(prefix).is_none());
             let count = page.versions.len() + page.prefixes.len();
@@ -117,12 +119,47 @@ impl ViewLister<'_> {
         }
     }
 
-    async fn find_hidden(self, keys: &[&Bytes]) -> Result<HiddenDirectories, StoreError> {
+    /// `prefixes` are the common prefixes among `keys`. A delimiter other than the slash can end
+    /// one within a repository's name. It is hidden if only hidden repositories start with it.
+    async fn find_hidden(
+        self,
+        keys: &[&Bytes],
+        prefixes: &[Bytes],
+    ) -> Result<HiddenDirectories, StoreError> {
+        let authority = &*self.gateway.authority;
+        let mut hidden = self.find_private(keys).await?;
+        if PrivacyCheck(authority).is_never_shut_out() {
+            return Ok(hidden);
+        }
+        for prefix in prefixes {
+            let text = String::from_utf8_lossy(prefix);
+            if private_marker(&text).is_some() || private_marker(&format!("{text}/")).is_none() {
+                continue;
+            }
+            let list = ListObjects {
+                bucket: self.view.bucket().to_owned(),
+                prefix: prefix.clone(),
+                delimiter: Bytes::from_static(b"/"),
+                limit: PAGE_KEYS_MAX,
+                ..ListObjects::default()
+            };
+            let request = ListVersions { list, after_version: None };
+            let below = authority.authorizer.store.list_versions(request).await?;
+            let directories: Vec<&Bytes> = below.prefixes.iter().collect();
+            let private = self.find_private(&directories).await?.0.len();
+            if private > 0 && private == directories.len() && below.versions.is_empty() {
+                hidden.0.insert(prefix.clone());
+            }
+        }
+        Ok(hidden)
+    }
+
+    async fn find_private(self, keys: &[&Bytes]) -> Result<HiddenDirectories, StoreError> {
         let authority = &*self.gateway.authority;
         let mut markers = BTreeSet::new();
         if !PrivacyCheck(authority).is_never_shut_out() {
             for key in keys {
-                markers.extend(self.view.private_marker(&String::from_utf8_lossy(key)));
+                markers.extend(private_marker(&String::from_utf8_lossy(key)));
             }
         }
         let bucket = self.view.bucket();

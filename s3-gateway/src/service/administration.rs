@@ -15,12 +15,12 @@ use crate::{
     body::request_body::RequestBody,
     context::{RequestInfo, Resource},
     error::not_implemented,
+    hub_bucket::HubBuckets,
     identity::{Caller, RequestAuthorizer},
     local::LocalIdentity,
     proxies::ClientOrigin,
     query::Pair,
     request::authentication::VerifiedRequest,
-    view::BucketView,
 };
 
 pub(super) fn is_asked(resource: &Resource, query: &[Pair<'_>]) -> bool {
@@ -37,9 +37,10 @@ impl GatewayService {
         assert!(self.inner.admin.set(administration).is_ok(), "the admin handler is set only once");
     }
 
-    /// Gives a bucket a view. Only the first call has an effect.
-    pub fn install_view(&self, view: Arc<dyn BucketView>) {
-        let _ = self.inner.authorizer.view.set(view);
+    /// The buckets of the model hub that this gateway knows.
+    #[must_use]
+    pub fn hub_buckets(&self) -> Arc<HubBuckets> {
+        self.inner.authorizer.hub_buckets.clone()
     }
 
     /// An editor that validates bucket settings as this gateway does.

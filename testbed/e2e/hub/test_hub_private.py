@@ -6,11 +6,15 @@ import urllib.request
 
 import pytest
 from console import add_user, allow
-from harness import client, shared
+from harness import client, free_port, shared, until, wait_ready
 from huggingface_hub import HfApi, errors
 from support.hub_models import content_key, push, put
 from support.model_hub import SETTINGS, HubClient, hub_client
+from support.releases import NEW, restart
+from support.releases import old as old
+from support.replication import root_keys, with_keys
 from support.s3_calls import error_of, read, set_versioning
+from support.sites import Sites, bucket_names, keys_in, refusal, status, wait_caught_up
 
 FILES = {"config.json": b"{}", "secret-name.bin": b"weights"}
 READS = "s3:Get* s3:List*"
@@ -104,6 +108,39 @@ def test_listings_from_above_leave_it_out_on_every_page(cluster, directory):
                 assert found == visible and not any("o/m/" in it for it in markers), (operation, prefix, size)
 
 
+def test_a_delimiter_within_its_name_does_not_reveal_it(cluster):
+    s3, _ = user_of(cluster, "guesser", READS)
+    for name in ("ax", "bx", "dx", "dx2", "ex"):
+        put(cluster, f"kernels/odd/{name}", {"file": b""} | ({".private": b""} if name in ("bx", "dx", "ex") else {}))
+        cluster.s3().create_multipart_upload(Bucket="hub", Key=f"kernels/odd/{name}/file")
+    for operation in ("list_objects", "list_objects_v2", "list_object_versions", "list_multipart_uploads"):
+        for size in (1, 2, 1000):
+            where = {"Bucket": "hub", "Prefix": "kernels/odd/", "Delimiter": "x"}
+            pages = list(s3.get_paginator(operation).paginate(**where, PaginationConfig={"PageSize": size}))
+            found = [it["Prefix"] for page in pages for it in page.get("CommonPrefixes", [])]
+            assert found == ["kernels/odd/ax", "kernels/odd/dx"], (operation, size)
+            assert "odd/bx" not in str(pages) and "odd/ex" not in str(pages)
+
+
+def test_a_gateway_without_the_setting_protects_the_hub(cluster, directory, start):
+    keys = add_user(cluster, "elsewhere", allow(f"{READS} s3:DeleteObject", "hub", "hub/*"))
+    port = free_port()
+    env = {name: value for name, value in cluster.facts["env"].items() if name not in SETTINGS}
+    gateway = start("gateway", "--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints, env=env)
+    wait_ready(gateway, port)
+    s3 = client(f"http://127.0.0.1:{port}", *keys, attempts=2)
+    listed = s3.list_objects_v2(Bucket="hub", Prefix="models/o/", Delimiter="/")["CommonPrefixes"]
+    assert [it["Prefix"] for it in listed] == ["models/o/a/", "models/o/z/"]
+    assert error_of(s3.get_object, Bucket="hub", Key="models/o/m/plain/file") == "AccessDenied"
+    assert read(s3, "hub", f"{directory.replace('o/m', 'o/a')}config.json") == b"{}"
+    assert error_of(s3.delete_object, Bucket="hub", Key=content_key("o/a", b"{}")) == "InvalidBucketState"
+
+    def problems():
+        return cluster.adminctl("status", "problems", check=False).stdout
+
+    until("the setting should be a problem", lambda: "different HOLDFAST_HUB_BUCKET" in problems(), details=problems)
+
+
 def test_writers_and_holders_of_the_action_read_it(cluster, directory):
     unencrypted = {"Null": {"s3:x-amz-server-side-encryption": "true"}}
     grants = {
@@ -157,3 +194,68 @@ def test_the_old_versions_of_a_deleted_repository_stay_private(cluster, tool):
     with pytest.raises(errors.HfHubHTTPError, match="old versions"):
         api.create_repo(name, repo_type="dataset", private=False)
     api.create_repo(name, repo_type="dataset", private=True)
+
+
+@pytest.mark.long("it needs two sites")
+@pytest.mark.parametrize("is_versioned", [False, True])
+def test_a_standby_has_the_marker_before_and_after_the_files(is_versioned):
+    """The standby lacks the hub's setting, too."""
+    marker, secret, public = "models/o/m/.private", "models/o/m/main/secret", "models/o/a/main/file"
+    with shared(1, 1, env=SETTINGS) as primary, shared(1, 1) as standby:
+        s3 = primary.s3()
+        s3.create_bucket(Bucket="hub")
+        if is_versioned:
+            set_versioning(s3, "hub")
+        keys = add_user(primary, "reader", allow(READS, "hub", "hub/*"))
+        sites = Sites(primary, standby)
+        sites.add()
+        reader = client(standby.endpoints[0], *keys, attempts=2)
+
+        def visible():
+            return {it["Key"] for it in reader.list_objects_v2(Bucket="hub").get("Contents", [])}
+
+        sites.relays[1].garbled = f"/hub/{marker}".encode()
+        for key in (marker, secret, public):
+            s3.put_object(Bucket="hub", Key=key, Body=b"" if key == marker else b"bytes")
+        until("the later write should arrive", lambda: public in visible())
+        assert visible() == {public}
+        sites.relays[1].garbled = b""
+        wait_caught_up(primary)
+        assert keys_in(standby, "hub") == {marker, secret, public} and visible() == {public}
+
+        sites.relays[1].garbled = f"/hub/{secret}".encode()
+        for key in (secret, marker, public):
+            s3.delete_object(Bucket="hub", Key=key)
+        until("the later delete should arrive", lambda: public not in visible())
+        assert visible() == set()
+        sites.relays[1].garbled = b""
+        wait_caught_up(primary)
+        assert standby.s3().list_objects_v2(Bucket="hub")["KeyCount"] == 0
+
+
+@pytest.mark.long("it needs the previous release")
+@pytest.mark.parametrize("first", ["standby", "repository"])
+def test_a_standby_of_the_previous_release_gets_no_private_repository(old, folder, first):
+    with shared(1, 1, env=SETTINGS) as primary, shared(1, 1, holdfastd=old, env=SETTINGS) as standby:
+        push(primary, folder, "o/m", FILES)
+        make_private = ("hub", "visibility", "o/m", "private")
+        if first == "repository":
+            primary.adminctl(*make_private)
+        own_url = f"--primary-url={primary.endpoints[0]}"
+        with_keys(primary, root_keys(standby), "site", "add", *standby.endpoints, own_url)
+        if first == "repository":
+            until("the status should name the level", lambda: "level raise" in str(status(primary)))
+            assert "hub" not in bucket_names(standby)
+        else:
+            wait_caught_up(primary)
+            assert "level raise" in refusal(primary.adminctl(*make_private, check=False))
+            hub = hub_client(primary, write=True)
+            with pytest.raises(errors.BadRequestError, match="level raise"):
+                HfApi(hub.endpoint, hub.token).create_repo("o/new", private=True)
+        standby.fault("stop-node", 1)
+        restart(standby, 1, NEW, stop=False)
+        standby.wait_healthy()
+        standby.adminctl("level", "raise", "--yes")
+        primary.adminctl(*make_private)
+        wait_caught_up(primary)
+        assert "models/o/m/.private" in keys_in(standby, "hub")

@@ -311,12 +311,11 @@ def test_a_lifecycle_rule_takes_only_what_no_commit_needs(cluster, s3, folder):
     left = expire(".files/", ".private")
     assert "models/o/aging/.private" in left and f"models/o/aging/.files/{'0' * 40}" not in left
     assert load(s3, f"models/o/aging/{older}/") == FIRST
-    assert [it[-40:] for it in expire(".commits/", ".files/") if "/.commits/" in it] == [new]
-    assert load(s3, f"models/o/aging/{new}/") == SECOND
     # One pass each would take the tag, the list and the files.
     for _ in range(3):
         expire("")
     assert hub_client(cluster).files("o/aging") == SECOND
+    assert [load(s3, f"models/o/aging/{it}/") for it in (older, new)] == [FIRST, SECOND]
 
 
 def test_a_file_that_a_running_push_holds_is_kept(cluster, s3):

@@ -19,10 +19,12 @@ def port_of(cluster: Cluster) -> int:
 
 
 class Relay:
-    """Forwards TCP to a cluster, and closes each connection that carries the bytes in `blocked`."""
+    """Forwards TCP to a cluster, and closes each connection that carries the bytes in `blocked`.
+    It changes those in `garbled` to upper case, so that a request with them in its path is refused."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.blocked: bytes | None = None
+        self.garbled = b""
         self.port = port_of(cluster)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
@@ -45,7 +47,7 @@ class Relay:
             while data := source.recv(1 << 16):
                 if (blocked := self.blocked) is not None and blocked in data:
                     break
-                sink.sendall(data)
+                sink.sendall(data.replace(garbled := self.garbled, garbled.upper()))
         for end in (source, sink):
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)

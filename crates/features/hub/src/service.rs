@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use holdfast_hub_format::{HubStore as _, RepoKind, Repository, is_revision, list_tags};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::{GatewayService, view::BucketView};
+use holdfast_s3_gateway::{GatewayService, hub_bucket::ViewFactory, view::BucketView};
 use holdfast_types::seam::Clock;
 use http::{Method, Request, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
@@ -45,8 +45,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Hub {
     /// `None` if the hub is off.
     node: Option<Arc<HubNode>>,
-    /// `None` if the hub is off.
-    view: Option<Arc<dyn BucketView>>,
     cache: Arc<SnapshotCache>,
     push_memory: PushMemory,
 }
@@ -69,6 +67,12 @@ impl Hub {
     #[must_use]
     pub fn new(gateway: GatewayService, clock: Arc<dyn Clock>, config: HubConfig) -> Self {
         let push_memory = PushMemory::new(config.memory_bytes);
+        let hub_buckets = gateway.hub_buckets();
+        let store = gateway.services().store.clone();
+        let view_clock = clock.clone();
+        let factory: ViewFactory = Box::new(move |bucket| {
+            Arc::new(CommitView::without_hub(store.clone(), bucket, view_clock.clone()))
+        });
         let node = config.bucket.clone().map(|name| {
             let workers = gateway.services().workers.clone();
             let has_drives = !config.is_gateway;
@@ -85,24 +89,15 @@ impl Hub {
             node
         });
         let cache = Arc::<SnapshotCache>::default();
-        let view = node.as_ref().map(|node| {
-            let view: Arc<dyn BucketView> = Arc::new(CommitView::new(node, cache.clone()));
-            node.bucket.gateway.install_view(view.clone());
-            view
-        });
-        Self { node, view, cache, push_memory }
+        let view = node.as_ref().map(|node| CommitView::new(node, cache.clone()));
+        hub_buckets.install(view.map(|view| Arc::new(view) as Arc<dyn BucketView>), factory);
+        Self { node, cache, push_memory }
     }
 
     /// The operations for the admin API; `None` if the hub is off.
     #[must_use]
     pub fn node(&self) -> Option<Arc<HubNode>> {
         self.node.clone()
-    }
-
-    /// The view of the hub's bucket, for lifecycle rules; `None` if the hub is off.
-    #[must_use]
-    pub fn view(&self) -> Option<Arc<dyn BucketView>> {
-        self.view.clone()
     }
 
     /// Serves one request. Its extensions must have the gateway's `ClientAddress`.

@@ -1,18 +1,15 @@
 //! [`Authorizer`], the state that all authorization decisions of a gateway share.
 
-use std::{
-    borrow::Cow,
-    sync::{Arc, OnceLock},
-};
+use std::{borrow::Cow, sync::Arc};
 
 use holdfast_engine_api::ObjectStore;
 
 use crate::{
+    hub_bucket::HubBuckets,
     identity::{
         Users,
         rules::{BucketRules, IgnoredAcls, RuleCache},
     },
-    view::BucketView,
 };
 
 /// The users, store and configuration on which authorization decisions are based.
@@ -27,8 +24,8 @@ pub(crate) struct Authorizer {
     pub(crate) ignored_acls: IgnoredAcls,
     /// The bucket of the model hub.
     pub(crate) hub_bucket: Option<String>,
-    /// The view of the hub's bucket. It is installed before the first request.
-    pub(crate) view: OnceLock<Arc<dyn BucketView>>,
+    /// The views of that bucket, and of those that other nodes serve as the hub.
+    pub(crate) hub_buckets: Arc<HubBuckets>,
     /// Root's owner ID.
     pub(crate) owner: String,
     /// The cluster's region.

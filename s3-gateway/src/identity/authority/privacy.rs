@@ -13,7 +13,8 @@ use tokio::sync::OnceCell;
 
 use super::RequestAuthorizer;
 use crate::{
-    activity::judgement::DecisionRecorder, identity::asks::RequiredAction, query, view::BucketView,
+    activity::judgement::DecisionRecorder, hub_bucket::private_marker,
+    identity::asks::RequiredAction, query,
 };
 
 const READ_PRIVATE: &str = "s3:ReadPrivateModel";
@@ -42,7 +43,6 @@ impl PrivacyCheck<'_> {
     /// Why a private repository refuses an action, if it does.
     pub(super) async fn refusal(
         self,
-        view: &dyn BucketView,
         asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<Option<&'static str>, StoreError> {
@@ -52,9 +52,9 @@ impl PrivacyCheck<'_> {
         let marker = if LISTINGS.contains(&asked.action) {
             let query = query::pairs(self.0.facts.uri.query().unwrap_or_default());
             let prefix = asked.prefix.as_deref().or(query::value(&query, "prefix"));
-            view.private_marker(prefix.unwrap_or_default())
+            private_marker(prefix.unwrap_or_default())
         } else {
-            view.private_marker(&asked.key)
+            private_marker(&asked.key)
         };
         let Some(marker) = marker else { return Ok(None) };
         if asked.key == marker && asked.changes_object() {

@@ -52,8 +52,6 @@ struct NeededKeys {
     listed: Arc<ListedFiles>,
     /// The commit of a hold, by each key that it names.
     held: BTreeMap<String, String>,
-    /// The commits that have a tag. They are read only for lifecycle rules.
-    tagged: BTreeSet<String>,
 }
 
 impl CommitGuard {
@@ -115,8 +113,7 @@ impl CommitGuard {
                 refusals.push(None);
                 continue;
             };
-            let list_of = key.strip_prefix(&repository.commit_key("")).filter(|_| is_expiry);
-            if !is_file(&repository, key) && list_of.is_none() {
+            if !is_file(&repository, key) {
                 refusals.push(match is_expiry {
                     true => self.refuse_expiry(&repository, key).await?,
                     false => None,
@@ -125,19 +122,15 @@ impl CommitGuard {
             }
             let prefix = repository.prefix();
             if !known.contains_key(&prefix) {
-                known.insert(prefix.clone(), self.needed_keys(&repository, is_expiry).await?);
+                known.insert(prefix.clone(), self.needed_keys(&repository).await?);
             }
-            let needed = &known[&prefix];
-            refusals.push(match list_of {
-                Some(commit) => needed.tagged.get(commit).map(|it| format!("{it} has a tag")),
-                None => self.refuse_delete(&repository, needed, key, delete).await?,
-            });
+            refusals.push(self.refuse_delete(&repository, &known[&prefix], key, delete).await?);
         }
         Ok(refusals)
     }
 
-    /// A rule for the whole bucket matches the tags too. If they expired, its next pass would take
-    /// their commits. A tag that follows upstream can be fetched again.
+    /// A rule knows the age of a commit, but not its last use, so only a prune deletes commits. A
+    /// tag keeps its commit from a prune, but one that follows upstream can be fetched again.
     async fn refuse_expiry(
         &self,
         repository: &Repository,
@@ -145,6 +138,9 @@ impl CommitGuard {
     ) -> Result<Option<String>, StoreError> {
         if key == repository.private_key() {
             return Ok(Some("the repository would become public".to_owned()));
+        }
+        if key.starts_with(&repository.commit_key("")) {
+            return Ok(Some("only a prune deletes commits".to_owned()));
         }
         if !key.starts_with(&repository.tag_key("")) {
             return Ok(None);
@@ -182,27 +178,15 @@ impl CommitGuard {
         }
     }
 
-    /// Holds are read before lists and tags. A writer releases its hold only after it has stored
-    /// its list and tag, so one of these reads sees the writer's commit.
-    async fn needed_keys(
-        &self,
-        repository: &Repository,
-        with_tags: bool,
-    ) -> Result<NeededKeys, StoreError> {
+    /// Holds are read before lists. A writer releases its hold only after it has stored its list,
+    /// so one of these reads sees the writer's commit.
+    async fn needed_keys(&self, repository: &Repository) -> Result<NeededKeys, StoreError> {
         // Loading many lists takes long, and a hold that is taken meanwhile must be seen.
         self.listed_files(repository).await?;
         let mut held = self.held_keys(repository).await?;
         let listed = self.listed_files(repository).await?;
         held.retain(|_, commit| !listed.commits.contains(commit));
-        let mut tagged = BTreeSet::new();
-        if with_tags {
-            for (name, _) in self.reader.list_all(&repository.tag_key("")).await? {
-                let (_, body) =
-                    self.reader.read(&repository.tag_key(&name)).await?.unwrap_or_default();
-                tagged.extend(HubTag::parse(&body).map(|tag| tag.commit));
-            }
-        }
-        Ok(NeededKeys { listed, held, tagged })
+        Ok(NeededKeys { listed, held })
     }
 
     /// Empty during a sweep, which has read the holds itself. A later writer waits for the sweep,

@@ -16,14 +16,15 @@ mod pages;
 use std::sync::{Arc, Weak};
 
 use holdfast_engine_api::{
-    StoreError,
+    ObjectStore, StoreError,
     api::{DeleteKey, ListObjects},
 };
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::view::{BucketView, ViewReader, ViewedListing, ViewedObject, ViewedWrite};
+use holdfast_types::seam::Clock;
 
 use self::{
-    commits::{CommitPath, CommitReader, split_content, split_repository},
+    commits::{CommitPath, CommitReader, split_content},
     guard::CommitGuard,
 };
 use crate::{
@@ -45,6 +46,17 @@ impl CommitView {
             CommitReader { store: bucket.store().clone(), bucket: bucket.name.clone(), cache };
         let guard = CommitGuard::new(reader.clone(), bucket.clock.clone());
         Self { reader, guard, node: Arc::downgrade(node) }
+    }
+
+    /// The view of a bucket that only other nodes serve as the hub. It records no uses.
+    pub(crate) fn without_hub(
+        store: Arc<dyn ObjectStore>,
+        bucket: &str,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let reader = CommitReader { store, bucket: bucket.to_owned(), cache: Arc::default() };
+        let guard = CommitGuard::new(reader.clone(), clock);
+        Self { reader, guard, node: Weak::new() }
     }
 }
 
@@ -127,9 +139,5 @@ impl BucketView for CommitView {
         is_expiry: bool,
     ) -> Result<Vec<Option<String>>, StoreError> {
         self.guard.refuse_deletes(keys, is_expiry).await
-    }
-
-    fn private_marker(&self, key: &str) -> Option<String> {
-        split_repository(key).map(|(repository, _)| repository.private_key())
     }
 }

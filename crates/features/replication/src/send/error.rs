@@ -32,6 +32,11 @@ pub(super) enum SendError {
     #[error("the key's last object may have been renamed, and its new name must arrive first")]
     KeyReused,
     #[error(
+        "the repository stays private at the standby until {0} is deleted there; if that delete \
+         is not waiting, run `adminctl replicate verify`"
+    )]
+    MarkerNeeded(String),
+    #[error(
         "the object is encrypted with SSE-C, so the server cannot read it; delete it, or add the \
          destination again with --exclude-sse-c"
     )]
@@ -80,6 +85,7 @@ impl SendError {
     /// Whether the change lost a race with another one, which is normal unless it keeps happening.
     pub(super) fn is_race(&self) -> bool {
         matches!(self, Self::Outdated | Self::NotAdmitted(_) | Self::NeedsSpare(_))
+            || matches!(self, Self::MarkerNeeded(_))
             || self.has_code(replica::STALE)
     }
 

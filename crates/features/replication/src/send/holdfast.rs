@@ -10,7 +10,7 @@ use holdfast_engine_api::{
     replication::{ChangeKind, ChangeQueue, LocalVersion},
 };
 use holdfast_remote::s3::S3Call;
-use holdfast_s3_gateway::{identity::site, replica_headers};
+use holdfast_s3_gateway::{hub_bucket::HUB, identity::site, replica_headers};
 use holdfast_services::destinations::DestinationKind;
 use holdfast_types::{HybridTime, replica};
 use http::Method;
@@ -18,7 +18,7 @@ use http::Method;
 use super::{
     body,
     error::{SendError, SendResult, was_stored},
-    headers, own_null,
+    headers, own_null, private_markers,
     reused_keys::{self, rules_out_reuse},
     transfer::{ChangeTransfer, SourceState, is_same_write},
     upload,
@@ -119,7 +119,7 @@ pub(super) async fn send_state(
     Box::pin(put(transfer, read, state.order, read_micros)).await
 }
 
-async fn put(
+pub(super) async fn put(
     transfer: &ChangeTransfer<'_>,
     read: ObjectRead,
     order: HybridTime,
@@ -196,6 +196,9 @@ async fn write_call(
 ) -> SendResult<S3Call> {
     if transfer.destination.kind == DestinationKind::Site {
         let settings = transfer.context.store.known_settings(&transfer.change.bucket).await?;
+        if settings.get(HUB).is_some() {
+            private_markers::keep_private(transfer, method == Method::DELETE).await?;
+        }
         described.push(site::revision_header(&settings));
     } else {
         described.push(replica_headers::of_source(transfer.change.bucket_id));

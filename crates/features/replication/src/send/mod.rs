@@ -11,6 +11,7 @@
 //! | `mirror_encryption` | the encryption of a mirror's copies |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
 //! | `reused_keys`, `reuse_scan` | delaying a write to a key that has an unsent delete |
+//! | `private_markers` | keeping the hub's private repositories private at a standby |
 //! | `early_delete`, `kept_deletes` | which deletes may be sent ahead of stuck writes |
 //! | `spare_copy` | the temporary key that keeps an object while keys swap objects |
 //! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
@@ -40,6 +41,7 @@ mod mirror;
 mod mirror_encryption;
 mod own_null;
 mod parts;
+mod private_markers;
 mod recent_writes;
 mod reuse_scan;
 mod reused_keys;

@@ -66,6 +66,9 @@ pub(super) struct SiteReport {
     pub(super) differences: Vec<String>,
     /// Always set. Without it, release 0.5 reports that its primary is outdated.
     pub(super) adopts_revocations: bool,
+    /// Whether all the sender's nodes protect the hub's private repositories.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) protects_private: bool,
     /// A version that the standby lacks in spite of the recovery point. It is sent only together
     /// with a recovery point.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use holdfast_engine_api::StoreError;
 use holdfast_services::site::SiteState;
-use holdfast_types::view::ClusterRole;
+use holdfast_types::{ClusterLevel, view::ClusterRole};
 
 use super::{
     history::{LossCause, SiteHistory, SiteLoss, SiteReport},
@@ -44,7 +44,8 @@ pub(super) async fn current(
 }
 
 pub(super) async fn report(site: &LocalSite, state: &SiteState) -> Result<SiteReport, StoreError> {
-    Ok(current(site, state).await?.report(site.bucket_destinations()))
+    let report = current(site, state).await?.report(site.bucket_destinations());
+    Ok(SiteReport { protects_private: site.store.level() >= ClusterLevel::RECORDS, ..report })
 }
 
 /// Records the other site's report, and returns this site's updated state. `role` and `term` are

@@ -25,6 +25,7 @@
 //! | `removals` | when the standby may delete a bucket |
 //! | `rescue`, `rescue_bucket` | saving the unsent writes of a former primary |
 //! | `compare` | the differences between the users and settings of the two sites |
+//! | `privacy` | whether the standby protects the hub's private repositories |
 //! | `link` | the messages between the sites |
 //! | `destination` | the link key, and the destination of each term |
 //! | `documents` | the cluster documents that both sites have |
@@ -41,6 +42,7 @@ mod local;
 mod losses;
 mod lost_buckets;
 pub mod pairing;
+mod privacy;
 pub mod receiving;
 mod removals;
 mod rescue;

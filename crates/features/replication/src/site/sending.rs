@@ -23,7 +23,7 @@ use super::{
         StandbyRequest, StandbySummary,
     },
     local::LocalSite,
-    message_of, refused, removals, revocations,
+    message_of, privacy, refused, removals, revocations,
 };
 
 /// Sends all that differs. One item that fails does not hold back the others.
@@ -149,6 +149,7 @@ async fn send_bucket(
         peer.call::<()>(site, Standby(request)).await?;
     }
     let Some(own) = own else { return Ok(()) };
+    privacy::check_bucket(site, &peer.state, &own).await?;
     let update = BucketUpdate {
         name: name.to_owned(),
         expected: copy.map(|copy| copy.revision),
