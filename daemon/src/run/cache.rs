@@ -50,8 +50,9 @@ pub async fn run(
         disk_cache::open(config, free_percent, memory.disk_queue_bytes, clock.clone(), &workers)
     };
     let disk = settings.disk_cache.clone().map(open).transpose()?;
+    let upstreams = settings.upstreams.clone();
     let proxy =
-        CacheProxy::start(settings.upstreams.clone(), settings.connector(), memory, disk.clone());
+        CacheProxy::start(upstreams, settings.connector(), memory, disk.clone(), clock.clone());
     let proxy = proxy.map(Arc::new).map_err(|error| {
         FatalError::new(format!("cannot start the cache: {error}"), "allow that system call")
     })?;

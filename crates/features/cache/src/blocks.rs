@@ -1,23 +1,60 @@
 //! The cached pieces: in memory, and on the disk if there is one.
 
-use std::ops::Range;
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use parking_lot::Mutex;
 
 use crate::{
-    content::NamedContent,
+    content::{NamedContent, piece_at},
     disk::DiskBlocks,
+    limits::BLOCK_BYTES,
     memory::{CachedPiece, MemoryBlocks},
 };
 
 /// In all methods, `wanted` is the range of the client's request, by which the disk cache decides
 /// what to admit.
 pub(crate) struct PieceStore {
-    pub(crate) memory: Mutex<MemoryBlocks>,
+    pub(crate) memory: Arc<Mutex<MemoryBlocks>>,
     pub(crate) disk: Option<DiskBlocks>,
 }
 
+/// Keeps a reader's blocks in memory, from their arrival until the reader has passed them.
+pub(crate) struct HeldBlocks {
+    memory: Arc<Mutex<MemoryBlocks>>,
+    content: NamedContent,
+    /// In ascending order.
+    numbers: VecDeque<u64>,
+}
+
+impl HeldBlocks {
+    /// Releases the blocks that end at or before `offset`.
+    pub(crate) fn release_before(&mut self, offset: u64) {
+        while let Some(number) = self.numbers.pop_front_if(|it| *it < offset / BLOCK_BYTES) {
+            self.memory.lock().release(self.content, number);
+        }
+    }
+}
+
+impl Drop for HeldBlocks {
+    fn drop(&mut self) {
+        self.release_before(u64::MAX);
+    }
+}
+
 impl PieceStore {
+    /// Holds the blocks of `range` that the disk lacks; `None` if the memory is too small.
+    pub(crate) fn hold(&self, content: NamedContent, range: &Range<u64>) -> Option<HeldBlocks> {
+        let held_max = self.memory.lock().held_max();
+        let is_missing = |number: &u64| {
+            let piece = piece_at(number * BLOCK_BYTES, range);
+            !self.disk.as_ref().is_some_and(|disk| disk.may_have(content, &piece))
+        };
+        let all = range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES);
+        let numbers: Vec<_> = all.filter(is_missing).take(held_max + 1).collect();
+        let fits = self.memory.lock().hold(content, &numbers);
+        fits.then(|| HeldBlocks { memory: self.memory.clone(), content, numbers: numbers.into() })
+    }
+
     /// Whether [`Self::get`] would probably succeed.
     pub(crate) fn may_have(&self, content: NamedContent, piece: &Range<u64>) -> bool {
         let is_in_memory = self.memory.lock().find(content, piece).is_some();

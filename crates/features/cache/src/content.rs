@@ -16,6 +16,10 @@ pub(crate) const NOTHING_CACHED: &str = "none";
 /// enough, because MD5 can be made to collide.
 const VALIDATORS: [&str; 3] = ["etag", "last-modified", "x-amz-version-id"];
 
+/// The headers of SSE-C, and of a body to which S3 has appended its MD5 because of `x-amz-te`.
+const UNCACHED_RESPONSE_HEADERS: [&str; 2] =
+    ["x-amz-server-side-encryption-customer-algorithm", "x-amz-transfer-encoding"];
+
 /// `Last-Modified` counts seconds, so an object can change again under the same date until it is
 /// this old (RFC 9110, 8.8.2.2). The second of these seconds is for the clocks of the nodes.
 const STRONG_DATE_AGE: Duration = Duration::from_secs(2);
@@ -39,7 +43,7 @@ impl NamedContent {
     ) -> Option<(Self, Range<u64>)> {
         let (range, size) = range_and_size(status, headers)?;
         let is_encrypted = headers.contains_key("x-amz-server-side-encryption");
-        if headers.contains_key("x-amz-server-side-encryption-customer-algorithm") {
+        if UNCACHED_RESPONSE_HEADERS.iter().any(|name| headers.contains_key(*name)) {
             return None;
         }
         let value = |name: &str| headers.get(name).map_or(&[][..], |value| value.as_bytes());
@@ -81,23 +85,31 @@ pub(crate) fn digest(fields: &[&[u8]]) -> [u8; 32] {
     context.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
+/// The range that `Content-Range` names, which is not empty, and the object's size.
+pub(crate) fn content_range(headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
+    let text = headers.get(header::CONTENT_RANGE)?.to_str().ok()?;
+    let (range, size) = text.strip_prefix("bytes ")?.split_once('/')?;
+    let (first, last) = range.split_once('-')?;
+    let range = parse_offset(first)?..parse_offset(last)? + 1;
+    let size = parse_offset(size)?;
+    (!range.is_empty() && range.end <= size).then_some((range, size))
+}
+
 fn range_and_size(status: StatusCode, headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
-    let text = |name| headers.get(name)?.to_str().ok();
-    // No object is this large, and sums of such offsets cannot overflow.
-    let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 60);
-    let length = number(text(header::CONTENT_LENGTH)?).filter(|length| *length > 0)?;
+    let length = headers.get(header::CONTENT_LENGTH)?.to_str().ok()?;
+    let length = parse_offset(length).filter(|length| *length > 0)?;
     match status {
         StatusCode::OK => Some((0..length, length)),
         StatusCode::PARTIAL_CONTENT => {
-            let (range, size) =
-                text(header::CONTENT_RANGE)?.strip_prefix("bytes ")?.split_once('/')?;
-            let (first, last) = range.split_once('-')?;
-            let range = number(first)?..number(last)? + 1;
-            let size = number(size)?;
-            (range.start + length == range.end && range.end <= size).then_some((range, size))
+            content_range(headers).filter(|(range, _)| range.start + length == range.end)
         }
         _ => None,
     }
+}
+
+/// No object has 2^60 bytes, and sums of smaller offsets cannot overflow.
+fn parse_offset(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|number| *number < 1 << 60)
 }
 
 fn has_strong_date(headers: &HeaderMap) -> bool {

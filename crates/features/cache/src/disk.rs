@@ -1,7 +1,8 @@
 //! Keeps pieces in the [`DiskCache`].
 //!
 //! The blocks of an object are one body there, with a single data shard. A fragment is a body of
-//! its own, which serves later requests for the same range.
+//! its own, which serves later requests for the same range. Random ranges would store a block many
+//! times over, so its fragments together take at most the space of a block.
 //!
 //! An object that the upstream encrypts is encrypted here too, with AES-256-GCM and a secret that
 //! only this process has in its memory. A restarted cache therefore fetches such objects again.
@@ -10,7 +11,8 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_disk_cache::{CachedBody, DiskCache, StripeBlocks};
-use holdfast_types::{Geometry, OperationId, geometry::CHECKSUM_BYTES};
+use holdfast_types::{Geometry, OperationId, fifo_cache::FifoCache, geometry::CHECKSUM_BYTES};
+use parking_lot::Mutex;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use crate::{
@@ -19,12 +21,25 @@ use crate::{
     memory::CachedPiece,
 };
 
+/// The least space that a fragment takes on the disk.
+const FRAGMENT_BYTES_MIN: u64 = 4 << 10;
+
+/// The memory of a block's list of fragments, without the ranges.
+const FRAGMENT_LIST_BYTES: usize = 256;
+
 pub(crate) struct DiskBlocks {
     pub(crate) cache: Arc<DiskCache>,
-    pub(crate) secret: [u8; 32],
+    secret: [u8; 32],
+    /// The fragments that were offered to the disk, by content and start of their block.
+    fragments: Mutex<FifoCache<(NamedContent, u64), Vec<Range<u64>>>>,
 }
 
 impl DiskBlocks {
+    /// `memory_bytes` limits the lists of fragments.
+    pub(crate) fn new(cache: Arc<DiskCache>, secret: [u8; 32], memory_bytes: usize) -> Self {
+        Self { cache, secret, fragments: Mutex::new(FifoCache::new(memory_bytes)) }
+    }
+
     /// Whether [`Self::read`] would probably succeed.
     pub(crate) fn may_have(&self, content: NamedContent, piece: &Range<u64>) -> bool {
         let block = content.block_at(piece.start);
@@ -60,11 +75,38 @@ impl DiskBlocks {
     pub(crate) fn fill(&self, content: NamedContent, piece: &CachedPiece, wanted: &Range<u64>) {
         let range = piece.range();
         let place = self.locate(content, &range);
-        if self.cache.may_have(&place) {
+        if self.may_have(content, &range) || !self.admit(content, &range) {
             return;
         }
         let wanted = stored_range(content, &span(content, &range), wanted);
         self.cache.fill(&place, &[self.payload(content, piece)], &wanted);
+    }
+
+    /// Whether a piece is a block, or fits beside the other fragments of its block.
+    fn admit(&self, content: NamedContent, piece: &Range<u64>) -> bool {
+        if content.is_block(piece) {
+            return true;
+        }
+        let key = (content, content.block_at(piece.start).start);
+        let fits = |others: &[Range<u64>]| {
+            let all = others.iter().chain([piece]);
+            let bytes: u64 = all.map(|it| (it.end - it.start).max(FRAGMENT_BYTES_MIN)).sum();
+            bytes <= BLOCK_BYTES + 2 * FRAGMENT_BYTES_MIN
+        };
+        let mut fragments = self.fragments.lock();
+        let mut listed = fragments.get(&key).cloned().unwrap_or_default();
+        listed.retain(|other| other != piece);
+        if !fits(&listed) {
+            // The disk may have refused or evicted some.
+            listed.retain(|other| self.cache.may_have(&self.locate(content, other)));
+            if !fits(&listed) {
+                return false;
+            }
+        }
+        listed.push(piece.clone());
+        let bytes = FRAGMENT_LIST_BYTES + listed.capacity() * size_of::<Range<u64>>();
+        fragments.insert(key, listed, bytes);
+        true
     }
 
     /// A piece as the disk stores it.

@@ -16,6 +16,12 @@ pub(crate) enum ProxyError {
     Busy(usize),
     #[error("the cache's --upstream leads back to the cache; set it to the store's URL")]
     Loop,
+    #[error(
+        "the cache's upstream {upstream} returns {status} for all requests to the host {host}, \
+         which the cache must keep because clients sign it; add that host to the load balancer's \
+         rules, or set the cache's --upstream to the store's nodes"
+    )]
+    Misrouted { upstream: String, host: String, status: StatusCode },
     #[error("the cache cannot forward this request: {0}")]
     BadRequest(String),
 }
@@ -26,6 +32,7 @@ impl ProxyError {
             Self::Unreachable(_) => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
             Self::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
             Self::Loop => (StatusCode::LOOP_DETECTED, "LoopDetected"),
+            Self::Misrouted { .. } => (StatusCode::BAD_GATEWAY, "BadGateway"),
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
         };
         let message = self.to_string();

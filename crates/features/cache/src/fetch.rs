@@ -7,7 +7,10 @@
 use std::{
     collections::HashMap,
     ops::Range,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
@@ -19,13 +22,15 @@ use crate::{
     content::{NamedContent, piece_at},
     limits::{JOIN_DISTANCE_BYTES, SHARE_TIMEOUT},
     memory::CachedPiece,
-    upstream::{UpstreamBody, UpstreamNodes},
+    node::UpstreamBody,
+    upstream::UpstreamNodes,
 };
 
 /// The fetches in progress, and the requests that will probably become one.
 #[derive(Default)]
 pub(crate) struct SharedFetches {
-    running: Mutex<Vec<Weak<SharedFetch>>>,
+    /// Each with the range of the group that it is reserved for, if any.
+    running: Mutex<Vec<(Weak<SharedFetch>, Option<Range<u64>>)>>,
     /// A channel closes when the request's response has begun.
     requested: Mutex<HashMap<String, watch::Receiver<()>>>,
 }
@@ -43,6 +48,8 @@ pub(crate) struct SharedFetch {
     /// The offset that its first reader needs. A signed range may begin long before that.
     needed_from: u64,
     current: Mutex<ArrivingPiece>,
+    /// Set while it is silent for so long that its readers try to replace it.
+    is_stalled: AtomicBool,
     /// Locked by the reader that waits for the upstream.
     source: tokio::sync::Mutex<FetchSource>,
 }
@@ -76,36 +83,37 @@ impl SharedFetches {
         None
     }
 
-    /// Starts sharing a body, which carries `range` of `content`.
-    pub(crate) fn start(
-        &self,
-        content: NamedContent,
-        range: Range<u64>,
-        needed_from: u64,
-        body: UpstreamBody,
-    ) -> Arc<SharedFetch> {
-        let current = Mutex::new(ArrivingPiece::at(range.start));
-        let source = FetchSource { body, rest: Bytes::new() }.into();
-        let fetch = Arc::new(SharedFetch { content, range, needed_from, current, source });
+    /// Lets other readers find a fetch: those of `group`, or else all.
+    pub(crate) fn share(&self, fetch: &Arc<SharedFetch>, group: Option<&Range<u64>>) {
         let mut running = self.running.lock();
-        running.retain(|fetch| fetch.strong_count() > 0);
-        running.push(Arc::downgrade(&fetch));
-        fetch
+        running.retain(|(fetch, _)| fetch.strong_count() > 0);
+        running.push((Arc::downgrade(fetch), group.cloned()));
     }
 
-    /// A fetch that will soon bring `piece`.
+    /// A fetch that will soon bring `piece` to a reader in `group`.
     pub(crate) fn find(
         &self,
         content: NamedContent,
         piece: &Range<u64>,
+        group: Option<&Range<u64>>,
     ) -> Option<Arc<SharedFetch>> {
         let is_near = |fetch: &Arc<SharedFetch>| {
-            fetch.content == content && piece.end <= fetch.range.end && {
-                let start = fetch.current.lock().start;
+            fetch.content == content && piece.end <= fetch.range.end && !fetch.is_stalled() && {
+                let start = fetch.position();
                 (start..=start.max(fetch.needed_from) + JOIN_DISTANCE_BYTES).contains(&piece.start)
             }
         };
-        self.running.lock().iter().filter_map(Weak::upgrade).find(is_near)
+        let running = self.running.lock();
+        let open = running.iter().filter(|(_, only)| only.is_none() || only.as_ref() == group);
+        open.filter_map(|(fetch, _)| fetch.upgrade()).find(is_near)
+    }
+
+    /// The bytes of `content` that each fetch has yet to bring.
+    pub(crate) fn rests(&self, content: NamedContent) -> Vec<Range<u64>> {
+        let running = self.running.lock();
+        let fetches = running.iter().filter_map(|(fetch, _)| fetch.upgrade());
+        let rests = fetches.filter(|it| it.content == content).map(|it| it.position()..it.end());
+        rests.filter(|rest| !rest.is_empty()).collect()
     }
 }
 
@@ -116,38 +124,69 @@ impl Drop for FetchClaim<'_> {
 }
 
 impl SharedFetch {
+    /// The fetch of a body that carries `range` of `content`.
+    pub(crate) fn new(
+        content: NamedContent,
+        range: Range<u64>,
+        needed_from: u64,
+        body: UpstreamBody,
+    ) -> Arc<Self> {
+        let current = Mutex::new(ArrivingPiece::at(range.start));
+        let source = FetchSource { body, rest: Bytes::new() }.into();
+        let is_stalled = AtomicBool::new(false);
+        Arc::new(Self { content, range, needed_from, current, is_stalled, source })
+    }
+
+    /// The start of the piece that is being received.
+    pub(crate) fn position(&self) -> u64 {
+        self.current.lock().start
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
     pub(crate) const fn end(&self) -> u64 {
         self.range.end
     }
 
     /// Whether the byte at `offset` is still to come, or in the current piece.
     pub(crate) fn will_bring(&self, offset: u64) -> bool {
-        (self.current.lock().start..self.range.end).contains(&offset)
+        (self.position()..self.range.end).contains(&offset)
     }
 
     /// Some bytes from `offset` on, as soon as they arrive. `None` if the fetch has passed them.
     /// Every complete piece is added to `blocks`. Cancelling this call loses nothing. With
-    /// `impatient`, a fetch that has stalled fails.
+    /// `impatient`, which has the reader's earlier stalls, the call also fails if the fetch stalls.
+    /// The fetch can still be read after that.
     pub(crate) async fn read(
         &self,
         blocks: &PieceStore,
         offset: u64,
-        impatient: Option<&UpstreamNodes>,
+        impatient: Option<(&UpstreamNodes, u32)>,
     ) -> Result<Option<Bytes>, String> {
         if let Some(arrived) = self.copy_arrived(offset) {
             return Ok(Some(arrived));
         }
+        let check_stall = || match impatient {
+            Some(_) if self.is_stalled() => Err("the response has stalled".to_owned()),
+            _ => Ok(()),
+        };
+        check_stall()?;
         let mut source = self.source.lock().await;
         while self.will_bring(offset) {
             if let Some(arrived) = self.copy_arrived(offset) {
                 return Ok(Some(arrived));
             }
             if source.rest.is_empty() {
+                check_stall()?;
                 let fail = |_: &String| *self.current.lock() = ArrivingPiece::at(self.range.end);
                 let chunk = match impatient {
-                    Some(nodes) => nodes.unless_stalled(&mut source.body).await,
-                    None => source.body.next_chunk().await,
+                    Some((nodes, stalls)) => nodes.unless_stalled(&mut source.body, stalls).await,
+                    None => Some(source.body.next_chunk().await),
                 };
+                self.is_stalled.store(chunk.is_none(), Relaxed);
+                let Some(chunk) = chunk else { continue };
                 source.rest = chunk.inspect_err(fail)?;
             }
             let added = self.append(blocks, &mut source.rest);

@@ -12,7 +12,7 @@ use holdfast_remote::s3::CONTENT_ID_HEADER;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use crate::{
-    content::NamedContent,
+    content::{NamedContent, content_range},
     request::{CacheableGet, ForwardedRequest},
 };
 
@@ -22,6 +22,8 @@ const KEPT_HEADERS: [&str; 3] = [CONTENT_ID_HEADER, "accept-ranges", "content-ty
 pub(crate) struct KnownObject {
     pub(crate) content: NamedContent,
     headers: HeaderMap,
+    /// The length of the object's parts, if the response was one of them.
+    part_bytes: Option<u64>,
 }
 
 impl KnownObject {
@@ -31,7 +33,22 @@ impl KnownObject {
             let value = HeaderValue::from_bytes(response.get(name)?.as_bytes()).ok()?;
             Some((HeaderName::from_static(name), value))
         };
-        Self { content, headers: KEPT_HEADERS.into_iter().filter_map(copy).collect() }
+        let headers = KEPT_HEADERS.into_iter().filter_map(copy).collect();
+        Self { content, headers, part_bytes: None }
+    }
+
+    /// Notes that the response to `get` has carried `range`.
+    pub(crate) fn with_range(self, get: &CacheableGet, range: &Range<u64>) -> Self {
+        let part_bytes = get.part_number().map(|number| match number.get() - 1 {
+            0 => range.end,
+            earlier_parts => range.start / earlier_parts,
+        });
+        Self { part_bytes, ..self }
+    }
+
+    /// The bytes that `get` will probably receive.
+    pub(crate) fn expected_range(&self, get: &CacheableGet) -> Option<Range<u64>> {
+        get.select(self.content.size, self.part_bytes)
     }
 
     pub(crate) fn header_bytes(&self) -> usize {
@@ -42,9 +59,10 @@ impl KnownObject {
         self.headers.get(CONTENT_ID_HEADER)
     }
 
-    /// The request that gives 304 if the object is still this one; `None` without a content ID.
+    /// The request that gives 304 if the object is still this one; `None` without a content ID,
+    /// or if the request's own one is signed.
     pub(crate) fn conditional(&self, request: &ForwardedRequest) -> Option<ForwardedRequest> {
-        let id = self.content_id()?.clone();
+        let id = self.content_id().filter(|_| !request.signs(CONTENT_ID_HEADER))?.clone();
         let mut request = request.clone();
         request.headers.insert(CONTENT_ID_HEADER, id);
         Some(request)
@@ -64,8 +82,10 @@ impl KnownObject {
         let mut range = 0..self.content.size;
         // The hub ignores some ranges.
         if fresh.contains_key(header::CONTENT_RANGE) {
-            range = get.select(self.content.size)?;
+            (range, _) = content_range(fresh).filter(|(_, size)| *size == self.content.size)?;
             *head.status_mut() = StatusCode::PARTIAL_CONTENT;
+        } else if get.part_number().is_some() {
+            return None;
         }
         let headers = head.headers_mut();
         headers.clone_from(&self.headers);

@@ -20,18 +20,24 @@
 //! | module | holds |
 //! |---|---|
 //! | `service` | [`CacheProxy`]: the path of a request |
+//! | `plan` | where the bytes of a response come from |
 //! | `reader` | the body of a cached response |
 //! | `fetch` | upstream bodies that several readers share |
+//! | `spares` | responses that stay open for readers that fall behind |
+//! | `warming` | how the warmer and clients avoid fetching the same bytes |
 //! | `blocks`, `memory`, `disk` | where pieces are kept |
 //! | `known` | what a conditional request asks, and the response that a 304 stands for |
 //! | `content` | what names an object's bytes |
 //! | `own_key` | [`KeyedClient`]: listing and fetching for the warmer |
 //! | `upload` | requests with a long body |
-//! | `upstream` | the choice of a node, failover and health checks |
+//! | `upstream` | the choice of a node, and failover |
+//! | `node`, `ranking` | which nodes are down, and which fail requests or are slow |
+//! | `balancer` | a load balancer that does not know a client's `Host` |
 //! | `request` | the request as it is forwarded, and whether it may be cached |
 //! | `error` | the cache's own error responses |
 //! | `limits` | sizes and timeouts |
 
+mod balancer;
 mod blocks;
 mod content;
 mod disk;
@@ -40,15 +46,20 @@ mod fetch;
 mod known;
 mod limits;
 mod memory;
+mod node;
 mod own_key;
+mod plan;
+mod ranking;
 mod reader;
 mod request;
 mod service;
+mod spares;
 mod upload;
 mod upstream;
+mod warming;
 
 pub use limits::ProxyMemory;
 pub use memory::MemoryCacheStats;
 pub use own_key::{KeyedCallError, KeyedClient, UpstreamObject};
+pub use request::VIA_HEADER;
 pub use service::{CacheProxy, ProxyStats};
-pub use upstream::VIA_HEADER;

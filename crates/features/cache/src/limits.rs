@@ -16,6 +16,9 @@ pub(crate) const JOIN_DISTANCE_BYTES: u64 = 2 * BLOCK_BYTES;
 /// At each multiple of this offset, a reader leaves its fetch if the rest of its range is cached.
 pub(crate) const LEAVE_FETCH_EVERY_BYTES: u64 = 16 * BLOCK_BYTES;
 
+/// It also leaves its fetch for this many cached bytes, if it can request the range behind them.
+pub(crate) const SKIPPED_BYTES_MIN: u64 = 32 * BLOCK_BYTES;
+
 /// The most memory that a request holds: its read-ahead or its fetch, the buffers of its two
 /// connections, and what the allocator wastes on them.
 const REQUEST_BYTES: u64 = 4 << 20;
@@ -41,6 +44,12 @@ pub(crate) const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A fetch is started again if no node has sent a byte for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// While other bytes arrive, it is started again after this many times as long.
+pub(crate) const BUSY_STALL_TIMEOUTS: u32 = 4;
+
+/// After this many stalls in a row, a reader waits without a limit, because the store is slow.
+pub(crate) const STALLS_MAX: u32 = 2;
 
 /// A reader gives up after this many fetches in a row that bring it no byte.
 pub(crate) const REFETCHES_MAX: u32 = 3;

@@ -42,12 +42,15 @@ pub(crate) struct CachedPiece {
 /// A content and the number of one of its blocks.
 type MemoryKey = (NamedContent, u64);
 
-/// Evicts the block that was not used for the longest time.
+/// Evicts the block that was not used for the longest time, unless a reader holds it.
 #[derive(Default)]
 pub(crate) struct MemoryBlocks {
     /// Each block's key in `by_age`, and its pieces, which do not touch each other.
     blocks: HashMap<MemoryKey, (u64, Vec<CachedPiece>)>,
+    /// The blocks that are not held.
     by_age: BTreeMap<u64, MemoryKey>,
+    /// The number of readers that hold a block, which may still have to arrive.
+    held: HashMap<MemoryKey, u32>,
     uses: u64,
     pub(crate) stats: MemoryCacheStats,
 }
@@ -94,6 +97,37 @@ impl MemoryBlocks {
         joined
     }
 
+    /// The most blocks that can be held. The other quarter lets further readers share fetches.
+    pub(crate) const fn held_max(&self) -> usize {
+        (self.stats.capacity_bytes / 4 * 3 / BLOCK_BYTES) as usize
+    }
+
+    /// Keeps the blocks with these numbers until they are released, if they all fit.
+    pub(crate) fn hold(&mut self, content: NamedContent, numbers: &[u64]) -> bool {
+        let keys = numbers.iter().map(|number| (content, *number));
+        let added = keys.clone().filter(|key| !self.held.contains_key(key)).count();
+        if self.held.len() + added > self.held_max() {
+            return false;
+        }
+        for key in keys {
+            *self.held.entry(key).or_default() += 1;
+            if let Some((used_at, _)) = self.blocks.get(&key) {
+                self.by_age.remove(used_at);
+            }
+        }
+        true
+    }
+
+    pub(crate) fn release(&mut self, content: NamedContent, number: u64) {
+        let key = (content, number);
+        let readers = self.held.remove(&key).unwrap_or(0);
+        if readers > 1 {
+            self.held.insert(key, readers - 1);
+        } else if let Some((used_at, _)) = self.blocks.get(&key) {
+            self.by_age.insert(*used_at, key);
+        }
+    }
+
     fn take(&mut self, key: &MemoryKey) -> Vec<CachedPiece> {
         let Some((used_at, pieces)) = self.blocks.remove(key) else { return Vec::new() };
         self.by_age.remove(&used_at);
@@ -104,7 +138,9 @@ impl MemoryBlocks {
     fn put(&mut self, key: MemoryKey, pieces: Vec<CachedPiece>) {
         self.uses += 1;
         self.stats.used_bytes += memory_bytes(&pieces);
-        self.by_age.insert(self.uses, key);
+        if !self.held.contains_key(&key) {
+            self.by_age.insert(self.uses, key);
+        }
         self.blocks.insert(key, (self.uses, pieces));
     }
 }

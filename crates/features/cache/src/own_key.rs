@@ -25,9 +25,10 @@ use crate::{
     known::KnownObject,
     limits::{BLOCK_BYTES, OWN_BODY_BYTES_MAX, OWN_REQUEST_TIMEOUT},
     memory::CachedPiece,
+    node::UpstreamBody,
     request::ForwardedRequest,
     service::CacheProxy,
-    upstream::UpstreamBody,
+    warming::wait_for_clients,
 };
 
 /// Sends requests to the upstream with the cache's own key.
@@ -84,7 +85,7 @@ impl KeyedClient {
         target: (&str, &[(&str, &str)]),
         body: Bytes,
     ) -> Result<Bytes, KeyedCallError> {
-        read_whole(self.send(method, target, &[], body).await?.into_body()).await
+        read_whole(self.send(method, target, &[], None, body).await?.into_body()).await
     }
 
     /// The keys below a prefix. The listing ends once it has more than `enough`.
@@ -159,8 +160,8 @@ impl KeyedClient {
         Ok(Some(UpstreamObject { path, content, body }))
     }
 
-    /// These blocks of an object, as the disk stores them. If clients are reading, this then sleeps
-    /// for as long as the read took.
+    /// These blocks of an object, as the disk stores them. Blocks that clients have just fetched
+    /// come from the cache. If clients are reading, this then sleeps for as long as the read took.
     ///
     /// # Errors
     /// If they cannot be read, or the object has changed.
@@ -169,16 +170,47 @@ impl KeyedClient {
         object: &UpstreamObject,
         blocks: Range<u64>,
     ) -> Result<Vec<Bytes>, KeyedCallError> {
-        let UpstreamObject { path, content, .. } = object;
-        let began = self.clock.monotonic_micros();
+        let content = object.content;
+        let sources = &self.proxy.sources;
         let range = blocks.start * BLOCK_BYTES..content.size.min(blocks.end * BLOCK_BYTES);
+        wait_for_clients(&sources.fetches, content, &range).await;
+        let announced = sources.warming.announce(content, range.clone());
+        let mut payloads = Vec::new();
+        let mut start = range.start;
+        while start < range.end
+            && let Some(block) = sources.blocks.get(content, &content.block_at(start), &range).await
+        {
+            payloads.push(self.disk()?.payload(content, &block));
+            start = block.range().end;
+        }
+        let began = self.clock.monotonic_micros();
+        if start < range.end {
+            payloads.extend(self.fetch_range(object, start..range.end).await?);
+        }
+        drop(announced);
+        if self.has_clients() {
+            sleep(Duration::from_micros(self.clock.monotonic_micros() - began)).await;
+        }
+        Ok(payloads)
+    }
+}
+
+impl KeyedClient {
+    /// The payloads of the blocks in `range`. Clients find them in memory until the disk has them.
+    async fn fetch_range(
+        &self,
+        object: &UpstreamObject,
+        range: Range<u64>,
+    ) -> Result<Vec<Bytes>, KeyedCallError> {
+        let UpstreamObject { path, content, .. } = object;
         let (head, mut body) = self.get(path, &range, NOTHING_CACHED).await?.into_parts();
-        if NamedContent::of_response(path, head.status, &head.headers) != Some((*content, range)) {
+        let expected = Some((*content, range.clone()));
+        if NamedContent::of_response(path, head.status, &head.headers) != expected {
             return Err(failed("it has changed meanwhile"));
         }
         let mut payloads = Vec::new();
         let mut rest = Bytes::new();
-        for start in blocks.map(|block| block * BLOCK_BYTES) {
+        for start in range.step_by(BLOCK_BYTES as usize) {
             let length = (content.block_at(start).end - start) as usize;
             let mut bytes = Vec::with_capacity(length);
             while bytes.len() < length {
@@ -190,15 +222,17 @@ impl KeyedClient {
             }
             let block = CachedPiece { start, bytes: bytes.into() };
             payloads.push(self.disk()?.payload(*content, &block));
-        }
-        if self.proxy.stats().requests_active > 0 {
-            sleep(Duration::from_micros(self.clock.monotonic_micros() - began)).await;
+            if self.has_clients() {
+                self.proxy.sources.blocks.memory.lock().insert(*content, block);
+            }
         }
         Ok(payloads)
     }
-}
 
-impl KeyedClient {
+    fn has_clients(&self) -> bool {
+        self.proxy.active_requests() > 0
+    }
+
     fn disk(&self) -> Result<&DiskBlocks, KeyedCallError> {
         self.proxy.sources.blocks.disk.as_ref().ok_or_else(|| failed("the cache has no disk"))
     }
@@ -210,16 +244,19 @@ impl KeyedClient {
         cached_id: &str,
     ) -> Result<Response<UpstreamBody>, KeyedCallError> {
         let range = format!("bytes={}-{}", range.start, range.end - 1);
-        let headers = [("range", range.as_str()), (CONTENT_ID_HEADER, cached_id)];
-        self.send(Method::GET, (path, &[]), &headers, Bytes::new()).await
+        let cached_id = Some(HeaderValue::from_str(cached_id).map_err(failed)?);
+        self.send(Method::GET, (path, &[]), &[("range", range.as_str())], cached_id, Bytes::new())
+            .await
     }
 
-    /// Returns a response with status 2xx or 304.
+    /// Returns a response with status 2xx or 304. `cached_id` is not signed, so that another cache
+    /// on the way can replace it with its own.
     async fn send(
         &self,
         method: Method,
         target: (&str, &[(&str, &str)]),
         headers: &[(&str, &str)],
+        cached_id: Option<HeaderValue>,
         body: Bytes,
     ) -> Result<Response<UpstreamBody>, KeyedCallError> {
         let mut may_change_region = true;
@@ -228,7 +265,10 @@ impl KeyedClient {
             let signed = signer.signed(&method, target, headers, &sha256_hex(&body));
             let signed = signed.header(header::CONTENT_LENGTH, body.len()).body(());
             let request = ForwardedRequest::new(signed.map_err(failed)?.into_parts().0);
-            let request = request.map_err(failed)?;
+            let mut request = request.map_err(failed)?;
+            if let Some(id) = &cached_id {
+                request.headers.insert(CONTENT_ID_HEADER, id.clone());
+            }
             let sending = self.proxy.sources.upstream.send(&request, body.clone());
             let response = timeout(OWN_REQUEST_TIMEOUT, sending).await.map_err(|_| timed_out())?;
             let response = response.map_err(failed)?;

@@ -2,6 +2,7 @@
 //!
 //! If a piece turns out to be missing or corrupt, or a node fails in the middle of a fetch, the
 //! reader sends the client's request again, and continues only if the object is still the same.
+//! Otherwise it continues with a spare response, if there is one.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -14,33 +15,22 @@ use hyper::body::Frame;
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use crate::{
-    blocks::PieceStore,
-    content::{NamedContent, piece_at},
-    fetch::{SharedFetch, SharedFetches},
-    limits::{LEAVE_FETCH_EVERY_BYTES, READ_AHEAD_PIECES, REFETCHES_MAX},
+    content::piece_at,
+    fetch::SharedFetch,
+    limits::{
+        LEAVE_FETCH_EVERY_BYTES, READ_AHEAD_PIECES, REFETCHES_MAX, SKIPPED_BYTES_MIN, STALLS_MAX,
+    },
     memory::CachedPiece,
+    plan::{PlannedRead, ReaderSources},
     request::CacheableGet,
-    upstream::UpstreamNodes,
 };
-
-/// The places that bytes can come from.
-pub(crate) struct ReaderSources {
-    pub(crate) blocks: PieceStore,
-    pub(crate) fetches: SharedFetches,
-    pub(crate) upstream: UpstreamNodes,
-}
-
-/// Bytes to read, and the fetch to begin with if some are not cached.
-pub(crate) struct PlannedRead {
-    pub(crate) content: NamedContent,
-    pub(crate) range: Range<u64>,
-    pub(crate) fetch: Option<Arc<SharedFetch>>,
-}
 
 struct ResponseReader {
     sources: Arc<ReaderSources>,
     get: CacheableGet,
     read: PlannedRead,
+    /// The fetch that the reader is using.
+    fetch: Option<Arc<SharedFetch>>,
     /// The offset of the client's next byte.
     offset: u64,
     /// The pieces from `offset` up to here were found cached, and are not checked again.
@@ -50,38 +40,17 @@ struct ResponseReader {
 }
 
 impl ReaderSources {
-    /// A plan, if every piece of `range` is cached or about to arrive.
-    pub(crate) fn plan(&self, content: NamedContent, range: Range<u64>) -> Option<PlannedRead> {
-        let mut first_fetch = None;
-        let mut offset = range.start;
-        while offset < range.end {
-            let piece = piece_at(offset, &range);
-            offset = piece.end;
-            if self.blocks.may_have(content, &piece) {
-                continue;
-            }
-            match self.fetches.find(content, &piece) {
-                Some(fetch) => {
-                    offset = fetch.end();
-                    first_fetch.get_or_insert(fetch);
-                }
-                // A fetch may have completed the piece between the two lookups.
-                None if self.blocks.may_have(content, &piece) => {}
-                None => return None,
-            }
-        }
-        Some(PlannedRead { content, range, fetch: first_fetch })
-    }
-
     /// The body for `get`. It is read by a task of its own, because a connection stops polling its
     /// body while the client pauses, and a fetch that this body had locked would pause with it.
-    pub(crate) fn body(self: Arc<Self>, get: CacheableGet, read: PlannedRead) -> StreamedBody {
+    pub(crate) fn body(self: Arc<Self>, get: CacheableGet, mut read: PlannedRead) -> StreamedBody {
         let (sender, mut receiver) = mpsc::channel(1);
         let offset = read.range.start;
+        let fetch = (!read.fetches.is_empty()).then(|| read.fetches.remove(0));
         let mut reader = ResponseReader {
             sources: self,
             get,
             read,
+            fetch,
             offset,
             first_missing: 0,
             ahead: VecDeque::new(),
@@ -106,6 +75,9 @@ impl ResponseReader {
                 Ok(mut bytes) => {
                     bytes.truncate((self.read.range.end - self.offset) as usize);
                     self.offset += bytes.len() as u64;
+                    if let Some(held) = &mut self.read.held {
+                        held.release_before(self.offset);
+                    }
                     slot.send(Ok(Frame::data(bytes)));
                 }
                 Err(why) => {
@@ -117,23 +89,34 @@ impl ResponseReader {
         }
     }
 
-    /// Keeps one missing block, or a short bypass of the disk, from bringing the whole rest of a
-    /// long file over the network.
+    /// Keeps one missing block, a short bypass of the disk, or the unfinished work of the warmer
+    /// from bringing all of a long file over the network.
     fn leave_needless_fetch(&mut self) {
-        if self.read.fetch.is_none() || !self.offset.is_multiple_of(LEAVE_FETCH_EVERY_BYTES) {
+        if self.fetch.is_none() || !self.offset.is_multiple_of(LEAVE_FETCH_EVERY_BYTES) {
             return;
         }
-        let PlannedRead { content, range, .. } = &self.read;
+        let PlannedRead { content, range, held, spares, .. } = &mut self.read;
         self.first_missing = self.first_missing.max(self.offset);
         while self.first_missing < range.end {
             let piece = piece_at(self.first_missing, range);
             if !self.sources.blocks.may_have(*content, &piece) {
-                return;
+                break;
             }
             self.first_missing = piece.end;
         }
+        let is_complete = self.first_missing == range.end;
+        let is_long = self.first_missing - self.offset >= SKIPPED_BYTES_MIN;
+        if !(is_complete || (is_long && self.get.can_narrow())) {
+            return;
+        }
         self.first_missing = 0;
-        self.read.fetch = None;
+        let Some(fetch) = self.fetch.take() else { return };
+        if is_complete && held.is_none() {
+            *held = self.sources.blocks.hold(*content, &(self.offset..range.end));
+        }
+        if !is_complete || held.is_none() {
+            spares.add(fetch);
+        }
     }
 
     async fn next_bytes(&mut self) -> Result<Bytes, String> {
@@ -143,35 +126,47 @@ impl ResponseReader {
         let rest = self.offset..piece.end;
         let mut failure = "the cache is too small to share a fetch".to_owned();
         let mut refetches = 0;
+        let mut stalls = 0;
         let mut claim = None;
         let mut has_waited = false;
         loop {
-            if let Some(fetch) = self.read.fetch.as_ref().filter(|it| it.will_bring(rest.start)) {
+            if let Some(fetch) = self.fetch.clone().filter(|it| it.will_bring(rest.start)) {
                 claim = None;
-                // A second stall means that the store is slow, not the connection.
-                let impatient = (!has_waited).then_some(&sources.upstream);
+                let impatient = (stalls < STALLS_MAX).then_some((&sources.upstream, stalls));
                 match fetch.read(&sources.blocks, rest.start, impatient).await {
                     Ok(Some(bytes)) => return Ok(bytes),
                     Ok(None) => {}
                     Err(why) => failure = why,
                 }
+                if fetch.is_stalled() {
+                    stalls += 1;
+                    self.fetch = None;
+                    self.read.spares.add(fetch);
+                }
             }
             // The fetches come first, because a piece moves from there to the blocks.
-            let fetch = sources.fetches.find(content, &rest);
+            let fetch = sources.fetches.find(content, &rest, self.read.spares.group.as_ref());
             if let Some(cached) = self.read_cached(&piece).await {
                 return Ok(cached.slice(&rest).bytes);
             }
             if fetch.is_some() {
-                self.read.fetch = fetch;
+                self.fetch = fetch;
             } else if !has_waited {
                 // The readers that shared a failed fetch also share the next one.
                 has_waited = true;
                 claim = sources.fetches.claim(format!("{:?} {piece:?}", content.id)).await;
             } else if refetches < REFETCHES_MAX {
                 refetches += 1;
-                self.read.fetch = None;
-                self.read.fetch = Some(self.refetch(piece.start).await?);
+                self.fetch = None;
+                if let Err(why) = self.refetch(piece.start, stalls > 0).await {
+                    failure = why;
+                    refetches = REFETCHES_MAX;
+                }
                 drop(claim.take());
+            } else if let Some(spare) = self.read.spares.take(rest.start) {
+                // Nothing could replace it, so it may take as long as it needs.
+                stalls = STALLS_MAX;
+                self.fetch = Some(spare);
             } else {
                 return Err(failure);
             }
@@ -206,21 +201,31 @@ impl ResponseReader {
         self.sources.blocks.get(content, piece, range).await
     }
 
-    /// Sends the client's request again. It starts at `start`, unless its range is signed.
-    async fn refetch(&mut self, start: u64) -> Result<Arc<SharedFetch>, String> {
+    /// Sends the client's request again. It starts at `start`, if its range can be changed.
+    async fn refetch(&mut self, start: u64, has_stalled: bool) -> Result<(), String> {
         let end = self.read.range.end;
         let mut request = self.get.request.clone();
-        if !request.signs("range") {
+        if self.get.can_narrow() {
             let range = HeaderValue::try_from(format!("bytes={start}-{}", end - 1));
             request.headers.insert(header::RANGE, range.expect("digits are a valid value"));
         }
-        let response = self.sources.upstream.send(&request, Bytes::new()).await;
+        let upstream = &self.sources.upstream;
+        let response = if has_stalled {
+            upstream.send_unpooled(&request).await
+        } else {
+            upstream.send(&request, Bytes::new()).await
+        };
         let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
-        match NamedContent::of_response(&self.get.name, head.status, &head.headers) {
+        match self.get.content_of(head.status, &head.headers) {
             Some((content, range))
                 if content == self.read.content && range.start <= start && end <= range.end =>
             {
-                Ok(self.sources.fetches.start(content, range, start, body))
+                let fetch = SharedFetch::new(content, range, start, body);
+                self.sources.fetches.share(&fetch, self.read.spares.group.as_ref());
+                self.fetch = Some(fetch);
+                // The reader has a response of its own again.
+                drop(self.read.spares.take(self.offset));
+                Ok(())
             }
             _ if head.status.is_success() => Err("the object has changed".to_owned()),
             _ => Err(format!("the upstream returned {} for the rest", head.status)),

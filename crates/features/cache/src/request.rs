@@ -2,17 +2,25 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    num::NonZeroU64,
     ops::Range,
 };
 
+use holdfast_remote::s3::CONTENT_ID_HEADER;
 use holdfast_sigv4::text::decode_query;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, header,
+    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header,
     request::Parts,
     uri::{Authority, PathAndQuery},
 };
 
-use crate::error::ProxyError;
+use crate::{
+    content::{NOTHING_CACHED, NamedContent},
+    error::ProxyError,
+};
+
+/// Names the caches that a request has passed, so that a cache recognizes its own requests.
+pub const VIA_HEADER: &str = "x-holdfast-via";
 
 /// Headers that concern one connection (RFC 9110, 7.6.1). `Transfer-Encoding` stays in a request,
 /// because some clients sign it.
@@ -21,7 +29,7 @@ const HOP_BY_HOP: [&str; 6] =
 
 /// The vendors' headers that a cached GET may have. Any other one may change the response, as
 /// those of SSE-C and of MinIO's extensions do.
-const CACHED_VENDOR_HEADERS: [&str; 8] = [
+const CACHED_VENDOR_HEADERS: [&str; 11] = [
     "x-amz-api-version",
     "x-amz-checksum-mode",
     "x-amz-content-sha256",
@@ -29,7 +37,10 @@ const CACHED_VENDOR_HEADERS: [&str; 8] = [
     "x-amz-expected-bucket-owner",
     "x-amz-request-payer",
     "x-amz-security-token",
+    "x-amz-te",
     "x-amz-user-agent",
+    CONTENT_ID_HEADER,
+    VIA_HEADER,
 ];
 
 /// The conditions that only the upstream can evaluate.
@@ -73,11 +84,12 @@ pub(crate) struct CacheableGet {
     pub(crate) range: Option<RequestedRange>,
 }
 
-/// A `Range` header with a single range.
+/// A `Range` header with a single range, or the parameter `partNumber`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RequestedRange {
     Between { first: u64, last: u64 },
     Suffix(u64),
+    Part(NonZeroU64),
 }
 
 impl ForwardedRequest {
@@ -133,15 +145,20 @@ impl ForwardedRequest {
         })
     }
 
-    /// This request, if it is a plain GET of an object or of one range.
+    /// This request, if it is a plain GET of an object, of one range or of one part. Another cache
+    /// that names a content ID has the bytes, and needs only the store's confirmation.
     pub(crate) fn cacheable(&self) -> Option<CacheableGet> {
+        let is_single = |name: &HeaderName| {
+            name == VIA_HEADER || self.headers.get_all(name).iter().count() == 1
+        };
         let is_plain = self.method == Method::GET
             && self.headers.keys().all(is_cacheable_header)
-            && self.headers.len() == self.headers.keys_len();
+            && self.headers.get(CONTENT_ID_HEADER).is_none_or(|id| id == NOTHING_CACHED)
+            && self.headers.keys().all(is_single);
         if !is_plain {
             return None;
         }
-        let range = match self.headers.get(header::RANGE) {
+        let mut range = match self.headers.get(header::RANGE) {
             Some(value) => Some(RequestedRange::parse(value.to_str().ok()?)?),
             None => None,
         };
@@ -150,6 +167,10 @@ impl ForwardedRequest {
         for pair in self.target.query().unwrap_or_default().split_terminator('&') {
             match pair.split('=').next()?.to_ascii_lowercase().as_str() {
                 "versionid" => variant = format!("{variant} {pair}"),
+                "partnumber" if range.is_none() => {
+                    let number = pair.strip_prefix("partNumber=")?.parse().ok()?;
+                    range = Some(RequestedRange::Part(number));
+                }
                 other if NEUTRAL_PARAMETERS.contains(&other) => {}
                 _ => return None,
             }
@@ -197,11 +218,39 @@ impl RequestedRange {
 }
 
 impl CacheableGet {
-    /// The requested bytes of an object of this size; `None` if it has none of them.
-    pub(crate) fn select(&self, size: u64) -> Option<Range<u64>> {
+    pub(crate) const fn part_number(&self) -> Option<NonZeroU64> {
+        match self.range {
+            Some(RequestedRange::Part(number)) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// Whether the request can be sent again with another `Range`.
+    pub(crate) fn can_narrow(&self) -> bool {
+        self.part_number().is_none() && !self.request.signs("range")
+    }
+
+    /// The content and the range that a response carries; `None` if it must not be cached. Only
+    /// `Content-Range` says where a part belongs.
+    pub(crate) fn content_of(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> Option<(NamedContent, Range<u64>)> {
+        let is_placed = self.part_number().is_none() || status == StatusCode::PARTIAL_CONTENT;
+        NamedContent::of_response(&self.name, status, headers).filter(|_| is_placed)
+    }
+
+    /// The requested bytes of an object of this size; `None` if it has none of them. For a part,
+    /// this is a guess from the length of other parts.
+    pub(crate) fn select(&self, size: u64, part_bytes: Option<u64>) -> Option<Range<u64>> {
         let range = match self.range {
             None => 0..size,
             Some(RequestedRange::Suffix(length)) => size.saturating_sub(length)..size,
+            Some(RequestedRange::Part(number)) => {
+                let end = part_bytes?.checked_mul(number.get())?;
+                end - part_bytes?..size.min(end)
+            }
             Some(RequestedRange::Between { first, last }) => {
                 first..size.min(last.saturating_add(1))
             }

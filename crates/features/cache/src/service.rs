@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::{future::BoxFuture, stream};
 use holdfast_disk_cache::DiskCache;
 use holdfast_remote::{Connector, StreamFailure, StreamedBody, s3::CONTENT_ID_HEADER};
-use holdfast_types::fifo_cache::FifoCache;
+use holdfast_types::{fifo_cache::FifoCache, seam::Clock};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Incoming};
@@ -25,21 +25,22 @@ use tokio::{
 };
 
 use crate::{
+    balancer::LastMisrouting,
     blocks::PieceStore,
-    content::{NOTHING_CACHED, NamedContent},
+    content::NOTHING_CACHED,
     disk::DiskBlocks,
     error::ProxyError,
     fetch::{FetchClaim, SharedFetches},
     known::KnownObject,
-    limits::{
-        BUFFERED_BODY_BYTES_MAX, BUFFERED_BODY_TIMEOUT, DROPPED_BODY_BYTES_MIN, ProxyMemory,
-        QUEUE_TIMEOUT,
-    },
+    limits::{BUFFERED_BODY_BYTES_MAX, BUFFERED_BODY_TIMEOUT, ProxyMemory, QUEUE_TIMEOUT},
     memory::{MemoryBlocks, MemoryCacheStats},
-    reader::{PlannedRead, ReaderSources},
+    node::UpstreamBody,
+    plan::{PlannedRead, ReaderSources},
     request::{CacheableGet, ForwardedRequest},
-    upload,
-    upstream::{UpstreamBody, UpstreamNodes},
+    spares::ReaderGroups,
+    upload::UploadPool,
+    upstream::UpstreamNodes,
+    warming::WarmedChunks,
 };
 
 /// The response header that names the [`CacheResult`].
@@ -53,6 +54,8 @@ pub struct CacheProxy {
     pub(crate) sources: Arc<ReaderSources>,
     /// By [`CacheableGet::variant`].
     pub(crate) known: Mutex<FifoCache<String, Arc<KnownObject>>>,
+    uploads: UploadPool,
+    misrouting: LastMisrouting,
     slots: Arc<Semaphore>,
     slots_max: usize,
     results: [AtomicU64; CacheResult::NAMES.len()],
@@ -107,23 +110,30 @@ impl CacheProxy {
         connector: Connector,
         memory: ProxyMemory,
         disk: Option<Arc<DiskCache>>,
+        clock: Arc<dyn Clock>,
     ) -> io::Result<Self> {
         let mut secret = [0; 32];
         let mut id = [0; 8];
         for bytes in [&mut secret[..], &mut id[..]] {
             SystemRandom::new().fill(bytes).map_err(|_| io::Error::other("getrandom failed"))?;
         }
+        let headers_bytes = memory.headers_bytes as usize;
+        let id = u64::from_be_bytes(id);
         let sources = ReaderSources {
             blocks: PieceStore {
-                memory: Mutex::new(MemoryBlocks::new(memory.blocks_bytes)),
-                disk: disk.map(|cache| DiskBlocks { cache, secret }),
+                memory: Arc::new(Mutex::new(MemoryBlocks::new(memory.blocks_bytes))),
+                disk: disk.map(|cache| DiskBlocks::new(cache, secret, headers_bytes / 2)),
             },
             fetches: SharedFetches::default(),
-            upstream: UpstreamNodes::start(upstreams, connector, u64::from_be_bytes(id)),
+            groups: ReaderGroups::default(),
+            warming: WarmedChunks::default(),
+            upstream: UpstreamNodes::start(upstreams, connector, id, clock.clone()),
         };
         Ok(Self {
             sources: Arc::new(sources),
-            known: Mutex::new(FifoCache::new(memory.headers_bytes as usize)),
+            known: Mutex::new(FifoCache::new(headers_bytes)),
+            uploads: UploadPool::new(clock.clone()),
+            misrouting: LastMisrouting::new(clock),
             slots: Arc::new(Semaphore::new(memory.requests)),
             slots_max: memory.requests,
             results: Default::default(),
@@ -140,6 +150,7 @@ impl CacheProxy {
         Box::pin(async move {
             let is_for_hub = request.uri().path().starts_with("/_hub/");
             let outcome = self.admit_and_forward(request, client, is_tls).await;
+            self.misrouting.record(outcome.as_ref().map(|(_, it)| it.status().is_success()));
             let (result, mut response) = outcome
                 .unwrap_or_else(|error| (CacheResult::Error, error.into_response(is_for_hub)));
             self.results[result as usize].fetch_add(1, Relaxed);
@@ -149,9 +160,13 @@ impl CacheProxy {
         })
     }
 
-    /// Why no request can be served; `None` while a node of the upstream is up.
+    /// Why no request can be served; `None` while a node of the upstream is up, and the clients'
+    /// requests reach it.
     #[must_use]
     pub fn outage(&self) -> Option<String> {
+        if let Some(problem) = self.misrouting.problem() {
+            return Some(problem);
+        }
         let nodes = self.sources.upstream.nodes.iter();
         let problems = nodes.map(|node| Some(format!("{}: {}", node.name(), node.problem()?)));
         let first = problems.collect::<Option<Vec<_>>>()?.into_iter().next()?;
@@ -165,13 +180,17 @@ impl CacheProxy {
         let nodes = self.sources.upstream.nodes.iter();
         ProxyStats {
             requests: CacheResult::NAMES.into_iter().zip(counts).collect(),
-            requests_active: self.slots_max - self.slots.available_permits(),
+            requests_active: self.active_requests(),
             requests_max: self.slots_max,
             upstreams: nodes
                 .map(|it| (it.name(), it.problem().is_none(), it.received_bytes.load(Relaxed)))
                 .collect(),
             memory: self.sources.blocks.memory.lock().stats,
         }
+    }
+
+    pub(crate) fn active_requests(&self) -> usize {
+        self.slots_max - self.slots.available_permits()
     }
 
     async fn admit_and_forward(
@@ -214,39 +233,40 @@ impl CacheProxy {
                 let whole = whole.ok().and_then(Result::ok).ok_or_else(incomplete)?;
                 upstream.send(&request, whole.to_bytes()).await?
             }
-            _ => upload::send(upstream, &request, body.map_err(Into::into).boxed_unsync()).await?,
+            _ => {
+                let body = body.map_err(Into::into).boxed_unsync();
+                self.uploads.send(upstream, &request, body).await?
+            }
         };
         Ok(pass(response))
     }
 
     /// INV-CACHE-4: every path to a body leads through the upstream's response to this request.
     async fn get(&self, mut get: CacheableGet) -> ProxyOutcome {
-        let ReaderSources { upstream, fetches, .. } = &*self.sources;
+        let upstream = &self.sources.upstream;
         get.request.headers.insert(CONTENT_ID_HEADER, HeaderValue::from_static(NOTHING_CACHED));
         let (hit, _claim) = self.look_up(&get).await;
         let first = hit.as_ref().map_or(&get.request, |hit| &hit.conditional);
         let mut response = upstream.send(first, Bytes::new()).await?;
         if let Some(hit) = hit.filter(|_| response.status() == StatusCode::NOT_MODIFIED) {
             if let Some((head, range)) = hit.known.confirm(&get, response.headers()) {
-                let body = self.sources.clone().body(get, PlannedRead { range, ..hit.read });
-                return Ok((CacheResult::Hit, head.map(|()| body)));
+                let expected = Some(hit.read).filter(|read| read.range == range);
+                let read = expected.or_else(|| self.sources.plan(hit.known.content, range));
+                if let Some(read) = read {
+                    let body = self.sources.clone().body(get, read);
+                    return Ok((CacheResult::Hit, head.map(|()| body)));
+                }
             }
-            // A proxy in between has removed the content ID, or has answered itself.
+            // The response is for other bytes than expected, or a proxy in between has removed the
+            // content ID or has answered itself.
             response = upstream.send(&get.request, Bytes::new()).await?;
         }
-        let found = NamedContent::of_response(&get.name, response.status(), response.headers());
+        let found = get.content_of(response.status(), response.headers());
         let Some((content, range)) = found else { return Ok(pass(response)) };
-        let known = KnownObject::new(content, response.headers());
+        let known = KnownObject::new(content, response.headers()).with_range(&get, &range);
         let (head, body) = response.into_parts();
-        // The bytes may be here although the request did not say so: in front of a store without
-        // content IDs, after a restart, or under another name.
-        let is_long = range.end - range.start > DROPPED_BODY_BYTES_MIN;
-        let cached = is_long.then(|| self.sources.plan(content, range.clone())).flatten();
-        let result = if cached.is_some() { CacheResult::Hit } else { CacheResult::Miss };
-        let read = cached.unwrap_or_else(|| {
-            let fetch = Some(fetches.start(content, range.clone(), range.start, body));
-            PlannedRead { content, range, fetch }
-        });
+        let (read, is_hit) = self.sources.plan_response(content, range, body);
+        let result = if is_hit { CacheResult::Hit } else { CacheResult::Miss };
         self.remember(&get.variant, known);
         Ok((result, Response::from_parts(head, self.sources.clone().body(get, read))))
     }
@@ -263,8 +283,13 @@ impl CacheProxy {
             if let Some(hit) = self.expect_hit(get) {
                 return (Some(hit), None);
             }
-            let is_known = self.known.lock().get(&get.variant).is_some();
-            let name = format!("{} {:?}", get.variant, get.range.filter(|_| is_known));
+            let known = self.known.lock().get(&get.variant).cloned();
+            let name = format!("{} {:?}", get.variant, get.range.filter(|_| known.is_some()));
+            if let Some(known) = known
+                && let Some(range) = known.expected_range(get)
+            {
+                self.sources.warming.wait_for(known.content, &range).await;
+            }
             if let Some(claim) = self.sources.fetches.claim(name).await {
                 return (self.expect_hit(get), Some(claim));
             }
@@ -274,8 +299,9 @@ impl CacheProxy {
 
     fn expect_hit(&self, get: &CacheableGet) -> Option<ExpectedHit> {
         let known = self.known.lock().get(&get.variant)?.clone();
-        let read = self.sources.plan(known.content, get.select(known.content.size)?)?;
-        Some(ExpectedHit { conditional: known.conditional(&get.request)?, known, read })
+        let conditional = known.conditional(&get.request)?;
+        let read = self.sources.plan(known.content, known.expected_range(get)?)?;
+        Some(ExpectedHit { known, conditional, read })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fs;
 
 use futures::future::join_all;
+use holdfast_types::seam::{Random as _, SeededRandom};
 use http_body_util::BodyExt as _;
 
 use crate::{
@@ -42,6 +43,62 @@ async fn a_range_without_neighbours_is_kept_on_the_disk() {
         assert!(reply.body == model[70_001..=2_000_000]);
         assert_eq!(reply.result(), expected);
         rig.restart().await;
+    }
+}
+
+/// A block is stored once as a whole, and at most once more in fragments.
+#[tokio::test]
+async fn random_ranges_take_at_most_twice_the_object_on_the_disk() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(9, 8 * MIB);
+    rig.store.put("/b/model", &model);
+    let random = SeededRandom::new(1);
+    for _ in 0..400 {
+        let first = random.next_u64() as usize % (model.len() - 300_000);
+        let range = format!("bytes={first}-{}", first + 299_999);
+        let reply = rig.cache.get("/b/model", &[("range", &range)]).await;
+        assert!(reply.body == model[first..first + 300_000]);
+        rig.flush().await;
+    }
+    let used = rig.disk.stats().used_bytes as usize;
+    assert!(used < 2 * model.len() + MIB / 2, "{used} bytes");
+}
+
+#[tokio::test]
+async fn a_download_skips_the_cached_middle_of_a_file() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(10, 34 * MIB);
+    rig.store.put("/b/model", &model);
+    rig.cache.get("/b/model", &[("range", &format!("bytes={}-{}", 8 * MIB, 32 * MIB - 1))]).await;
+    rig.flush().await;
+    assert!(rig.cache.get("/b/model", &[]).await.body == model);
+    assert!(rig.cache.fetched() < model.len() + MIB);
+}
+
+/// Each in turn begins its fetch, which the store holds up until the other has begun too.
+#[tokio::test]
+async fn a_client_and_the_warmer_share_their_bytes() {
+    for is_client_first in [false, true] {
+        let rig = Rig::start(Flavor::Holdfast, 1).await;
+        let model = noise(11, 3 * MIB);
+        rig.store.put("/b/model", &model);
+        rig.store.flows.send_replace(false);
+        let has_begun = || rig.store.state.lock().body_bytes >= model.len();
+        let load = async {
+            until("the warmer's fetch", || is_client_first || has_begun()).await;
+            assert!(rig.cache.get("/b/model", &[]).await.body == model);
+        };
+        let warm = async {
+            until("the client's fetch", || !is_client_first || has_begun()).await;
+            rig.warm("/b/model").await.unwrap();
+        };
+        let release = async {
+            until("both", || has_begun() && rig.cache.proxy.stats().requests_active > 0).await;
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            rig.store.flows.send_replace(true);
+        };
+        tokio::join!(load, warm, release);
+        assert!(rig.store.take_body_bytes() <= model.len() + 1, "{is_client_first}");
     }
 }
 
@@ -99,7 +156,7 @@ async fn a_reader_that_pauses_delays_no_other_and_continues_later() {
     rig.store.flows.send_replace(true);
     assert!(Reply::read(eager).await.unwrap().body == model);
     assert!(Reply::read(paused).await.unwrap().body == model);
-    assert!(rig.store.take_body_bytes() < 2 * model.len(), "only the rest is fetched again");
+    assert!(cache.fetched() < 2 * model.len(), "only the rest is fetched again");
     assert!(cache.proxy.stats().memory.used_bytes <= MEMORY.blocks_bytes);
 }
 

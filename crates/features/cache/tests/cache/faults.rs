@@ -41,6 +41,27 @@ async fn a_node_that_is_starting_fails_no_read_and_is_then_avoided() {
     until("the node counts as down", || up() == [true, false]).await;
 }
 
+#[tokio::test]
+async fn a_slow_node_is_avoided_for_a_while() {
+    let rig = Rig::start(Flavor::Holdfast, 2).await;
+    let model = noise(1, 6000);
+    rig.store.put("/b/k", &model);
+    let slow = rig.nodes[1].address;
+    let take_share = || {
+        let requests = std::mem::take(&mut rig.store.state.lock().requests);
+        requests.iter().filter(|(node, _)| *node == slow).count()
+    };
+    rig.cache.load("/b/k", &model, 100).await;
+    let usual = take_share();
+    rig.store.state.lock().slow = Some((slow, rig.cache.clock.clone()));
+    rig.cache.load("/b/k", &model, 100).await;
+    assert_eq!(take_share(), 4);
+    rig.store.state.lock().slow = None;
+    rig.cache.clock.advance_micros(30_000_000);
+    rig.cache.load("/b/k", &model, 100).await;
+    assert_eq!(take_share(), usual);
+}
+
 /// INV-CACHE-4: without the store, not even cached data is served.
 #[tokio::test]
 async fn nothing_is_served_while_the_store_is_down() {

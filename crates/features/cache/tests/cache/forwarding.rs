@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use http::Method;
+use http::{Method, Response};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     rig::{Cache, MEMORY, MIB, Rig, noise, signed, until},
-    store::{Flavor, listen},
+    store::{Flavor, listen, serve, whole},
 };
 
 /// Opens a connection and sends a request head.
@@ -95,6 +95,30 @@ async fn all_caches_send_a_range_to_the_same_node() {
     let nodes: Vec<_> = rig.store.state.lock().requests.iter().map(|(node, _)| *node).collect();
     assert_eq!(nodes[..60], nodes[60..]);
     assert_eq!(nodes.iter().collect::<BTreeSet<_>>().len(), 3);
+}
+
+/// The balancer has a rule for its own address, and for the host `known`.
+#[tokio::test]
+async fn a_balancer_that_does_not_know_the_clients_host_is_named() {
+    let balancer = serve(listen().await, |request| async move {
+        let host = request.headers()["host"].to_str().unwrap();
+        let is_routed = host.starts_with("127.") || host == "known";
+        let exists = is_routed && request.uri().path() != "/b/absent";
+        whole(Response::builder().status(if exists { 200 } else { 404 }), "")
+    });
+    let balancer = balancer.await;
+    let cache = Cache::start(listen().await, &[balancer.address], MEMORY, None).await;
+    until("the cache is ready", || cache.proxy.outage().is_none()).await;
+    let reply = cache.get("/b/k", &[]).await;
+    let text = String::from_utf8_lossy(&reply.body);
+    assert!(reply.status == 502 && text.contains("the host localhost:9000"), "{text}");
+    assert!(cache.proxy.outage().is_some_and(|it| it.contains("load balancer")));
+    for (path, status) in [("/b/absent", 404), ("/b/k", 200)] {
+        let mut request = signed("ann", path, &[]);
+        request.headers_mut().insert("host", "known".parse().unwrap());
+        assert_eq!(cache.send(request).await.status, status);
+    }
+    assert_eq!(cache.proxy.outage(), None);
 }
 
 #[tokio::test]

@@ -34,6 +34,8 @@ pub struct Rig {
 
 pub struct Cache {
     pub proxy: Arc<CacheProxy>,
+    /// It stands still, so a busy machine never counts as a slow node.
+    pub clock: Arc<ManualClock>,
     pub server: Server,
     client: HttpClient,
 }
@@ -109,13 +111,15 @@ impl Cache {
         disk: Option<Arc<DiskCache>>,
     ) -> Self {
         let urls = nodes.iter().map(|node| format!("http://{node}").parse().unwrap()).collect();
-        let proxy = Arc::new(CacheProxy::start(urls, Connector::default(), memory, disk).unwrap());
+        let clock = Arc::new(ManualClock::at(0));
+        let proxy = CacheProxy::start(urls, Connector::default(), memory, disk, clock.clone());
+        let proxy = Arc::new(proxy.unwrap());
         let served = proxy.clone();
         let server = serve(listener, move |request| {
             let proxy = served.clone();
             async move { proxy.handle(request, [127, 0, 0, 1].into(), false).await }
         });
-        Self { proxy, server: server.await, client: HttpClient::new(Connector::default()) }
+        Self { proxy, clock, server: server.await, client: HttpClient::new(Connector::default()) }
     }
 
     pub async fn open(&self, request: Request<Bytes>) -> HttpResponse {

@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_remote::StreamedBody;
+use holdfast_types::seam::ManualClock;
 use http::{HeaderMap, Method, Request, Response, request::Parts, response::Builder};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::{
@@ -62,6 +63,8 @@ pub struct State {
     pub stall_after: Option<usize>,
     /// These nodes accept requests, and never respond.
     pub frozen: BTreeSet<SocketAddr>,
+    /// Each response of this node takes a second on this clock.
+    pub slow: Option<(SocketAddr, Arc<ManualClock>)>,
     /// The nodes that run, but refuse all requests.
     pub starting: BTreeSet<SocketAddr>,
 }
@@ -115,7 +118,7 @@ pub fn authorization(user: &str, target: &str, names: &str, headers: &HeaderMap)
     format!("AWS4-HMAC-SHA256 {user} SignedHeaders={names}, Signature={target}{values:?}")
 }
 
-fn whole(head: Builder, text: &'static str) -> Response<StreamedBody> {
+pub fn whole(head: Builder, text: &'static str) -> Response<StreamedBody> {
     head.body(Full::from(text).map_err(Into::into).boxed_unsync()).unwrap()
 }
 
@@ -171,6 +174,9 @@ impl Store {
             return whole(head, "");
         }
         self.state.lock().requests.push((node, parts.clone()));
+        if let Some((_, clock)) = self.state.lock().slow.as_ref().filter(|(it, _)| *it == node) {
+            clock.advance_micros(1_000_000);
+        }
         let object = self.state.lock().objects.get(parts.uri.path()).cloned();
         let known = parts.headers.get("if-none-match").filter(|_| self.flavor == Flavor::Minio);
         let is_unchanged = known.zip(object.as_ref()).is_some_and(|(etag, it)| *etag == it.etag);
