@@ -103,6 +103,11 @@ cache:
   nodeSelector: {}
   affinity: {}
   tolerations: []
+  # How many pods an update may leave unavailable, including those of dead machines: 5 or "25%".
+  # Empty means 10 % and at least 2, or always 2 where Helm cannot query the cluster.
+  maxUnavailable: ""
+  # An existing account. Empty creates one for the caches, which needs no permissions.
+  serviceAccountName: ""
   # A cache sizes its buffers by its memory limit.
   resources: {limits: {memory: 4Gi}}
   # The caches' variables. They do not get the nodes' `env`.
@@ -130,6 +135,8 @@ gateway:
   nodeSelector: {}
   affinity: {}
   tolerations: []
+  # As `cache.maxUnavailable`.
+  maxUnavailable: ""
   # Without a memory limit, a gateway sizes its buffers and its cache by the whole machine.
   resources: {}
   # Added to `env`, and overrides it: {HOLDFAST_READ_CACHE: 8GiB}

@@ -479,7 +479,7 @@ def test_gateways_are_scraped_but_not_as_nodes(helm, plain):
 
 def test_a_machine_has_one_gateway_at_a_time_which_has_its_name(helm):
     gateways = render(helm, FULL)["DaemonSet", "store-gateway"]["spec"]
-    assert gateways["updateStrategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
+    assert gateways["updateStrategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 2}
     name = {"name": "HOLDFAST_CACHE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}
     assert name in gateways["template"]["spec"]["containers"][0]["env"]
 
@@ -529,7 +529,9 @@ def test_caches_get_no_secret_of_the_nodes(helm, values, own, secrets):
     assert (("ServiceMonitor", "store-cache") in parts) == (values is FULL)
     text = json.dumps(template["spec"])
     assert re.findall(r'"secretName": "(\w+)"', text) == secrets
-    assert not re.search("secretRef|secretKeyRef|serviceAccountName|projected", text)
+    assert not re.search("secretRef|secretKeyRef|projected", text)
+    assert template["spec"]["serviceAccountName"] == "store-cache"
+    assert find_fault(parts["ServiceAccount", "store-cache"]) is None
     [container] = template["spec"]["containers"]
     assert container["args"][:3] == ["cache", "--address=:9000", "--upstream"]
     assert ({"name": "HOLDFAST_CACHE_SIZE", "value": "2Ti"} in (container["env"] or [])) == ("disk" in own)
@@ -538,13 +540,22 @@ def test_caches_get_no_secret_of_the_nodes(helm, values, own, secrets):
 def test_caches_get_their_own_key_and_their_machines_name_and_are_updated_in_place(helm):
     caches = render(helm, PLAIN | {"cache": CACHE | {"keySecret": "cache-key"}})["DaemonSet", "store-cache"]
     assert find_fault(caches) is None
-    assert caches["spec"]["updateStrategy"] == {"rollingUpdate": {"maxUnavailable": 1}}
+    assert caches["spec"]["updateStrategy"] == {"rollingUpdate": {"maxUnavailable": 2}}
     [container] = caches["spec"]["template"]["spec"]["containers"]
     assert {variable["name"]: variable["valueFrom"] for variable in container["env"]} == {
         "HOLDFAST_CACHE_NAME": {"fieldRef": {"fieldPath": "spec.nodeName"}},
         "HOLDFAST_CACHE_ACCESS_KEY": {"secretKeyRef": {"name": "cache-key", "key": "accessKey"}},
         "HOLDFAST_CACHE_SECRET_KEY": {"secretKeyRef": {"name": "cache-key", "key": "secretKey"}},
     }
+
+
+def test_the_daemonsets_take_the_operators_limit_and_account(helm):
+    cache = CACHE | {"maxUnavailable": "25%", "serviceAccountName": "own"}
+    parts = render(helm, PLAIN | {"cache": cache, "gateway": FULL["gateway"] | {"maxUnavailable": 5}})
+    specs = [parts["DaemonSet", f"store-{name}"]["spec"] for name in ("cache", "gateway")]
+    assert [spec["updateStrategy"]["rollingUpdate"]["maxUnavailable"] for spec in specs] == ["25%", 5]
+    assert specs[0]["template"]["spec"]["serviceAccountName"] == "own"
+    assert ("ServiceAccount", "store-cache") not in parts
 
 
 def test_exposed_services_keep_the_clients_address(helm):

@@ -47,6 +47,17 @@ of newer values, so templates read those as `(.Values.section).key` and supply t
 {{- if ne (toString (.Values.persistence).enabled) "false" }}true{{ end }}
 {{- end }}
 
+{{/*
+How many pods of a DaemonSet an update may leave unavailable, given the context, the DaemonSet's name
+and the operator's value. A dead machine counts too, so the default is 10 % and at least 2. Kubernetes
+takes only a share or a number, so the DaemonSet's current size decides.
+*/}}
+{{- define "holdfast.maxUnavailable" -}}
+{{- $live := lookup "apps/v1" "DaemonSet" (index . 0).Release.Namespace (index . 1) }}
+{{- $isLarge := gt (int ($live.status).desiredNumberScheduled) 20 }}
+{{- index . 2 | default (ternary "10%" 2 $isLarge) | toJson }}
+{{- end }}
+
 {{/* Not empty if `lookup` works. Even an empty list from an API server has a kind. */}}
 {{- define "holdfast.seesCluster" -}}
 {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end }}

@@ -38,11 +38,11 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   # The old pod stops first, so that the new one needs no second reservation of memory.
   updateStrategy:
-    rollingUpdate: { maxUnavailable: 1 }
+    rollingUpdate: { maxUnavailable: {{ include "holdfast.maxUnavailable" (list . $name $cache.maxUnavailable) }} }
   template:
     metadata: {{- mergeOverwrite $pod (dict "labels" $selector) | toYaml | nindent 6 }}
     spec:
-      {{- include "holdfast.podFields" (dict "Values" (omit .Values "serviceAccountName")) | nindent 6 }}
+      {{- include "holdfast.podFields" (dict "Values" (set (omit .Values "serviceAccountName") "serviceAccountName" ($cache.serviceAccountName | default $name))) | nindent 6 }}
       {{- with .Values.podSecurityContext }}
       securityContext: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -117,6 +117,15 @@ spec:
         - name: disk-cache
           {{- toYaml . | nindent 10 }}
         {{- end }}
+{{- if not $cache.serviceAccountName }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  {{- include "holdfast.metadata" (list .) | nindent 2 }}
+automountServiceAccountToken: false
+{{- end }}
 ---
 apiVersion: v1
 kind: Service

@@ -23,7 +23,7 @@ spec:
   # The old pod stops first. A second one would need the memory twice, and so would stay Pending
   # on a full machine, or preempt a model server.
   updateStrategy:
-    rollingUpdate: { maxSurge: 0, maxUnavailable: 1 }
+    rollingUpdate: { maxSurge: 0, maxUnavailable: {{ include "holdfast.maxUnavailable" (list . $name $gateway.maxUnavailable) }} }
   template:
     metadata: {{- mergeOverwrite $pod (dict "labels" $selector) | toYaml | nindent 6 }}
     spec:
