@@ -193,7 +193,8 @@ def two_caches_share_a_parent(trial):
     trial.put(MODEL[:MIB])
     parent = trial.start_cache([trial.node]) if trial.is_cached else trial.node
     seen = [repeat(trial, trial.clients(parent)[0], [{}]) for _ in range(2)]
-    return seen, metric(parent, "upstream_bytes_total") if trial.is_cached else MIB
+    copies_fetched = metric(parent, "upstream_bytes_total") // MIB if trial.is_cached else 1
+    return seen, copies_fetched
 
 
 SCENARIOS = [
