@@ -14,7 +14,7 @@ use holdfast_macros::dyn_async;
 use holdfast_types::ClusterLevel;
 use parking_lot::RwLock;
 
-use crate::{identity::rules::names, view::BucketView};
+use crate::view::BucketView;
 
 /// The name of the setting that marks a bucket of the hub.
 pub const HUB: &str = "hub";
@@ -122,9 +122,6 @@ impl HubBuckets {
             if !is_enough(texts) {
                 let text = if is_marker { WITH_PRIVATE } else { WITHOUT_PRIVATE };
                 texts.insert(HUB.to_owned(), text.to_owned());
-                // Root owns the hub's bucket, also at a node that lacks `HOLDFAST_HUB_BUCKET`.
-                texts.remove(names::OWNER);
-                texts.remove(names::OWNER_SINCE);
             }
             Ok(())
         };

@@ -214,11 +214,13 @@ impl Process {
     /// Starts the work for a standby site, and the repair of destinations.
     fn start_site(
         &self,
+        service: &GatewayService,
         gateway: &GatewayConfig,
         sources: &MetricSources,
         replicator: Arc<Replicator>,
-        reports: Arc<ClusterReports>,
+        reports: &Arc<ClusterReports>,
     ) -> Arc<LocalSite> {
+        let reports = reports.clone();
         let config = SiteConfig {
             cluster: gateway.deployment_id.clone(),
             region: gateway.region.clone(),
@@ -230,7 +232,10 @@ impl Process {
                 Box::pin(async move { first_documents(&*reports, &query).await })
             }),
         };
-        site::start(&sources.services, &sources.engine, replicator, self.random.clone(), config)
+        let random = self.random.clone();
+        let site = site::start(&sources.services, &sources.engine, replicator, random, config);
+        service.hub_buckets().install_standby(site.clone());
+        site
     }
 
     /// Starts the workers that need [`Admin`].
@@ -344,9 +349,7 @@ impl Process {
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, sources.peers.clone());
         let mut admin = self.admin_config(&config, &here, &reports, level, pools);
-        let site = self.start_site(&config, &sources, replicator, reports.clone());
-        gateway.hub_buckets().install_standby(site.clone());
-        admin.local_site = Some(site);
+        admin.local_site = Some(self.start_site(&gateway, &config, &sources, replicator, &reports));
         let hub = self.model_hub(&gateway, &config, &sources);
         admin.hub = hub.node();
         if sources.drives.is_some() {

@@ -11,7 +11,7 @@ use holdfast_iam::{Grantee, Policy, directory::UserOrGroup};
 use holdfast_services::settings_cache::SettingsCache;
 use serde::{Deserialize, Serialize};
 
-use crate::cors::CorsRules;
+use crate::{cors::CorsRules, hub_bucket::HUB};
 
 /// The names under which the store keeps a bucket's settings.
 pub(crate) mod names {
@@ -120,7 +120,9 @@ impl BucketRules {
             Some(block) => block.unwrap_or(PublicAccessBlock::ALL),
         };
         rules.cors = cors.and_then(|rules| serde_json::from_value(rules).ok()).unwrap_or_default();
-        rules.creator = get(names::OWNER).unwrap_or_default().to_owned();
+        // Root owns the hub's bucket, also at a node that lacks `HOLDFAST_HUB_BUCKET`.
+        let creator = get(names::OWNER).filter(|_| get(HUB).is_none());
+        rules.creator = creator.unwrap_or_default().to_owned();
         rules.owner_since = get(names::OWNER_SINCE).and_then(|text| text.parse().ok());
         rules.is_local = get(SITE_LOCAL).is_some();
         rules.flaw = (!flaws.is_empty()).then(|| flaws.join("; "));

@@ -219,6 +219,8 @@ def test_root_owns_the_bucket_that_a_tenant_has_created(start, folder, way):
     assert error_of(tenant.delete_public_access_block, Bucket="hub") == "AccessDenied"
     assert node.s3.get_bucket_acl(Bucket="hub")["Owner"] == node.s3.list_buckets()["Owner"]
     assert node.put("tenant", "a-password", "hub", "models/tenant/m/file") is None
+    node.restart()
+    assert error_of(client(node.url, "tenant", "a-password", attempts=2).get_object, **other) == "AccessDenied"
 
 
 def test_refusals_say_why(cluster, hub, api):

@@ -3,7 +3,7 @@
 //! The receiver orders duplicates and late requests itself, so a small change usually takes one
 //! request.
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use holdfast_engine_api::{
     ObjectMeta,
     api::ObjectRead,
@@ -119,7 +119,7 @@ pub(super) async fn send_state(
     Box::pin(put(transfer, read, state.order, read_micros)).await
 }
 
-pub(super) async fn put(
+async fn put(
     transfer: &ChangeTransfer<'_>,
     read: ObjectRead,
     order: HybridTime,
@@ -197,11 +197,27 @@ async fn write_call(
     if transfer.destination.kind == DestinationKind::Site {
         let settings = transfer.context.store.known_settings(&transfer.change.bucket).await?;
         if settings.get(HUB).is_some() {
-            private_markers::keep_private(transfer, method == Method::DELETE).await?;
+            keep_private(transfer, method == Method::DELETE).await?;
         }
         described.push(site::revision_header(&settings));
     } else {
         described.push(replica_headers::of_source(transfer.change.bucket_id));
     }
     Ok(transfer.version_call(method).headers(headers::owned(described)))
+}
+
+/// See `private_markers`. The future is boxed, because sending a marker calls this again.
+fn keep_private<'a>(
+    transfer: &'a ChangeTransfer<'_>,
+    is_delete: bool,
+) -> BoxFuture<'a, SendResult<()>> {
+    Box::pin(async move {
+        let read_micros = transfer.now_micros();
+        let Some((change, state)) = private_markers::prepare(transfer, is_delete).await? else {
+            return Ok(());
+        };
+        let marker = transfer.of_change(&change);
+        let read = marker.read(&state, 0..state.meta.size).await?;
+        put(&marker, read, state.order, read_micros).await
+    })
 }

@@ -10,7 +10,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, future::BoxFuture};
 use holdfast_engine_api::{
     api::ListObjects,
     replication::{LocalVersion, VersionChange},
@@ -20,11 +19,10 @@ use holdfast_s3_gateway::hub_bucket::private_marker;
 use holdfast_sigv4::text::decode_query;
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use http::Method;
-use parking_lot::Mutex;
 
 use super::{
     error::{SendError, SendResult},
-    headers, holdfast,
+    headers,
     transfer::ChangeTransfer,
 };
 use crate::client::object_call;
@@ -33,55 +31,40 @@ use crate::client::object_call;
 const MARKER_BYTES_MAX: u64 = 64 << 10;
 
 /// Runs before each request that writes or deletes an object of the hub's bucket at a standby.
-pub(super) fn keep_private<'a>(
-    transfer: &'a ChangeTransfer<'_>,
+/// Returns the write of a marker that must be sent first, and the marker's state.
+pub(super) async fn prepare(
+    transfer: &ChangeTransfer<'_>,
     is_delete: bool,
-) -> BoxFuture<'a, SendResult<()>> {
-    check(transfer, is_delete).boxed()
-}
-
-async fn check(transfer: &ChangeTransfer<'_>, is_delete: bool) -> SendResult<()> {
-    let read_micros = transfer.now_micros();
+) -> SendResult<Option<(VersionChange, LocalVersion)>> {
     let marker = private_marker(&String::from_utf8_lossy(transfer.key)).map(Bytes::from);
     // Only the writes of other keys, and the deletes of the marker, can disclose anything.
-    let Some(marker) = marker.filter(|marker| (marker == transfer.key) == is_delete) else {
-        return Ok(());
+    let Some(key) = marker.filter(|marker| (marker == transfer.key) == is_delete) else {
+        return Ok(None);
     };
     let store = &transfer.context.store;
-    let (_, state) = store.version_state(&transfer.change.bucket, &marker, None).await?;
-    match state.filter(|it| !it.is_delete_marker) {
-        Some(state) if !is_delete => send_marker(transfer, marker, &state, read_micros).await,
-        None if is_delete => require_deletes(transfer).await,
-        _ => Ok(()),
-    }
-}
-
-async fn send_marker(
-    transfer: &ChangeTransfer<'_>,
-    key: Bytes,
-    state: &LocalVersion,
-    read_micros: u64,
-) -> SendResult<()> {
-    let change = VersionChange { key, version: state.version, ..transfer.change.clone() };
-    let marker = ChangeTransfer {
-        change: &change,
-        key: &change.key,
-        client: transfer.client.clone(),
-        progress: Mutex::default(),
-        ..*transfer
+    let (_, state) = store.version_state(&transfer.change.bucket, &key, None).await?;
+    let state = match state.filter(|it| !it.is_delete_marker) {
+        Some(state) if !is_delete => state,
+        None if is_delete => return require_deletes(transfer).await.map(|()| None),
+        _ => return Ok(None),
     };
-    // An earlier marker with the version `null` does not count, as its delete may be in flight.
-    let time = UNIX_EPOCH + Duration::from_micros(state.meta.modified_micros);
-    if let Ok(Some(found)) = marker.head(marker.version_call(Method::HEAD)).await
-        && headers::text(&found, "last-modified") == httpdate::fmt_http_date(time)
-    {
-        return Ok(());
+    let change = VersionChange { key, version: state.version, ..transfer.change.clone() };
+    if has_arrived(&transfer.of_change(&change), &state).await {
+        return Ok(None);
     }
     if state.meta.size > MARKER_BYTES_MAX || !state.meta.parts.is_empty() {
         return Err(SendError::invalid("the repository's .private must arrive first"));
     }
-    let read = marker.read(state, 0..state.meta.size).await?;
-    holdfast::put(&marker, read, state.order, read_micros).await
+    Ok(Some((change, state)))
+}
+
+/// An earlier marker with the version `null` does not count, because its delete may be in flight.
+async fn has_arrived(marker: &ChangeTransfer<'_>, state: &LocalVersion) -> bool {
+    let time = UNIX_EPOCH + Duration::from_micros(state.meta.modified_micros);
+    let Ok(Some(found)) = marker.head(marker.version_call(Method::HEAD)).await else {
+        return false;
+    };
+    headers::text(&found, "last-modified") == httpdate::fmt_http_date(time)
 }
 
 /// Fails while the standby has a key in the marker's repository that the source lacks.

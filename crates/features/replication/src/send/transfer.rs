@@ -125,9 +125,14 @@ impl ChangeTransfer<'_> {
 
     /// A transfer of the same destination, for requests about a spare copy.
     pub(super) fn of_spare<'b>(&'b self, spare: &'b SwapCopy) -> ChangeTransfer<'b> {
+        ChangeTransfer { key: &spare.key, ..self.of_change(&spare.original) }
+    }
+
+    /// A transfer of another change to the same destination.
+    pub(super) fn of_change<'b>(&'b self, change: &'b VersionChange) -> ChangeTransfer<'b> {
         ChangeTransfer {
-            change: &spare.original,
-            key: &spare.key,
+            change,
+            key: &change.key,
             client: self.client.clone(),
             admitted_bytes: 0,
             progress: Mutex::default(),
