@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::authorizer::Authorizer;
 use self::{
-    contents::ContentCheck,
+    contents::HashReadCheck,
     found::FoundObject,
     last_allowed::LastAllowed,
     privacy::{KnownMarkers, PrivacyCheck},
@@ -71,7 +71,7 @@ pub(crate) struct RequestAuthorizer {
     views: KnownViews,
     allowed: LastAllowed,
     markers: KnownMarkers,
-    contents: ContentCheck,
+    contents: HashReadCheck,
 }
 
 impl RequestAuthorizer {
@@ -94,7 +94,7 @@ impl RequestAuthorizer {
             resolved_key: Mutex::default(),
             allowed: LastAllowed::default(),
             markers: KnownMarkers::default(),
-            contents: ContentCheck::default(),
+            contents: HashReadCheck::default(),
         }
     }
 
@@ -300,7 +300,7 @@ impl RequestAuthorizer {
         }
         if verdict.is_allowed()
             && self.contents.is_needed()
-            && let Some(refusal) = Box::pin(ContentCheck::refusal(self, asked, settings)).await?
+            && let Some(refusal) = Box::pin(HashReadCheck::refusal(self, asked, settings)).await?
         {
             return Ok((refusal, None));
         }

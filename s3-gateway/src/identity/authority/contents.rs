@@ -1,6 +1,6 @@
 //! Direct reads of the model hub's *contents*, the objects that store files under their hashes.
 //!
-//! Policies name files by their paths. Whoever reads a content must therefore also be allowed to
+//! Policies name files by their paths. A user who reads a content must also be allowed to
 //! read one of the paths that have it. Finding those takes all commits of the repository, so it is
 //! done only for a caller whose policies tell the repository's keys apart.
 
@@ -20,9 +20,9 @@ use crate::{
 
 /// Whether a request reads a content under policies that may refuse its paths.
 #[derive(Default)]
-pub(super) struct ContentCheck(AtomicBool);
+pub(super) struct HashReadCheck(AtomicBool);
 
-impl ContentCheck {
+impl HashReadCheck {
     /// Must be called with all policies that decide an action.
     pub(super) fn note_policies(
         &self,
