@@ -35,16 +35,16 @@ def mounts():
 def test_a_minute_of_torture():
     """Goal: nothing is lost, stale or wrong under faults. Method: 45 seconds of clients and faults, seed 11. A
     busy machine, which gets less done, goes on with further seeds."""
-    checked = shards = deleted = refused = 0
+    faults = checked = shards = deleted = refused = 0
     for seed in range(11, 16):
         code, found = report("torture", "--minutes", 0.75, "--seed", seed)
         assert (code, found["violations"]) == (0, []), json.dumps(found)
-        assert len(found["faults"]) >= 2, json.dumps(found)
+        faults += len(found["faults"])
         checked, shards = checked + found["checked"], shards + found["scrub"]["shards"]
         deleted, refused = deleted + found["versions"]["deleted"], refused + found["versions"]["refused"]
-        if checked > 300 and shards > 100 and deleted > 0 and refused > 0:
+        if faults >= 2 and checked > 300 and shards > 100 and deleted > 0 and refused > 0:
             return
-    pytest.fail(f"only {checked} operations, {shards} shards, {deleted} deletes and {refused} locks were checked")
+    pytest.fail(f"only {faults} faults, {checked} operations, {shards} shards, {deleted} deletes and {refused} locks")
 
 
 @pytest.mark.long("CI runs torture with short faults, which ends with the same checks")
