@@ -10,6 +10,7 @@ use comfy_table::Cell;
 use holdfast_admin_api::{AcceptedWarm, matches_machine};
 use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmProgress, WarmState};
 use holdfast_preflight::text::printable;
+use holdfast_types::ClusterLevel;
 use serde_json::json;
 
 use crate::{
@@ -38,8 +39,8 @@ pub(crate) enum CacheCommand {
     /// Withdraw a request and its pin. Its data stays cached until it is evicted or expires.
     #[command(visible_alias = "unpin")]
     Forget {
-        /// The request, as `cache status` shows it. Without its ` on MACHINES`, the request for all
-        /// machines, or else every request for that target.
+        /// The request, as `cache status` shows it. With only its target, the request for all
+        /// files and machines, or else every request for that target.
         #[arg(required_unless_present = "gateway")]
         target: Option<String>,
         /// Instead, remove a machine that is gone from the list. That happens by itself after five
@@ -62,6 +63,8 @@ pub(crate) struct WarmArgs {
     #[arg(long, value_name = "MACHINE", value_delimiter = ',')]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     on: Vec<String>,
+    #[command(flatten)]
+    selection: hub::PatternArgs,
     /// Only store the request.
     #[arg(long)]
     no_wait: bool,
@@ -83,10 +86,11 @@ pub(crate) async fn run(
         }
         CacheCommand::Forget { target, gateway } => {
             let mut target = target.clone().unwrap_or_default();
-            let end = target.find(" on ").unwrap_or(target.len());
-            if !target.contains('@') && !target.starts_with("s3://") {
+            let end = [" on ", " --"].iter().filter_map(|it| target.find(it)).min();
+            let end = end.unwrap_or(target.len());
+            if !target[..end].contains('@') && !target.starts_with("s3://") {
                 target.insert_str(end, "@main");
-            } else if target.strip_prefix("s3://").is_some_and(|path| !path.contains('/')) {
+            } else if target[..end].strip_prefix("s3://").is_some_and(|path| !path.contains('/')) {
                 target.insert(end, '/');
             }
             let query = gateway.as_deref().map_or(("target", &*target), |name| ("gateway", name));
@@ -95,7 +99,11 @@ pub(crate) async fn run(
     }
 }
 
-async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, ClientError> {
+/// The parameters of the request.
+async fn warm_query(
+    client: &Client,
+    args: &WarmArgs,
+) -> Result<Vec<(&'static str, String)>, ClientError> {
     let mut query = match args.target.strip_prefix("s3://") {
         Some(path) => {
             let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
@@ -104,6 +112,22 @@ async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, Cl
         None => hub::locate_revision(client, &args.target).await?,
     };
     query.extend([("pin", args.pin.to_string()), ("machines", args.on.join(","))]);
+    let patterns = args.selection.patterns();
+    if !patterns.is_empty() {
+        // A node of release 0.5 would ignore the parameter, and warm every file.
+        let needed = ClusterLevel::RECORDS;
+        if client.call(routes::LEVEL, &[]).await?.level < needed {
+            return Err(ClientError::Hub(format!(
+                "--include and --exclude need cluster level {needed}; see docs/upgrade.md"
+            )));
+        }
+        query.push(("patterns", serde_json::to_string(&patterns)?));
+    }
+    Ok(query)
+}
+
+async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, ClientError> {
+    let query = warm_query(client, args).await?;
     let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let AcceptedWarm { target, mut notes } = client.call(routes::CACHE_WARM, &query).await?;
     if args.no_wait {

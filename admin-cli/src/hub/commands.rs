@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use glob::Pattern;
 use holdfast_hub_format::{
-    COMMIT_FILES_MAX, FILES, RefKind, RepoKind, Repository, TAG_RULE, is_file_path, is_revision,
-    is_tag,
+    COMMIT_FILES_MAX, FilePatterns, RefKind, RepoKind, Repository, RevisionTarget, TAG_RULE,
+    is_file_path, is_tag, parse_pattern,
 };
 use holdfast_remote::s3::CallError;
 use holdfast_types::amount::{parse_bytes, parse_duration};
@@ -66,7 +66,7 @@ pub(crate) enum HubCommand {
     /// Pushes move a branch, but never a tag. A new name becomes a tag.
     Tag {
         /// The commit, or another tag of it.
-        #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
+        #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = RevisionTarget::parse)]
         target: RevisionTarget,
         /// The tag's name.
         #[arg(value_parser = parse_tag)]
@@ -132,7 +132,7 @@ pub(crate) enum HubCommand {
 #[derive(Args)]
 pub(crate) struct HubImportArgs {
     /// The repository, and a branch, tag or commit other than main.
-    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
+    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = RevisionTarget::parse)]
     pub(super) target: RevisionTarget,
     /// The hub to copy from.
     #[arg(long, default_value = PUBLIC_HUB, value_name = "URL", value_parser = parse_hub_url)]
@@ -150,20 +150,20 @@ pub(crate) struct HubImportArgs {
     #[arg(long)]
     pub(super) replace: bool,
     #[command(flatten)]
-    pub(super) patterns: FilePatterns,
+    pub(super) selection: PatternArgs,
 }
 
 #[derive(Args)]
 pub(crate) struct HubPullArgs {
     /// The repository, and a branch, tag or commit other than main.
-    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
+    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = RevisionTarget::parse)]
     pub(super) target: RevisionTarget,
     /// Keep the files, and keep the tag at this commit until the next --pin. `hub remove` with the
     /// tag ends that.
     #[arg(long)]
     pub(super) pin: bool,
     #[command(flatten)]
-    pub(super) patterns: FilePatterns,
+    pub(super) selection: PatternArgs,
 }
 
 #[derive(Args)]
@@ -191,13 +191,13 @@ pub(crate) struct HubPushArgs {
     #[arg(long, value_parser = parse_message)]
     pub(super) message: Option<String>,
     #[command(flatten)]
-    pub(super) patterns: FilePatterns,
+    pub(super) selection: PatternArgs,
 }
 
 #[derive(Args)]
 pub(crate) struct HubRemoveArgs {
     /// The repository, and a tag, commit or directory unless all of them are to be deleted.
-    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
+    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = RevisionTarget::parse)]
     pub(super) target: RevisionTarget,
     /// Let a later import reuse the commit ID for other files. Clients that have loaded the commit
     /// must then clear their caches.
@@ -233,14 +233,8 @@ pub(crate) struct HubPruneArgs {
     pub(super) yes: bool,
 }
 
-#[derive(Clone)]
-pub(crate) struct RevisionTarget {
-    pub(super) repository: Repository,
-    pub(super) revision: Option<String>,
-}
-
 #[derive(Args)]
-pub(super) struct FilePatterns {
+pub(crate) struct PatternArgs {
     /// Only the files that match, as in '*.json' or 'onnx/'. * also matches /. Can be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
     pub(super) include: Vec<Pattern>,
@@ -249,35 +243,21 @@ pub(super) struct FilePatterns {
     pub(super) exclude: Vec<Pattern>,
 }
 
-impl FilePatterns {
-    pub(super) fn selects(&self, path: &str) -> bool {
-        let is_included = !self.has_includes() || self.include.iter().any(|it| it.matches(path));
-        is_included && !self.excludes(path)
-    }
-
-    pub(super) fn excludes(&self, path: &str) -> bool {
-        self.exclude.iter().any(|pattern| pattern.matches(path))
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.include.is_empty() && self.exclude.is_empty()
-    }
-
-    pub(super) fn has_includes(&self) -> bool {
-        !self.include.is_empty()
+impl PatternArgs {
+    pub(crate) fn patterns(&self) -> FilePatterns {
+        FilePatterns { include: self.include.clone(), exclude: self.exclude.clone() }
     }
 
     /// Checks that the selected files can be published, and that no pattern is misspelled.
     pub(super) fn check<T>(&self, files: &BTreeMap<String, T>) -> Result<(), CallError> {
-        let unused = self.include.iter().find(|it| !files.keys().any(|path| it.matches(path)));
         let problem = if files.len() > COMMIT_FILES_MAX {
             format!("there are more than {COMMIT_FILES_MAX} files; select some with --include")
         } else if files.keys().map(String::len).sum::<usize>() > PATHS_BYTES_MAX {
             "the files' paths are too long in total; select some with --include".to_owned()
         } else if let Some(path) = files.keys().find(|path| !is_file_path(path)) {
             format!("the path {path:?} is unsafe or too long; leave it out with --exclude")
-        } else if let Some(pattern) = unused {
-            format!("--include '{pattern}' selects no file")
+        } else if let Err(unused) = self.patterns().check_used(&files.keys()) {
+            unused
         } else if files.is_empty() {
             "there are no files to publish".to_owned()
         } else {
@@ -288,10 +268,7 @@ impl FilePatterns {
 }
 
 fn parse_repository(text: &str) -> Result<Repository, &'static str> {
-    Repository::parse(text).ok_or(
-        "expected ORG/NAME, datasets/ORG/NAME or kernels/ORG/NAME, made of letters, digits, '-', \
-         '_' and '.'",
-    )
+    Repository::parse(text).ok_or(Repository::RULE)
 }
 
 fn parse_key_prefix(text: &str) -> Result<String, &'static str> {
@@ -300,16 +277,6 @@ fn parse_key_prefix(text: &str) -> Result<String, &'static str> {
         return Ok(format!("{}/{id}", kind.plural()));
     }
     Ok(parse_repository(text)?.prefix())
-}
-
-pub(super) fn parse_target(text: &str) -> Result<RevisionTarget, &'static str> {
-    let (name, revision) = text.split_once('@').map_or((text, None), |(name, it)| (name, Some(it)));
-    if !revision.is_none_or(|it| is_revision(it) || it == FILES) {
-        return Err("a revision is made of letters, digits, '-', '_', '.' and '/'");
-    }
-    // The hub serves `main` for HEAD, so a tag of that name could never be read.
-    let revision = revision.map(|it| if it == "HEAD" { "main" } else { it });
-    Ok(RevisionTarget { repository: parse_repository(name)?, revision: revision.map(Into::into) })
 }
 
 fn parse_tag(text: &str) -> Result<String, &'static str> {
@@ -322,10 +289,6 @@ fn parse_message(text: &str) -> Result<String, &'static str> {
 
 fn parse_kind(text: &str) -> Result<RefKind, &'static str> {
     RefKind::parse(text).ok_or("expected tag or branch")
-}
-
-fn parse_pattern(text: &str) -> Result<Pattern, glob::PatternError> {
-    if text.ends_with('/') { Pattern::new(&format!("{text}*")) } else { Pattern::new(text) }
 }
 
 fn parse_hub_url(text: &str) -> Result<Url, &'static str> {

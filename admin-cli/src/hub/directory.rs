@@ -45,7 +45,7 @@ impl LocalDirectory<'_> {
     pub(super) async fn list(&self) -> Result<CommitList, CallError> {
         let mut sizes = BTreeMap::new();
         self.walk("", &[&self.read_rules("", ".git/info/exclude")?], &mut sizes)?;
-        self.0.patterns.check(&sizes)?;
+        self.0.selection.check(&sizes)?;
         note(&format!("hashing {} files, {}", sizes.len(), bytes(sizes.values().sum())));
         let files = stream::iter(sizes).map(|(path, size)| self.describe(path, size));
         Ok(CommitList::new(files.buffer_unordered(FILES_AT_ONCE).try_collect().await?))
@@ -60,6 +60,7 @@ impl LocalDirectory<'_> {
         let directory = self.0.directory.join(prefix);
         let own_rules = self.read_rules(prefix, ".gitignore")?;
         let rules = [&[&own_rules], outer_rules].concat();
+        let patterns = self.0.selection.patterns();
         for entry in fs::read_dir(&directory).map_err(|why| unreadable(&directory, why))? {
             let entry = entry.map_err(|why| unreadable(&directory, why))?;
             let on_disk = entry.path();
@@ -74,7 +75,7 @@ impl LocalDirectory<'_> {
                 note(&format!("left out {path}, which links to a directory that contains it"));
             } else if on_disk.is_dir() {
                 self.walk(&format!("{path}/"), &rules, sizes)?;
-            } else if self.0.patterns.selects(&path) {
+            } else if patterns.selects(&path) {
                 let metadata = fs::metadata(&on_disk).map_err(|why| unreadable(&on_disk, why))?;
                 if !metadata.is_file() || entry.file_name().to_str().is_none() {
                     let why = "it is not a regular file with a UTF-8 name; --exclude it";

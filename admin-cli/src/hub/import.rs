@@ -57,7 +57,8 @@ pub(super) async fn run(
     let (mut list, selected) = select_files(repo, origin, source, args, tag).await?;
     // A partial import with `--replace` into a pull-through repository needs its own commit ID.
     // Under upstream's ID, pull-through would serve the selected files as the whole commit.
-    let needs_own_id = origin == RepoOrigin::Upstream && args.replace && !args.patterns.is_empty();
+    let is_partial = !args.selection.patterns().is_empty();
+    let needs_own_id = origin == RepoOrigin::Upstream && args.replace && is_partial;
     let commit = if needs_own_id { list.fingerprint() } else { source.commit.clone() };
     let url = args.from.origin().ascii_serialization() + args.from.path();
     list.upstream = Some(CommitUpstream { url, commit: source.commit.clone() });
@@ -87,9 +88,9 @@ async fn select_files(
     args: &HubImportArgs,
     tag: Option<&str>,
 ) -> Result<(CommitList, BTreeSet<String>), CallError> {
-    let patterns = &args.patterns;
+    let patterns = args.selection.patterns();
     let mut shown = CommitList::default();
-    if let Some(tag) = tag.filter(|_| patterns.has_includes() && !args.replace)
+    if let Some(tag) = tag.filter(|_| !patterns.include.is_empty() && !args.replace)
         && let Some(commit) = read_tag(repo.store, repo.repository, tag).await?
     {
         shown = repo.read_list(&commit).await?.unwrap_or_default();
@@ -102,7 +103,7 @@ async fn select_files(
         patterns.selects(path) || (is_kept && !patterns.excludes(path))
     };
     let files = source.list(&|path| is_selected(path) || (on_demand && is_file_path(path))).await?;
-    patterns.check(&files)?;
+    args.selection.check(&files)?;
     let selected: BTreeSet<String> = files.keys().filter(|it| is_selected(it)).cloned().collect();
     let kept = selected.iter().filter(|path| !patterns.selects(path)).count();
     if kept > 0 {

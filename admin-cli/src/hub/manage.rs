@@ -3,16 +3,14 @@
 use comfy_table::Cell;
 use holdfast_hub_format::{
     FILES, RefKind, RemovalReport, RepoIndex, Repository, RevisionKind, RevisionSummary,
-    delete_markers, is_commit, may_have_versions, read_catalog, read_tag, remove_revisions,
+    RevisionTarget, delete_markers, is_commit, may_have_versions, read_catalog, read_tag,
+    remove_revisions,
 };
 use holdfast_preflight::text::printable;
 use holdfast_remote::s3::CallError;
 
 use super::{
-    bucket::HubBucket,
-    commands::{HubRemoveArgs, RevisionTarget},
-    failure, note,
-    prune::read_uses,
+    bucket::HubBucket, commands::HubRemoveArgs, failure, note, prune::read_uses,
     publish::removed_meanwhile,
 };
 use crate::{

@@ -33,12 +33,12 @@ mod verify;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast_hub_format::{HubToken, TokenScope, read_tag};
+use holdfast_hub_format::{HubToken, RevisionTarget, TokenScope, read_tag};
 use holdfast_preflight::text::printable;
 use holdfast_remote::s3::CallError;
 use serde_json::json;
 
-pub(crate) use self::commands::HubCommand;
+pub(crate) use self::commands::{HubCommand, PatternArgs};
 use self::{
     bucket::HubBucket,
     publish::{CommitDraft, Publication},
@@ -106,7 +106,7 @@ pub(crate) async fn locate_revision(
     client: &Client,
     text: &str,
 ) -> Result<Vec<(&'static str, String)>, ClientError> {
-    let commands::RevisionTarget { mut repository, revision } = commands::parse_target(text)
+    let RevisionTarget { mut repository, revision } = RevisionTarget::parse(text)
         .map_err(|why| format!("{text} is neither s3://BUCKET/PREFIX nor a model: {why}"))
         .map_err(ClientError::InvalidArguments)?;
     let mut revision = revision.unwrap_or_else(|| "main".to_owned());

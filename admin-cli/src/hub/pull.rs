@@ -39,8 +39,8 @@ pub(super) async fn run(
         id: format!("{:x}-{:x}", now.as_nanos(), std::process::id()),
         repository: args.target.repository.url_path(),
         revision: args.target.revision.clone().unwrap_or_else(|| "main".to_owned()),
-        include: args.patterns.include.iter().map(ToString::to_string).collect(),
-        exclude: args.patterns.exclude.iter().map(ToString::to_string).collect(),
+        include: args.selection.include.iter().map(ToString::to_string).collect(),
+        exclude: args.selection.exclude.iter().map(ToString::to_string).collect(),
         pin: args.pin,
     };
     let view = wait(client, &request).await?;

@@ -4,6 +4,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `names` | repositories, revisions, paths and their keys |
+//! | `patterns` | selecting files by their paths |
 //! | `commit` | the list of a commit's files |
 //! | `chunk_lists` | the keys of the hints that spare Xet clients an upload |
 //! | `metadata` | the fields of a model's description |
@@ -31,6 +32,7 @@ mod locks;
 mod metadata;
 mod names;
 mod objects;
+mod patterns;
 mod placement;
 mod publishing;
 mod reader;
@@ -55,9 +57,10 @@ pub use self::{
     locks::{CommitHold, HOLD_SECONDS, SWEEP_SECONDS, is_full},
     metadata::ModelMetadata,
     names::{
-        FILES, RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_git_path, is_hex,
-        is_inner_path, is_revision, is_tag,
+        FILES, RepoKind, Repository, RevisionTarget, TAG_RULE, is_commit, is_file_path,
+        is_git_path, is_hex, is_inner_path, is_revision, is_tag,
     },
+    patterns::{FilePatterns, parse_pattern},
     reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
     refs::{RefKind, check_pushable, list_tags, ref_kind, tag_refusal},
     relocation::{

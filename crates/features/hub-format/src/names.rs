@@ -74,6 +74,10 @@ pub struct Repository {
 }
 
 impl Repository {
+    /// Explains [`Self::parse`] to users.
+    pub const RULE: &str = "expected ORG/NAME, datasets/ORG/NAME or kernels/ORG/NAME, made of \
+                            letters, digits, '-', '_' and '.'";
+
     /// `None` unless `id` is a valid `ORG/NAME` or `NAME`.
     #[must_use]
     pub fn new(kind: RepoKind, id: &str) -> Option<Self> {
@@ -223,6 +227,32 @@ impl TryFrom<String> for Repository {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let parse = |(kind, id)| Self::new(RepoKind::from_plural(kind)?, id);
         text.split_once('/').and_then(parse).ok_or("the repository's name is not valid")
+    }
+}
+
+/// `ORG/NAME[@REVISION]`.
+#[derive(Clone, Debug)]
+pub struct RevisionTarget {
+    /// The part before `@`.
+    pub repository: Repository,
+    /// A tag, a commit, a plain directory or [`FILES`].
+    pub revision: Option<String>,
+}
+
+impl RevisionTarget {
+    /// Parses a name as users type it.
+    ///
+    /// # Errors
+    /// The rule that `text` breaks.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let split = text.split_once('@');
+        let (name, revision) = split.map_or((text, None), |(name, it)| (name, Some(it)));
+        if !revision.is_none_or(|it| is_revision(it) || it == FILES) {
+            return Err("a revision is made of letters, digits, '-', '_', '.' and '/'");
+        }
+        // The hub serves `main` for HEAD, so a tag of that name could never be read.
+        let revision = revision.map(|it| if it == "HEAD" { "main" } else { it }.to_owned());
+        Ok(Self { repository: Repository::parse(name).ok_or(Repository::RULE)?, revision })
     }
 }
 

@@ -20,6 +20,19 @@ function parseTarget(target) {
 }
 
 /**
+ * @param {string} text A target, and any ` --include PATTERN` and ` --exclude PATTERN` after it.
+ * @returns {Query}
+ */
+function parseRequest(text) {
+  const [target, ...options] = text.split(/ --(?=include |exclude )/);
+  /** @param {string} name */
+  const values = (name) =>
+    options.filter((it) => it.startsWith(name)).map((it) => it.slice(name.length + 1));
+  const patterns = JSON.stringify({ include: values("include"), exclude: values("exclude") });
+  return { ...parseTarget(target), patterns };
+}
+
+/**
  * `check` throws if the page that offered the target is out of date.
  * @param {{target?: string, machines?: string, pin?: boolean, check?: () => Promise<void>}} preset
  */
@@ -30,7 +43,7 @@ export function warm({ target, machines, pin, check } = {}) {
   async function submit() {
     await check?.();
     const query = {
-      ...parseTarget(name.value),
+      ...parseRequest(name.value),
       pin: String(isPinned.checked),
       machines: chosen.value.replaceAll(" ", ""),
     };

@@ -12,10 +12,9 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use glob::Pattern;
 use holdfast_hub_format::{
-    CommitList, FetchState, HubTag, PullRequest, PullView, RepoOrigin, RepoStore, Repository,
-    is_commit, replacing,
+    CommitList, FetchState, FilePatterns, HubTag, PullRequest, PullView, RepoOrigin, RepoStore,
+    Repository, is_commit, replacing,
 };
 use tokio::{sync::watch, time::sleep};
 
@@ -332,19 +331,8 @@ async fn read_needed(
 }
 
 fn select(request: &PullRequest, list: &CommitList) -> HubResult<BTreeSet<String>> {
-    let parse = |texts: &[String]| {
-        let patterns = texts.iter().map(|text| Pattern::new(text)).collect::<Result<Vec<_>, _>>();
-        patterns.map_err(|error| HubError::bad_request(error.to_string()))
-    };
-    let include = parse(&request.include)?;
-    let exclude = parse(&request.exclude)?;
-    if let Some(unused) = include.iter().find(|it| !list.files.keys().any(|path| it.matches(path)))
-    {
-        return Err(HubError::bad_request(format!("--include '{unused}' selects no file")));
-    }
-    let selects = |path: &&String| {
-        (include.is_empty() || include.iter().any(|it| it.matches(path)))
-            && !exclude.iter().any(|it| it.matches(path))
-    };
-    Ok(list.files.keys().filter(selects).cloned().collect())
+    let patterns = FilePatterns::parse(&request.include, &request.exclude);
+    let patterns = patterns.map_err(HubError::bad_request)?;
+    patterns.check_used(&list.files.keys()).map_err(HubError::bad_request)?;
+    Ok(list.files.keys().filter(|path| patterns.selects(path)).cloned().collect())
 }

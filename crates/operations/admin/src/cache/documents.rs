@@ -83,11 +83,13 @@ pub(crate) struct WarmRequest {
 }
 
 impl WarmRequest {
-    /// Identifies the request. One target can have several requests, for different machines.
+    /// Identifies the request. One target can have several requests, for different files or
+    /// machines.
     pub(super) fn name(&self) -> String {
+        let files = format!("{}{}", self.target, self.target.patterns);
         match self.machines.is_empty() {
-            true => self.target.to_string(),
-            false => format!("{} on {}", self.target, self.machines.join(",")),
+            true => files,
+            false => format!("{files} on {}", self.machines.join(",")),
         }
     }
 

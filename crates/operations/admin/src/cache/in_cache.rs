@@ -45,7 +45,7 @@ impl UpstreamSource {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let pin = |(bucket, prefix): (String, String)| {
-            let target = WarmTarget { bucket, prefix, revision: None };
+            let target = WarmTarget { bucket, prefix, ..WarmTarget::default() };
             // With these machines, its name differs from that of the store's pin for its target.
             let machines = vec!["this machine".to_owned()];
             WarmRequest {
@@ -118,7 +118,7 @@ impl WarmSource for UpstreamSource {
     }
 
     async fn keys(&self, request: &WarmRequest) -> Result<TargetKeys, String> {
-        let WarmTarget { bucket, prefix, revision } = &request.target;
+        let WarmTarget { bucket, prefix, revision, .. } = &request.target;
         if revision.is_none() {
             let keys = self.client.list(bucket, prefix, OBJECTS_MAX).await;
             return Ok(TargetKeys {

@@ -35,21 +35,25 @@ use glob::Pattern;
 use holdfast_admin_api::{AcceptedWarm, matches_machine};
 use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmRequestView, WarmState};
 use holdfast_engine_api::StoreError;
-use holdfast_hub_format::{Repository, is_revision};
+use holdfast_hub_format::{FilePatterns, Repository, is_revision};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, denied, invalid},
 };
+use holdfast_types::ClusterLevel;
 
 use self::{
     documents::{CachePlan, GONE_SECONDS, GatewayReport, SILENT_SECONDS, WarmRequest},
-    target::WarmTarget,
+    target::{OBJECTS_MAX, WarmTarget},
 };
 use crate::operations::Admin;
 
 /// The most patterns of one request, and the length of each.
 const MACHINES_MAX: usize = 100;
 const PATTERN_BYTES_MAX: usize = 260;
+
+/// The limit for the `--include` and `--exclude` of one request, which are part of its name.
+const FILE_PATTERNS_BYTES_MAX: usize = 1_024;
 
 /// The most requests for all gateways, and the most for chosen machines. They are limited because
 /// every gateway checks each request's keys again and again, and reports on each request.
@@ -99,10 +103,7 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let target = parse_target(request)?;
     let machines = parse_machines(request.value("machines"))?;
     authorize(admin, request, &target).await?;
-    let found = target.keys(&*admin.store, 0).await?;
-    if found.keys.is_empty() && found.notes.is_empty() {
-        return Err(invalid("InvalidArgument", format!("{target} has no objects")));
-    }
+    check_files(admin, &target).await?;
     admin.replay_guard.admit_request(request).await?;
     let new = WarmRequest {
         id: format!("{:016x}", admin.random.next_u64()),
@@ -131,13 +132,32 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     Ok(AcceptedWarm { target: name, notes })
 }
 
+/// Refuses a target without objects, and a misspelled pattern.
+async fn check_files(admin: &Admin, target: &WarmTarget) -> AdminResult<()> {
+    let mut enough = 0;
+    if !target.patterns.is_empty() {
+        // Release 0.5 would drop the patterns from the plan, and fetch every file.
+        admin.store.require_level(ClusterLevel::RECORDS, "warming with patterns").await?;
+        enough = OBJECTS_MAX;
+    }
+    let found = target.keys(&*admin.store, enough).await?;
+    let why = match found.unused_pattern {
+        Some(unused) => format!("{unused} of {target}"),
+        None if found.keys.is_empty() && found.notes.is_empty() => {
+            format!("{target}{} has no objects", target.patterns)
+        }
+        None => return Ok(()),
+    };
+    Err(invalid("InvalidArgument", why))
+}
+
 /// Points out the patterns that may be misspelt, and the pins that the request does not replace.
 fn notes_on(new: &WarmRequest, plan: &CachePlan) -> Vec<String> {
     let is_unused =
         |pattern: &&String| plan.slots.values().all(|it| !matches_machine(pattern, &it.name));
     let unused = new.machines.iter().filter(is_unused).map(|it| format!("no machine matches {it}"));
     let others = plan.requests.iter().filter(|it| {
-        it.pinned && it.machines != new.machines && it.target.to_string() == new.target.to_string()
+        it.pinned && it.name() != new.name() && it.target.to_string() == new.target.to_string()
     });
     let others = others.map(|it| format!("the pin {} stays until it is withdrawn", it.name()));
     unused.chain(others).collect()
@@ -158,16 +178,27 @@ fn parse_machines(text: &str) -> AdminResult<Vec<String>> {
     Err(invalid("InvalidArgument", why))
 }
 
+/// Parses `{"include": [...], "exclude": [...]}`.
+fn parse_patterns(json: &str) -> AdminResult<FilePatterns> {
+    if json.len() > FILE_PATTERNS_BYTES_MAX {
+        let why = format!("the patterns have more than {FILE_PATTERNS_BYTES_MAX} bytes; use fewer");
+        return Err(invalid("InvalidArgument", why));
+    }
+    serde_json::from_str(json).map_err(|why| invalid("InvalidArgument", why.to_string()))
+}
+
 fn parse_target(request: &AdminRequest<'_>) -> AdminResult<WarmTarget> {
     let bucket = request.required("bucket")?.to_owned();
+    let patterns = parse_patterns(request.parameter("patterns").unwrap_or("{}"))?;
     let Some(name) = request.parameter("repository") else {
-        return Ok(WarmTarget { bucket, prefix: request.value("prefix").into(), revision: None });
+        let prefix = request.value("prefix").into();
+        return Ok(WarmTarget { bucket, prefix, revision: None, patterns });
     };
     let revision = request.required("revision")?;
     let wrong = || invalid("InvalidArgument", format!("{name}@{revision} is not a revision"));
     let repository = Repository::parse(name).filter(|_| is_revision(revision)).ok_or_else(wrong)?;
     let revision = Some((repository.url_path(), revision.to_owned()));
-    Ok(WarmTarget { bucket, prefix: repository.prefix(), revision })
+    Ok(WarmTarget { bucket, prefix: repository.prefix(), revision, patterns })
 }
 
 async fn authorize(
@@ -235,7 +266,7 @@ mod tests {
 
     #[test]
     fn old_reports_and_requests_age_out() {
-        let target = WarmTarget { bucket: "b".into(), prefix: String::new(), revision: None };
+        let target = WarmTarget { bucket: "b".into(), ..WarmTarget::default() };
         let request = WarmRequest {
             id: "new".into(),
             target,
@@ -262,7 +293,7 @@ mod tests {
     fn a_request_for_machines_concerns_only_those() {
         let request = WarmRequest {
             id: "id".into(),
-            target: WarmTarget { bucket: "b".into(), prefix: String::new(), revision: None },
+            target: WarmTarget { bucket: "b".into(), ..WarmTarget::default() },
             pinned: true,
             created_seconds: 0,
             machines: parse_machines("b1:9000,a*,a*").unwrap(),

@@ -47,7 +47,7 @@ pub(crate) async fn report(
             progress.notes.truncate(NOTES_MAX);
             progress.notes.iter_mut().chain([&mut progress.error]).for_each(sanitize);
             if may_read(admin, request, &wanted.target).await? {
-                assigned.push(without_machines(wanted));
+                assigned.push(for_cache(wanted));
             } else {
                 let error = format!("its key {} {}", request.signer, wanted.target.needs());
                 progress = WarmProgress { state: WarmState::Failed, error, ..Default::default() };
@@ -83,11 +83,19 @@ async fn may_read(
     }
 }
 
-/// Hides the names of other machines. A hash of them keeps the requests of one target apart.
-fn without_machines(request: &WarmRequest) -> WarmRequest {
-    let hash = sha256_hex(request.machines.join(",").as_bytes())[..8].to_owned();
-    let machines = Vec::from_iter((!request.machines.is_empty()).then_some(hash));
-    WarmRequest { machines, ..request.clone() }
+/// Hides the names of other machines, and the patterns, which caches do not evaluate. A hash of
+/// both keeps the requests of one target apart.
+fn for_cache(request: &WarmRequest) -> WarmRequest {
+    let mut target = request.target.clone();
+    let patterns = std::mem::take(&mut target.patterns);
+    let hidden = format!("{}{patterns}", request.machines.join(","));
+    let hash = sha256_hex(hidden.as_bytes())[..8].to_owned();
+    if !patterns.is_empty() {
+        // A cache lists a prefix itself, but gets the keys of a revision from `keys`.
+        target.revision.get_or_insert_with(|| (request.target.to_string(), hash.clone()));
+    }
+    let machines = Vec::from_iter((!hidden.is_empty()).then_some(hash));
+    WarmRequest { target, machines, ..request.clone() }
 }
 
 /// Makes a text safe to store, and to print on an operator's terminal.

@@ -8,7 +8,9 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{GetObject, ListObjects},
 };
-use holdfast_hub_format::{CommitFile, CommitList, FILES, HubTag, Repository, is_commit};
+use holdfast_hub_format::{
+    CommitFile, CommitList, FILES, FilePatterns, HubTag, Repository, is_commit,
+};
 use holdfast_s3_gateway::admin::Permissions;
 use serde::{Deserialize, Serialize};
 
@@ -25,13 +27,16 @@ const NAMED_FILES_MAX: usize = 3;
 
 /// The objects below a prefix, or a revision of a repository in the hub's bucket. The hub reads the
 /// stored form too, because it must not evict what is pinned.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct WarmTarget {
     pub(super) bucket: String,
     /// For a repository, the start of all its keys.
     pub(super) prefix: String,
     /// The repository as `ORG/NAME`, and the revision: a tag, a commit or a plain directory.
     pub(super) revision: Option<(String, String)>,
+    /// Which of its files are wanted. They are not displayed.
+    #[serde(default, skip_serializing_if = "FilePatterns::is_empty")]
+    pub(super) patterns: FilePatterns,
 }
 
 /// The keys that a target stands for.
@@ -43,6 +48,9 @@ pub(crate) struct TargetKeys {
     pub(super) lacks_weights: bool,
     /// What the keys leave out.
     pub(super) notes: Vec<String>,
+    /// Names a pattern that selects no file.
+    #[serde(skip)]
+    pub(super) unused_pattern: Option<String>,
 }
 
 impl fmt::Display for WarmTarget {
@@ -70,7 +78,7 @@ impl WarmTarget {
         format!("needs s3:ListBucket and s3:GetObject for {}/{}*", self.bucket, self.prefix)
     }
 
-    /// The current keys. A listing ends once it has more than `enough`.
+    /// The current keys. A listing ends once it has more than `enough`, whatever the patterns.
     pub(super) async fn keys(
         &self,
         store: &dyn ObjectStore,
@@ -86,7 +94,7 @@ impl WarmTarget {
         let tag = tag.and_then(|body| HubTag::parse(&body));
         let commit = tag.as_ref().map_or(revision, |tag| &tag.commit);
         let Some(json) = self.read(store, repository.commit_key(commit)).await? else {
-            return self.list(store, repository.files_prefix(revision), enough).await;
+            return self.list_selected(store, &repository.files_prefix(revision), enough).await;
         };
         let list = CommitList::parse(&json)
             .map_err(|why| invalid(format!("cannot read the files of commit {commit}: {why}")))?;
@@ -109,7 +117,22 @@ impl WarmTarget {
             list.files.retain(|path, _| format!("{directory}{path}").starts_with(&self.prefix));
             return self.keys_of_commit(store, &repository, commit, &list).await;
         }
-        self.list(store, self.prefix.clone(), enough).await
+        self.list_selected(store, &self.prefix, enough).await
+    }
+
+    async fn list_selected(
+        &self,
+        store: &dyn ObjectStore,
+        prefix: &str,
+        enough: usize,
+    ) -> Result<TargetKeys, StoreError> {
+        let mut found = self.list(store, prefix.to_owned(), enough).await?;
+        if found.keys.len() <= enough {
+            let paths = found.keys.iter().map(|key| path_below(prefix, key));
+            found.unused_pattern = self.patterns.check_used(&paths).err();
+            found.keys.retain(|key| self.patterns.selects(path_below(prefix, key)));
+        }
+        Ok(found)
     }
 
     /// The commit's stored files.
@@ -131,7 +154,11 @@ impl WarmTarget {
         let mut keys = BTreeSet::new();
         let mut unfetched = Vec::new();
         let mut has_weights = false;
-        for (path, file) in &list.files {
+        let directory = repository.files_prefix(commit);
+        let start = if self.revision.is_some() { &directory } else { &self.prefix };
+        let relative = |path: &String| path_below(start, &format!("{directory}{path}")).to_owned();
+        let unused_pattern = self.patterns.check_used(&list.files.keys().map(relative)).err();
+        for (path, file) in list.files.iter().filter(|it| self.patterns.selects(&relative(it.0))) {
             let listed = repository.file_key(commit, path, file);
             let stored = match list.on_demand {
                 true => [repository.fetch_key(commit, path, file), listed]
@@ -148,7 +175,7 @@ impl WarmTarget {
         }
         let lacks_weights = !has_weights && unfetched.iter().any(|(path, it)| it.is_weights(path));
         let notes = Vec::from_iter(describe_unfetched(unfetched));
-        Ok(TargetKeys { keys: keys.into_iter().collect(), lacks_weights, notes })
+        Ok(TargetKeys { keys: keys.into_iter().collect(), lacks_weights, notes, unused_pattern })
     }
 
     async fn list(
@@ -191,6 +218,13 @@ impl WarmTarget {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The path that patterns see: the key without the directory that `prefix` names or ends in.
+fn path_below<'a>(prefix: &str, key: &'a str) -> &'a str {
+    let directory = prefix.rfind('/').map_or(0, |at| at + 1);
+    let below = key.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('/'));
+    below.or(key.get(directory..)).unwrap_or(key)
 }
 
 /// Names the largest of the files that pull-through has not fetched.
