@@ -75,7 +75,7 @@ def used_bytes(cluster):
 
 def measured_bytes(cluster):
     page = samples(scrape(cluster, "/minio/v2/metrics/bucket")[1])
-    return next(size for name, size in page.items() if name.startswith('minio_bucket_usage_total_bytes{bucket="hub"'))
+    return next(size for name, size in page.items() if "usage_total_bytes" in name and 'bucket="hub"' in name)
 
 
 def prune(cluster, name):
