@@ -217,7 +217,8 @@ impl HubBucket {
                 let page = expect_root(&xml, "ListMultipartUploadsResult")?;
                 after = None;
                 for upload in page.children.iter().filter(|child| child.name == "Upload") {
-                    let (key, id) = (upload.text_of("Key"), upload.text_of("UploadId"));
+                    let key = upload.text_of("Key");
+                    let id = upload.text_of("UploadId");
                     if selects(key) {
                         note(&format!("aborting an unfinished upload of {key}"));
                         self.upload(key, id).abort().await?;

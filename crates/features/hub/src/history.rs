@@ -63,7 +63,8 @@ pub(crate) async fn list(access: &RepoAccess<'_>, snapshot: &RepoSnapshot) -> Hu
         // Renewing it ever more rarely finds a cycle of any length.
         let shown = shown.as_ref().filter(|_| !number.is_power_of_two());
         let shown = shown.unwrap_or(&entries[first].commit);
-        let (number, from) = (number.saturating_add(1), &next.commit);
+        let number = number.saturating_add(1);
+        let from = &next.commit;
         // The link names the commit, because a branch can move between two pages.
         let route = format!("commits/{commit}?p={number}&limit={limit}&from={from}&shown={shown}");
         let url = client.url(&api_path(repository, &route))?;
