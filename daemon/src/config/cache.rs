@@ -48,6 +48,8 @@ pub struct CacheSettings {
     pub(crate) key: Option<CacheKey>,
     /// The bucket and the prefix of each local pin.
     pub(crate) pins: Vec<(String, String)>,
+    /// Whether directories may have objects that the store encrypts.
+    pub(crate) allows_plaintext: bool,
     certs_dir: Option<PathBuf>,
     allows_plain_http: bool,
     cas: TrustedCas,
@@ -112,6 +114,7 @@ impl CacheSettings {
             name: env("HOLDFAST_CACHE_NAME").map(str::to_owned),
             key,
             pins,
+            allows_plaintext: env("HOLDFAST_CACHE_PLAINTEXT").map_or(Ok(false), parse_plaintext)?,
             cache_free_percent: disk_cache::read_free_percent(env)?,
             allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
                 .map_or(Ok(false), parse_plain_http)?,
@@ -164,6 +167,17 @@ fn read_key<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Result<Option<CacheKey
         _ => Err(FatalError::new(
             format!("invalid settings: only one of {ACCESS_KEY} and {SECRET_KEY} is set"),
             "set both, or neither",
+        )),
+    }
+}
+
+fn parse_plaintext(text: &str) -> Result<bool, FatalError> {
+    match text.to_ascii_lowercase().as_str() {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err(FatalError::new(
+            format!("invalid settings: HOLDFAST_CACHE_PLAINTEXT is {text}"),
+            "use on or off",
         )),
     }
 }

@@ -1,7 +1,7 @@
 //! The metrics of `holdfastd cache`. Those of its memory, disk and process are a gateway's.
 
 use holdfast_admin::CacheAgent;
-use holdfast_cache::{MemoryCacheStats, ProxyStats};
+use holdfast_cache::{MemoryCacheStats, ModelDirectoryStats, ProxyStats};
 use holdfast_disk_cache::DiskCacheStats;
 use holdfast_engine::ReadCacheStats;
 
@@ -15,6 +15,7 @@ use super::{
 /// The whole page.
 pub(crate) fn text(
     stats: &ProxyStats,
+    models: &ModelDirectoryStats,
     disk: Option<DiskCacheStats>,
     agent: Option<&CacheAgent>,
     began_at_micros: u64,
@@ -41,6 +42,7 @@ pub(crate) fn text(
         stats.memory;
     let memory =
         ReadCacheStats { capacity_bytes, used_bytes, hit_bytes, miss_bytes, evicted_bytes };
+    all.extend(of_models(models));
     all.extend(read_cache::families(memory));
     all.extend(disk_cache::families(disk));
     all.extend(disk_cache::of_warming(agent));
@@ -50,4 +52,23 @@ pub(crate) fn text(
         family.name = "holdfast_cache_build_info".into();
     }
     exposition::text(&all)
+}
+
+fn of_models(stats: &ModelDirectoryStats) -> [MetricFamily; 6] {
+    let results = stats.requests.iter().map(|(name, count)| (labels([("result", name)]), *count));
+    let gauge = MetricFamily::gauge;
+    let counter = MetricFamily::counter;
+    [
+        counter("holdfast_cache_directory_requests_total", "Requests for a model's directory.")
+            .with(results),
+        gauge("holdfast_cache_directories", "Directories of models.").alone(stats.directories),
+        gauge("holdfast_cache_directory_bytes", "Disk space of their files.")
+            .alone(stats.file_bytes),
+        counter("holdfast_cache_directory_evictions_total", "Evicted or expired directories.")
+            .alone(stats.evicted),
+        gauge("holdfast_cache_damaged_files", "Corrupt or missing files that await a repair.")
+            .alone(stats.damaged_files),
+        counter("holdfast_cache_repaired_files_total", "Corrupt files that were repaired.")
+            .alone(stats.repaired_files),
+    ]
 }

@@ -1,11 +1,11 @@
 //! Runs `holdfastd cache`, which has no engine, no fabric and no cluster secret.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use holdfast_admin::{AgentHost, CacheAgent, UpstreamSource};
-use holdfast_cache::{CacheProxy, KeyedClient, ProxyMemory};
+use holdfast_cache::{CacheProxy, KeyedClient, ModelDirectories, ProxyMemory};
 use holdfast_disk_cache::DiskCache;
-use holdfast_jobs::WorkerRunner;
+use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_node::{
     failure::FatalError,
@@ -56,6 +56,7 @@ pub async fn run(
     let proxy = proxy.map(Arc::new).map_err(|error| {
         FatalError::new(format!("cannot start the cache: {error}"), "allow that system call")
     })?;
+    let models = start_models(platform, &settings, &proxy, &workers);
     let agent = start_agent(platform, &settings, &proxy, disk.clone(), &workers).await;
     let scheme = if certs.is_some() { Scheme::Https } else { Scheme::Http };
     let url = container::local_url(settings.listen, scheme);
@@ -63,7 +64,8 @@ pub async fn run(
     log_ready(&url, &settings, memory);
     let began_at = MetricSources::began_at(&*clock);
     let is_tls = certs.is_some();
-    let routes = CacheRoutes { proxy, disk, agent: agent.clone(), began_at, memory_bytes, is_tls };
+    let routes =
+        CacheRoutes { proxy, models, disk, agent: agent.clone(), began_at, memory_bytes, is_tls };
     let stopping = watch::Sender::new(false);
     let serving = tokio::spawn(listener::serve(
         socket,
@@ -86,6 +88,39 @@ pub async fn run(
         agent.leave().await;
     }
     Ok(())
+}
+
+fn start_models(
+    platform: &dyn Platform,
+    settings: &CacheSettings,
+    proxy: &Arc<CacheProxy>,
+    workers: &Arc<WorkerRunner>,
+) -> Arc<ModelDirectories> {
+    let key = settings.key.as_ref();
+    let client =
+        key.map(|key| KeyedClient::new(proxy.clone(), key.credentials(), platform.clock()));
+    let models = ModelDirectories::new(proxy, client, settings.allows_plaintext);
+    workers.start(ModelUpkeep(models.clone()));
+    models
+}
+
+/// Evicts, verifies and repairs the directories of models.
+struct ModelUpkeep(Arc<ModelDirectories>);
+
+#[dyn_async]
+impl Worker for ModelUpkeep {
+    fn name(&self) -> &'static str {
+        "model-directories"
+    }
+
+    fn pause(&self) -> Duration {
+        Duration::from_secs(1)
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        self.0.upkeep().await;
+        Ok(())
+    }
 }
 
 /// Starts the worker that warms the disk, if the cache has a key.

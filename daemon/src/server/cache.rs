@@ -5,15 +5,19 @@
 //! | `/_health/live`, `/_health/serving` | 200 while the process runs |
 //! | `/_health/ready` | 200 while a node of the store responds |
 //! | `/_metrics` | the metrics, which name no bucket and need no token |
+//! | `/_cache/directory` | a model as a directory of plain files, for a POST |
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_admin::CacheAgent;
-use holdfast_cache::{CacheProxy, VIA_HEADER};
+use holdfast_cache::{CacheProxy, ModelDirectories, VIA_HEADER};
 use holdfast_disk_cache::DiskCache;
+use holdfast_remote::StreamedBody;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
+use hyper::body::Incoming;
 
 use crate::{
     metrics,
@@ -22,6 +26,7 @@ use crate::{
 
 pub(crate) struct CacheRoutes {
     pub(crate) proxy: Arc<CacheProxy>,
+    pub(crate) models: Arc<ModelDirectories>,
     pub(crate) disk: Option<Arc<DiskCache>>,
     /// `None` without a key.
     pub(crate) agent: Option<Arc<CacheAgent>>,
@@ -33,6 +38,18 @@ pub(crate) struct CacheRoutes {
 }
 
 impl CacheRoutes {
+    /// Responds to a request that has no [`Self::own_response`].
+    pub(crate) fn handle(
+        &self,
+        request: Request<Incoming>,
+        client: IpAddr,
+    ) -> BoxFuture<'_, Response<StreamedBody>> {
+        if ModelDirectories::is_wanted(&request) {
+            return self.models.clone().handle(request, client, self.is_tls);
+        }
+        self.proxy.handle(request, client, self.is_tls)
+    }
+
     /// `None` if the request is for the store. A signed request to one of these paths is a
     /// virtual-hosted-style request for an object, and a cache's health check is meant for the
     /// store too.
@@ -56,8 +73,15 @@ impl CacheRoutes {
                 let disk = self.disk.as_ref().map(|disk| disk.stats());
                 let stats = self.proxy.stats();
                 let agent = self.agent.as_deref();
-                let text =
-                    metrics::cache::text(&stats, disk, agent, self.began_at, self.memory_bytes);
+                let models = self.models.stats();
+                let text = metrics::cache::text(
+                    &stats,
+                    &models,
+                    disk,
+                    agent,
+                    self.began_at,
+                    self.memory_bytes,
+                );
                 metrics::text_response(StatusCode::OK, text)
             }
             _ => return None,

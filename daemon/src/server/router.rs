@@ -350,7 +350,7 @@ impl RequestRouter {
             return match cache.own_response(&request) {
                 Some(own) => own.map(|body| Either::Right(Either::Right(body))),
                 None => {
-                    let response = cache.proxy.handle(request, client.address(), cache.is_tls);
+                    let response = cache.handle(request, client.address());
                     response.await.map(|body| Either::Left(Either::Right(body)))
                 }
             };

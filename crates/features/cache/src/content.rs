@@ -3,9 +3,14 @@
 
 use std::{ops::Range, time::Duration};
 
+use holdfast_disk_cache::CachedBody;
 use holdfast_remote::s3::CONTENT_ID_HEADER;
+use holdfast_types::{Geometry, OperationId, geometry::CHECKSUM_BYTES};
 use http::{HeaderMap, StatusCode, header};
-use ring::digest::{Context, SHA256};
+use ring::{
+    aead::AES_256_GCM,
+    digest::{Context, SHA256},
+};
 
 use crate::limits::BLOCK_BYTES;
 
@@ -62,6 +67,26 @@ impl NamedContent {
     /// The block that has the byte at `offset`.
     pub(crate) fn block_at(&self, offset: u64) -> Range<u64> {
         piece_at(offset, &(0..self.size))
+    }
+
+    /// Where the disk cache keeps `span`. `secret` is the one that encrypts it there.
+    pub(crate) fn body(&self, secret: &[u8], span: &Range<u64>) -> CachedBody {
+        let secret: &[u8] = if self.is_encrypted { secret } else { &[] };
+        let name = digest(&[b"body", secret, &self.id, &span.start.to_be_bytes()]);
+        let length = span.end - span.start;
+        let geometry = Geometry {
+            data_shards: 1,
+            total_shards: 1,
+            block_bytes: (BLOCK_BYTES + self.tag_bytes()) as u32 + CHECKSUM_BYTES,
+            size: length + length.div_ceil(BLOCK_BYTES) * self.tag_bytes(),
+        };
+        let name = *name.first_chunk().expect("a digest is longer than an ID");
+        CachedBody { operation: OperationId::from_bytes(name), geometry }
+    }
+
+    /// The bytes that the disk cache's encryption adds to a block.
+    pub(crate) fn tag_bytes(&self) -> u64 {
+        if self.is_encrypted { AES_256_GCM.tag_len() as u64 } else { 0 }
     }
 
     pub(crate) fn is_block(&self, piece: &Range<u64>) -> bool {

@@ -11,7 +11,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_disk_cache::{CachedBody, DiskCache, StripeBlocks};
-use holdfast_types::{Geometry, OperationId, fifo_cache::FifoCache, geometry::CHECKSUM_BYTES};
+use holdfast_types::fifo_cache::FifoCache;
 use parking_lot::Mutex;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
@@ -19,6 +19,7 @@ use crate::{
     content::{NamedContent, digest, piece_at},
     limits::BLOCK_BYTES,
     memory::CachedPiece,
+    models::{FileState, ModelFiles},
 };
 
 /// The least space that a fragment takes on the disk.
@@ -29,6 +30,8 @@ const FRAGMENT_LIST_BYTES: usize = 256;
 
 pub(crate) struct DiskBlocks {
     pub(crate) cache: Arc<DiskCache>,
+    /// The objects that are plain files instead.
+    pub(crate) files: Arc<ModelFiles>,
     secret: [u8; 32],
     /// The fragments that were offered to the disk, by content and start of their block.
     fragments: Mutex<FifoCache<(NamedContent, u64), Vec<Range<u64>>>>,
@@ -37,13 +40,17 @@ pub(crate) struct DiskBlocks {
 impl DiskBlocks {
     /// `memory_bytes` limits the lists of fragments.
     pub(crate) fn new(cache: Arc<DiskCache>, secret: [u8; 32], memory_bytes: usize) -> Self {
-        Self { cache, secret, fragments: Mutex::new(FifoCache::new(memory_bytes)) }
+        let files = ModelFiles::new(cache.clone(), secret);
+        Self { cache, files, secret, fragments: Mutex::new(FifoCache::new(memory_bytes)) }
     }
 
     /// Whether [`Self::read`] would probably succeed.
     pub(crate) fn may_have(&self, content: NamedContent, piece: &Range<u64>) -> bool {
         let block = content.block_at(piece.start);
-        [&block, piece].iter().any(|stored| self.cache.may_have(&self.locate(content, stored)))
+        self.files.state(content) == FileState::Intact
+            || [&block, piece]
+                .iter()
+                .any(|stored| self.cache.may_have(&self.locate(content, stored)))
     }
 
     /// The piece's whole block, or else the piece itself.
@@ -53,6 +60,9 @@ impl DiskBlocks {
         piece: &Range<u64>,
     ) -> Option<CachedPiece> {
         let block = content.block_at(piece.start);
+        if let Some(bytes) = self.files.read(content, block.start).await {
+            return Some(CachedPiece { start: block.start, bytes });
+        }
         match self.read_exact(content, &block).await {
             None if block != *piece => self.read_exact(content, piece).await,
             found => found,
@@ -146,17 +156,7 @@ impl DiskBlocks {
     }
 
     pub(crate) fn body(&self, content: NamedContent, span: &Range<u64>) -> CachedBody {
-        let secret: &[u8] = if content.is_encrypted { &self.secret } else { &[] };
-        let name = digest(&[b"body", secret, &content.id, &span.start.to_be_bytes()]);
-        let length = span.end - span.start;
-        let geometry = Geometry {
-            data_shards: 1,
-            total_shards: 1,
-            block_bytes: (BLOCK_BYTES + tag_bytes(content)) as u32 + CHECKSUM_BYTES,
-            size: length + length.div_ceil(BLOCK_BYTES) * tag_bytes(content),
-        };
-        let name = *name.first_chunk().expect("a digest is longer than an ID");
-        CachedBody { operation: OperationId::from_bytes(name), geometry }
+        content.body(&self.secret, span)
     }
 
     fn key(&self, content: NamedContent) -> LessSafeKey {
@@ -174,13 +174,9 @@ fn span(content: NamedContent, piece: &Range<u64>) -> Range<u64> {
 fn stored_range(content: NamedContent, span: &Range<u64>, range: &Range<u64>) -> Range<u64> {
     let stored = |offset: u64| {
         let offset = offset.clamp(span.start, span.end) - span.start;
-        offset + offset / BLOCK_BYTES * tag_bytes(content)
+        offset + offset / BLOCK_BYTES * content.tag_bytes()
     };
     stored(range.start)..stored(range.end)
-}
-
-fn tag_bytes(content: NamedContent) -> u64 {
-    if content.is_encrypted { AES_256_GCM.tag_len() as u64 } else { 0 }
 }
 
 /// A key belongs to one content, so a nonce is only ever used again for the same plaintext.

@@ -3,7 +3,7 @@
 //! The store behind the cache is the *upstream*. The cache checks no signature. It forwards every
 //! request with the client's own signature, and serves cached bytes only after the upstream has
 //! accepted that request and named those bytes (INV-CACHE-4). Its own key, if it has one, is only
-//! for warming. It connects only to the upstream's nodes, and never follows a redirect.
+//! for warming and repairs. It connects only to the upstream's nodes, and never follows a redirect.
 //!
 //! ```text
 //! request --> not a plain GET of an object -------------------------------> passes through
@@ -26,6 +26,8 @@
 //! | `spares` | responses that stay open for readers that fall behind |
 //! | `warming` | how the warmer and clients avoid fetching the same bytes |
 //! | `blocks`, `memory`, `disk` | where pieces are kept |
+//! | `handout` | [`ModelDirectories`]: requests for a model as a directory of plain files |
+//! | `models` | those directories and files on the disk |
 //! | `known` | what a conditional request asks, and the response that a 304 stands for |
 //! | `content` | what names an object's bytes |
 //! | `own_key` | [`KeyedClient`]: listing and fetching for the warmer |
@@ -43,9 +45,11 @@ mod content;
 mod disk;
 mod error;
 mod fetch;
+mod handout;
 mod known;
 mod limits;
 mod memory;
+mod models;
 mod node;
 mod own_key;
 mod plan;
@@ -58,6 +62,7 @@ mod upload;
 mod upstream;
 mod warming;
 
+pub use handout::{ModelDirectories, ModelDirectoryStats, is_valid_directory_request};
 pub use limits::ProxyMemory;
 pub use memory::MemoryCacheStats;
 pub use own_key::{KeyedCallError, KeyedClient, UpstreamObject};

@@ -7,6 +7,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_disk_cache::CachedBody;
+use holdfast_hub_format::{HubToken, TokenScope};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CONTENT_ID_HEADER, ErrorDocument, S3Endpoint, expect_root};
 use holdfast_sigv4::{
@@ -231,6 +232,20 @@ impl KeyedClient {
 
     fn has_clients(&self) -> bool {
         self.proxy.active_requests() > 0
+    }
+
+    /// A GET of an escaped path of S3 or of the hub, which is valid for a few minutes.
+    pub(crate) fn signed_get(&self, path: &str) -> Option<ForwardedRequest> {
+        let signer = self.signer.lock().clone();
+        let signed = signer.signed(&Method::GET, (path, &[]), &[], &sha256_hex(&[])).body(());
+        let mut request = ForwardedRequest::new(signed.ok()?.into_parts().0).ok()?;
+        if path.starts_with("/_hub/") {
+            let Credentials { access_key, secret_key, .. } = &signer.credentials;
+            let expires_at = self.clock.wall_micros() / 1_000_000 + 900;
+            let token = HubToken::issue(access_key, secret_key, expires_at, TokenScope::Read);
+            request.headers.insert(header::AUTHORIZATION, format!("Bearer {token}").parse().ok()?);
+        }
+        Some(request)
     }
 
     fn disk(&self) -> Result<&DiskBlocks, KeyedCallError> {

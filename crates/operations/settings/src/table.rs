@@ -570,6 +570,11 @@ const MEMORY: SettingGroup = SettingGroup {
              in front of MinIO",
         ),
         Setting::new(
+            "HOLDFAST_CACHE_PLAINTEXT",
+            "`off`",
+            "`on` lets a cache write encrypted objects into model directories",
+        ),
+        Setting::new(
             "HOLDFAST_REQUESTS",
             "One per MiB of memory, from 1,024 to 16,384",
             "The maximum number of concurrent S3 requests",

@@ -151,7 +151,7 @@ impl DiskCache {
         let state = self.state.lock();
         DiskCacheStats {
             capacity_bytes: state.index.limit_bytes,
-            used_bytes: state.index.used_bytes,
+            used_bytes: state.index.total_bytes(),
             pinned_bytes: state.index.pins.bytes,
             files: state.index.file_count() as u64,
             is_healthy: state.is_scanned && state.problem().is_none(),

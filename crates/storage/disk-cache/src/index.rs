@@ -50,8 +50,19 @@ pub(crate) struct PinnedFileSets {
     pub(crate) bytes: u64,
 }
 
+/// The bodies that are kept as plain files, outside the cache but within its limit.
+#[derive(Default)]
+pub(crate) struct WholeFileSet {
+    /// The cache's files that they replace.
+    pub(crate) ids: BTreeSet<CacheFileId>,
+    pub(crate) bytes: u64,
+    /// Set when blocks lack space: those that were last used before this wall time should go.
+    pub(crate) unwanted_before_micros: Option<u64>,
+}
+
 #[derive(Default)]
 pub(crate) struct CacheIndex {
+    pub(crate) whole: WholeFileSet,
     pub(crate) pins: PinnedFileSets,
     files: BTreeMap<CacheFileId, IndexedFile>,
     /// The files that are not pinned, by the time of their last read.
@@ -135,7 +146,7 @@ impl CacheIndex {
 
     /// Whether the file `id` can grow by `bytes` without an eviction.
     pub(crate) fn has_space(&self, id: CacheFileId, bytes: u64) -> bool {
-        (bytes == 0 || self.used_bytes + bytes <= self.limit_bytes)
+        (bytes == 0 || self.total_bytes() + bytes <= self.limit_bytes)
             && (self.files.len() < self.files_max || self.files.contains_key(&id))
     }
 
@@ -196,7 +207,30 @@ impl CacheIndex {
         self.pins.files.range(first..).map(|(id, (bytes, _))| (*id, *bytes))
     }
 
+    pub(crate) fn is_pinned(&self, id: CacheFileId) -> bool {
+        self.pins.files.contains_key(&id)
+    }
+
+    /// The full size of the pinned files that neither a whole file nor one of `coming` replaces.
+    pub(crate) fn pinned_block_bytes(&self, coming: &BTreeSet<CacheFileId>) -> u64 {
+        let is_replaced = |id: &CacheFileId| self.whole.ids.contains(id) || coming.contains(id);
+        self.pins.files.iter().filter(|(id, _)| !is_replaced(id)).map(|(_, (bytes, _))| bytes).sum()
+    }
+
+    /// Asks the whole files for space, by the same rules that blocks are evicted by.
+    pub(crate) fn record_shortage(&mut self, wall_micros: u64, is_urgent: bool) {
+        let idle_micros = if is_urgent { 0 } else { REUSED_IDLE_MICROS };
+        let oldest = self.oldest().map_or(u64::MAX, |(read_at_micros, _)| read_at_micros);
+        let before = oldest.min(wall_micros.saturating_sub(idle_micros));
+        self.whole.unwanted_before_micros = self.whole.unwanted_before_micros.max(Some(before));
+    }
+
+    /// The space of the blocks and of the whole files.
+    pub(crate) const fn total_bytes(&self) -> u64 {
+        self.used_bytes + self.whole.bytes
+    }
+
     pub(crate) fn is_over_limit(&self) -> bool {
-        self.used_bytes > self.limit_bytes || self.files.len() > self.files_max
+        self.total_bytes() > self.limit_bytes || self.files.len() > self.files_max
     }
 }

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `cache` | [`DiskCache`]: reads, fills, and the threads that do the I/O |
 //! | `warming` | pins, and fills that wait for the disk |
+//! | `whole_files` | the space and the bodies of plain files, which are kept elsewhere |
 //! | `upkeep` | opening and scanning the directory, expiry, and the disk's free space |
 //! | `state` | what those share: the queue of changes, counters and problems |
 //! | `index` | which files exist, which are pinned, and which is evicted next |
@@ -33,7 +34,9 @@ mod tests;
 mod uncached_reads;
 mod upkeep;
 mod warming;
+mod whole_files;
 
 pub use cache::DiskCache;
 pub use layout::{CachedBody, StripeBlocks};
 pub use state::{DiskCacheConfig, DiskCacheStats};
+pub use whole_files::{SharedSpace, block_checksum};

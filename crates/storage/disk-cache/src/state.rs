@@ -71,7 +71,7 @@ pub struct DiskCacheConfig {
 pub struct DiskCacheStats {
     /// The configured size, or less if the disk has no space for it.
     pub capacity_bytes: u64,
-    /// The disk space of the cache's files, including queued writes.
+    /// The disk space of the cache's files, including queued writes and whole files.
     pub used_bytes: u64,
     /// The number of those files.
     pub files: u64,
@@ -230,7 +230,7 @@ impl DiskCacheState {
 
     /// The space that the files take now, before the queued changes.
     pub(crate) const fn written_bytes(&self) -> u64 {
-        self.index.used_bytes.saturating_add_signed(-self.queued_growth)
+        self.index.total_bytes().saturating_add_signed(-self.queued_growth)
     }
 
     /// Whether the index has these blocks of a file, and none of them waits to be written.
@@ -253,6 +253,7 @@ impl DiskCacheState {
         }
         let evictable = self.evictable_for(&target, wanted);
         if !self.index.has_space(target.id, growth) && self.victim(evictable).is_none() {
+            self.index.record_shortage(self.clock.wall_micros(), evictable == Evictable::Any);
             return;
         }
         if self.stats.queued_bytes >= self.queue_bytes_max {
@@ -278,7 +279,7 @@ impl DiskCacheState {
         }
     }
 
-    fn victim(&self, evictable: Evictable) -> Option<CacheFileId> {
+    pub(crate) fn victim(&self, evictable: Evictable) -> Option<CacheFileId> {
         match evictable {
             _ if self.awaits_pins() => None,
             Evictable::Nothing => None,
@@ -308,6 +309,7 @@ impl DiskCacheState {
         let id = target.id;
         self.touch(id);
         while !self.index.has_space(id, self.gain(blocks, &target).1) {
+            self.index.record_shortage(self.clock.wall_micros(), evictable == Evictable::Any);
             let Some(victim) = self.victim(evictable) else { return false };
             self.past.insert(victim);
             self.evict(victim);
@@ -455,7 +457,7 @@ impl DiskCacheState {
         self.report(text);
     }
 
-    fn report(&mut self, text: String) {
+    pub(crate) fn report(&mut self, text: String) {
         self.fault = Some((text, self.clock.monotonic_micros()));
     }
 
@@ -485,7 +487,7 @@ impl DiskCacheState {
         if let Some(obstacle) = self.obstacle() {
             return Some(obstacle);
         }
-        let unused = limit.saturating_sub(self.index.used_bytes);
+        let unused = limit.saturating_sub(self.index.total_bytes());
         if limit < self.config.capacity_bytes && unused <= FULL_WITHIN_BYTES.max(limit / 8) {
             return Some(format!(
                 "the disk is too full for {}, because {} % of it must stay free; free some space, \

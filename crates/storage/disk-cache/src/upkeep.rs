@@ -148,7 +148,7 @@ impl CacheUpkeep {
     }
 
     /// Returns the open directory. If the directory was removed or replaced, this opens it again
-    /// with an empty index, and keeps only the pins.
+    /// with an empty index, and keeps only the pins and the whole files.
     fn open(&mut self, shared: &Mutex<DiskCacheState>) -> io::Result<Arc<CacheDirectory>> {
         let open = shared.lock().directory.clone();
         if let Some(directory) = open.filter(|directory| directory.is_in_place()) {
@@ -158,6 +158,7 @@ impl CacheUpkeep {
         let config = state.config.clone();
         let mut index = CacheIndex::new(config.capacity_bytes);
         index.pins = std::mem::take(&mut state.index.pins);
+        index.whole = std::mem::take(&mut state.index.whole);
         let old_index = std::mem::replace(&mut state.index, index);
         let old_directory = state.directory.take();
         state.is_scanned = false;

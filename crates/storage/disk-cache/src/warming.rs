@@ -98,7 +98,10 @@ impl DiskCache {
     /// is exact only once each stripe was verified or stored.
     #[must_use]
     pub fn has_body(&self, body: CachedBody) -> bool {
-        body.files().all(|file| self.state.lock().has_written(file.id, file.full_blocks))
+        body.files().all(|file| {
+            let state = self.state.lock();
+            state.index.whole.ids.contains(&file.id) || state.has_written(file.id, file.full_blocks)
+        })
     }
 
     /// Reads blocks from the disk, and returns whether they are intact.
@@ -111,6 +114,9 @@ impl DiskCache {
         let (reply, replied) = oneshot::channel();
         {
             let mut state = self.state.lock();
+            if state.index.whole.ids.contains(&id) {
+                return Ok(true);
+            }
             if state.index.get(id).is_none_or(|file| file.blocks & blocks.mask() != blocks.mask()) {
                 return Ok(false);
             }
