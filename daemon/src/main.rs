@@ -6,7 +6,7 @@ use holdfast_daemon::{
     config::{
         Config, DEFAULT_DATA, bitnami,
         cache::CacheSettings,
-        cli::{CacheArgs, Cli, DaemonCommand, SalvageArgs},
+        cli::{CacheArgs, Cli, CsiArgs, DaemonCommand, SalvageArgs},
         environment::Environment,
         generated_secrets,
         minio::{self, Translated},
@@ -44,6 +44,7 @@ fn main() -> ExitCode {
     }
     let ended = match &cli.command {
         Some(DaemonCommand::Cache(args)) => start_cache(&cli, args),
+        Some(DaemonCommand::Csi(args)) => start_csi(args),
         _ => start(cli),
     };
     output::flush();
@@ -103,6 +104,18 @@ fn start_cache(cli: &Cli, args: &CacheArgs) -> Result<ExitReason, FatalError> {
     telemetry.end();
     runtimes.abandon();
     outcome.map(|()| ExitReason::Signal)
+}
+
+/// Runs the CSI plugin, which stays root because it mounts.
+fn start_csi(args: &CsiArgs) -> Result<ExitReason, FatalError> {
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = runtime.map_err(|e| machine("cannot start threads", e))?;
+    runtime.block_on(async {
+        let stop = stop_signal().map_err(|e| machine("cannot install signal handlers", e))?;
+        run::csi::run(args.clone(), variables(), stop).await
+    })?;
+    Ok(ExitReason::Signal)
 }
 
 /// Runs the process. What it refuses is told with the lines of the files to mend.

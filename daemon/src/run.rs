@@ -4,6 +4,7 @@
 //! drives only after the layout is known and this node's drives are open.
 
 pub mod cache;
+pub mod csi;
 mod disk_cache;
 mod gateway;
 pub(crate) mod minio_import;

@@ -27,7 +27,10 @@ impl Cli {
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         match &self.command {
-            None | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_)) => &self.server.common,
+            None
+            | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_) | DaemonCommand::Csi(_)) => {
+                &self.server.common
+            }
             Some(DaemonCommand::Server(args)) => &args.common,
             Some(DaemonCommand::Gateway(args)) => &args.common,
         }
@@ -53,7 +56,8 @@ impl Cli {
     /// Removes and returns the value of `--certs-dir`.
     pub fn take_certs_dir(&mut self) -> Option<PathBuf> {
         let common = match &mut self.command {
-            None | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_)) => {
+            None
+            | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_) | DaemonCommand::Csi(_)) => {
                 &mut self.server.common
             }
             Some(DaemonCommand::Server(args)) => &mut args.common,
@@ -71,7 +75,7 @@ impl Cli {
             None => (self.server.volumes.is_empty(), false),
             Some(DaemonCommand::Server(args)) => (args.volumes.is_empty(), false),
             Some(DaemonCommand::Gateway(args)) => (false, args.nodes.is_empty()),
-            Some(DaemonCommand::Salvage(_)) => (false, false),
+            Some(DaemonCommand::Salvage(_) | DaemonCommand::Csi(_)) => (false, false),
             Some(DaemonCommand::Cache(args)) => return args.leaves_open(setting),
         };
         match setting {
@@ -102,6 +106,10 @@ pub enum DaemonCommand {
     /// It serves S3 and the model hub from memory, and from a disk if HOLDFAST_CACHE_DIR and
     /// HOLDFAST_CACHE_SIZE are set. It needs no cluster secret: the store authorizes each request.
     Cache(CacheArgs),
+    /// Run the CSI node plugin, which mounts models from this machine's cache into Kubernetes pods.
+    ///
+    /// The Helm chart starts it if cache.csi.enabled is set. It needs root and Linux 5.12.
+    Csi(CsiArgs),
     /// Copy objects from the drives of a stopped or damaged cluster into a directory.
     ///
     /// It needs no running node and no quorum, never writes to the drives, and can be repeated.
@@ -188,6 +196,26 @@ impl CacheArgs {
             _ => setting.starts_with("CACHE_"),
         }
     }
+}
+
+/// The CSI node plugin.
+#[derive(Args, Debug, Clone)]
+pub struct CsiArgs {
+    /// URL of this machine's cache
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9000")]
+    pub cache: String,
+    /// The cache's HOLDFAST_CACHE_DIR
+    #[arg(long, value_name = "DIR")]
+    pub cache_dir: PathBuf,
+    /// The kubelet's --root-dir
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
+    pub kubelet_dir: PathBuf,
+    /// Name of this machine in Kubernetes
+    #[arg(long, value_name = "NAME")]
+    pub node_name: String,
+    /// Name of the driver in the volumes of pods
+    #[arg(long, value_name = "NAME", default_value = "holdfast")]
+    pub driver_name: String,
 }
 
 /// The arguments of `salvage`.

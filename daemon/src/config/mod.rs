@@ -405,7 +405,8 @@ fn role<'a>(
     is_directory: &dyn Fn(&str) -> bool,
 ) -> Result<Role, FatalError> {
     match &cli.command {
-        None | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_)) => {
+        None
+        | Some(DaemonCommand::Salvage(_) | DaemonCommand::Cache(_) | DaemonCommand::Csi(_)) => {
             server(&cli.server, env, base, is_directory)
         }
         Some(DaemonCommand::Server(args)) => server(args, env, base, is_directory),

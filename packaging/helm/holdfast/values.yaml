@@ -126,6 +126,14 @@ cache:
     volume: {}
     # The most space that it takes: 2Ti
     size: ""
+  # Let pods mount models as volumes. It needs `disk.hostPath`, and adds a privileged container.
+  csi:
+    enabled: false
+    # The `driver` of the pods' volumes. Each release in a Kubernetes cluster needs its own.
+    driverName: holdfast
+    # The kubelet's --root-dir, which k0s and MicroK8s change.
+    kubeletDir: /var/lib/kubelet
+    resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 512Mi}}
 
 # A caching gateway on each selected machine. The Service NAME-gateway sends a pod to the gateway on
 # its own machine. Gateways hold the cluster secret, so select only machines that you trust.

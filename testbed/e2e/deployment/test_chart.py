@@ -84,6 +84,7 @@ FULL = MINIO_VALUES | {
     "tolerations": [{"key": "storage", "operator": "Exists", "effect": "NoSchedule"}],
 }
 CACHE = {"enabled": True, "nodeSelector": {"gpu": "yes"}}
+CSI = CACHE | {"disk": {"hostPath": "/mnt/nvme", "size": "2Ti"}, "csi": {"enabled": True}}
 # A slip each, and the word by which it is found.
 SLIPS = [
     ({"existingSecret": ""}, "existingSecret is required"),
@@ -96,6 +97,9 @@ SLIPS = [
     ({"gateway": FULL["gateway"] | {"cache": {"hostPath": "/a", "volume": {"emptyDir": {}}}}}, "only one of"),
     ({"cache": {"enabled": True}}, "cache.nodeSelector"),
     ({"cache": CACHE | {"disk": {"hostPath": "/mnt/nvme"}}}, "cache.disk.size"),
+    ({"cache": {"csi": {"enabled": True}}}, "needs cache.enabled"),
+    ({"cache": CSI | {"disk": {"volume": {"emptyDir": {}}, "size": "1Ti"}}}, "needs cache.disk.hostPath"),
+    ({"cache": CSI | {"csi": {"enabled": True, "kubeletDir": "kubelet"}}}, "kubeletDir"),
     ({"cache": CACHE, "tlsSecret": "tls"}, "cache.plainHttp"),
     ({"cache": CACHE | {"plainHttp": True, "caSecret": "tls"}, "tlsSecret": "tls"}, "must not be tlsSecret"),
     ({"importFrom": {"existingClaim": "minio"}}, "nodes: 1"),
@@ -547,6 +551,30 @@ def test_caches_get_their_own_key_and_their_machines_name_and_are_updated_in_pla
         "HOLDFAST_CACHE_ACCESS_KEY": {"secretKeyRef": {"name": "cache-key", "key": "accessKey"}},
         "HOLDFAST_CACHE_SECRET_KEY": {"secretKeyRef": {"name": "cache-key", "key": "secretKey"}},
     }
+
+
+@pytest.mark.parametrize("own", [{}, {"driverName": "models.example", "kubeletDir": "/var/lib/k0s/kubelet"}])
+def test_only_the_csi_plugin_is_privileged_and_sees_the_kubelet(helm, own):
+    name = own.get("driverName", "holdfast")
+    kubelet = own.get("kubeletDir", "/var/lib/kubelet")
+    parts = render(helm, PLAIN | {"cache": CSI | {"csi": CSI["csi"] | own}})
+    driver, caches = parts["CSIDriver", name], parts["DaemonSet", "store-cache"]
+    assert (find_fault(driver), find_fault(caches)) == (None, None)
+    assert "namespace" not in driver["metadata"]
+    assert driver["spec"] == {"attachRequired": False, "volumeLifecycleModes": ["Ephemeral"], "fsGroupPolicy": "None"}
+    pod = caches["spec"]["template"]["spec"]
+    cache, plugin = pod["containers"]
+    without = render(helm, PLAIN | {"cache": CSI | {"csi": {"enabled": False}}})
+    assert [cache] == without["DaemonSet", "store-cache"]["spec"]["template"]["spec"]["containers"]
+    assert ("CSIDriver", "holdfast") not in without
+    assert plugin["securityContext"]["privileged"]
+    assert {f"--kubelet-dir={kubelet}", f"--driver-name={name}", "--cache-dir=/var/cache/holdfast"} < {*plugin["args"]}
+    hosts = {volume["name"]: volume["hostPath"]["path"] for volume in pod["volumes"]}
+    assert [(hosts[it["name"]], it["mountPath"], it.get("mountPropagation")) for it in plugin["volumeMounts"]] == [
+        ("/mnt/nvme", "/var/cache/holdfast", None),
+        (f"{kubelet}/pods", f"{kubelet}/pods", "Bidirectional"),
+        (f"{kubelet}/plugins_registry", f"{kubelet}/plugins_registry", None),
+    ]
 
 
 def test_the_daemonsets_take_the_operators_limit_and_account(helm):

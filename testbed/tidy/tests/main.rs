@@ -102,6 +102,7 @@ const BANNED: &[(&str, &str, &[&str])] = &[
             "admin-cli/",
             "crates/base/tls/",
             "crates/operations/node/",
+            "crates/features/csi/",
             "crates/features/minio-drives/",
             "crates/storage/salvage/",
             "crates/storage/disk-cache/src/directory.rs",

@@ -1,3 +1,6 @@
+{{- if and ((.Values.cache).csi).enabled (not .Values.cache.enabled) }}
+{{- fail "cache.csi needs cache.enabled" }}
+{{- end }}
 {{- if (.Values.cache).enabled }}
 {{- $cache := .Values.cache }}
 {{- $disk := $cache.disk | default dict }}
@@ -13,6 +16,12 @@
 {{- end }}
 {{- if and $disk.size (not $volume) }}
 {{- fail "set cache.disk.hostPath or cache.disk.volume" }}
+{{- end }}
+{{- $csi := $cache.csi | default dict }}
+{{- $driver := $csi.driverName | default "holdfast" }}
+{{- $kubelet := $csi.kubeletDir | default "/var/lib/kubelet" }}
+{{- if and $csi.enabled (not $disk.hostPath) }}
+{{- fail "cache.csi needs cache.disk.hostPath, because the mounted models must outlast a cache's pod" }}
 {{- end }}
 {{- if and .Values.tlsSecret (not $cache.plainHttp) }}
 {{- fail "set cache.plainHttp to true: with tlsSecret, pods reach their cache without TLS" }}
@@ -106,7 +115,42 @@ spec:
             - name: disk-cache
               mountPath: /var/cache/holdfast
             {{- end }}
+        {{- if $csi.enabled }}
+        # In the cache's pod, the credentials of other pods reach the cache over loopback.
+        - name: csi
+          {{- include "holdfast.image" . | nindent 10 }}
+          args:
+            - csi
+            - --cache-dir=/var/cache/holdfast
+            - {{ print "--kubelet-dir=" $kubelet | quote }}
+            - --driver-name={{ $driver }}
+            - --node-name=$(NODE_NAME)
+          env:
+            - name: NODE_NAME
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+          # Kubernetes propagates the mounts only of a privileged container.
+          securityContext:
+            privileged: true
+            runAsNonRoot: false
+            runAsUser: 0
+            readOnlyRootFilesystem: true
+          resources: {{- $csi.resources | default dict | toYaml | nindent 12 }}
+          volumeMounts:
+            - name: disk-cache
+              mountPath: /var/cache/holdfast
+            - name: kubelet-pods
+              mountPath: {{ print $kubelet "/pods" | quote }}
+              mountPropagation: Bidirectional
+            - name: kubelet-plugins
+              mountPath: {{ print $kubelet "/plugins_registry" | quote }}
+        {{- end }}
       volumes:
+        {{- if $csi.enabled }}
+        - name: kubelet-pods
+          hostPath: { path: {{ print $kubelet "/pods" | quote }}, type: Directory }
+        - name: kubelet-plugins
+          hostPath: { path: {{ print $kubelet "/plugins_registry" | quote }}, type: Directory }
+        {{- end }}
         {{- with $cache.caSecret }}
         - name: certs
           secret:
@@ -117,6 +161,19 @@ spec:
         - name: disk-cache
           {{- toYaml . | nindent 10 }}
         {{- end }}
+{{- if $csi.enabled }}
+---
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: {{ $driver | quote }}
+  {{- include "holdfast.labelsAndAnnotations" (list .) | nindent 2 }}
+spec:
+  attachRequired: false
+  volumeLifecycleModes: [Ephemeral]
+  # Every user can read the files, and all pods share them.
+  fsGroupPolicy: None
+{{- end }}
 {{- if not $cache.serviceAccountName }}
 ---
 apiVersion: v1
