@@ -14,6 +14,7 @@ use holdfast_types::ClusterLevel;
 use serde_json::json;
 
 use crate::{
+    cache_path::CachePathArgs,
     client::{Client, ClientError, routes},
     hub,
     progress_bar::ProgressBar,
@@ -27,6 +28,12 @@ const FAILING_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
 pub(crate) enum CacheCommand {
+    /// Print the path of a read-only directory with a model's files, after waiting for them.
+    ///
+    /// The endpoint must be the `holdfastd cache` of this machine. Without adminctl's own key, it
+    /// uses HF_TOKEN, or else AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else no credentials.
+    /// The cache continues to fetch after Ctrl-C.
+    Path(CachePathArgs),
     /// Fill the disk of every gateway, and of every cache with a key, and wait until each has
     /// everything.
     ///
@@ -79,6 +86,7 @@ pub(crate) async fn run(
     json: bool,
 ) -> Result<String, ClientError> {
     match command {
+        CacheCommand::Path(_) => unreachable!("it was carried out without a node"),
         CacheCommand::Warm(args) => warm(client, args, json).await,
         CacheCommand::Status => {
             let view = client.call(routes::CACHE, &[]).await?;

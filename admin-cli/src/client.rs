@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 pub(crate) use holdfast_admin_api::{ApiRoute, AsJson, JsonLines, routes};
 use holdfast_admin_api::{BodyFormat, RequestFormat};
+use holdfast_model_client::{ModelError, ModelErrorKind};
 use holdfast_remote::{
     HttpClient, HttpResponse,
     s3::{CallError, ErrorDocument, PooledClient, S3Endpoint, ServerRole},
@@ -94,6 +95,8 @@ pub(crate) enum ClientError {
     Import(String),
     #[error("{0}")]
     Hub(String),
+    #[error("{0}")]
+    Model(#[from] ModelError),
     /// The source of an import does not accept the credentials.
     #[error("{0}")]
     SourceCredentials(String),
@@ -152,7 +155,14 @@ impl ClientError {
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
             Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
-            Self::Hub(_) => "fix that and run the command again",
+            Self::Model(ModelError { kind: ModelErrorKind::NotACache, .. }) => {
+                "pass the cache's address as --endpoint, such as http://127.0.0.1:9000"
+            }
+            Self::Model(ModelError { kind: ModelErrorKind::Denied, .. }) => {
+                "credentials come from --user and --password (HOLDFAST_ROOT_*), or else HF_TOKEN, \
+                 or else AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            }
+            Self::Hub(_) | Self::Model(_) => "fix that and run the command again",
             Self::InvalidFile(_) => "nothing was changed; correct the file and apply it again",
             Self::NotConfirmed => "pass --yes to confirm",
             Self::InvalidArguments(_) => "see --help for the expected arguments",

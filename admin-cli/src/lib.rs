@@ -12,6 +12,7 @@
 //! | `backup` | making sure that copies of the drives are consistent with each other |
 //! | `buckets` | creating buckets, and their usage and quotas |
 //! | `cache` | warming the disk caches of gateways |
+//! | `cache_path` | a model as a directory on this machine |
 //! | `client` | signing admin requests and sending them to a node |
 //! | `confirm` | the question before a command with lasting effects |
 //! | `events` | the targets of bucket notifications |
@@ -54,6 +55,7 @@ mod apply;
 mod backup;
 mod buckets;
 mod cache;
+mod cache_path;
 mod client;
 mod confirm;
 mod events;
@@ -219,7 +221,7 @@ enum AdminCommand {
     /// datasets/ORG/NAME, and a kernel as kernels/ORG/NAME.
     #[command(subcommand)]
     Hub(hub::HubCommand),
-    /// Fill the disk caches of gateways before a rollout, and show what they have.
+    /// Get a model as a directory, fill disk caches before a rollout, and show what they have.
     #[command(subcommand)]
     Cache(cache::CacheCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.
@@ -542,6 +544,13 @@ fn as_json(text: String) -> String {
 }
 
 async fn run(host: AdminHost, arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
+    if let AdminCommand::Cache(cache::CacheCommand::Path(args)) = &arguments.subject {
+        let keys = [arguments.user, arguments.password, arguments.session_token];
+        let ca = arguments.ca.as_deref();
+        let caller = cache_path::CacheCaller { host, endpoint: &arguments.endpoint, ca, keys };
+        let path = Box::pin(cache_path::run(caller, args, arguments.json)).await?;
+        return Ok((path, ExitCode::SUCCESS));
+    }
     let (user, password) = match (arguments.user, arguments.password) {
         (Some(user), Some(password)) => (user, password),
         // The health check needs no credentials, so empty ones are enough.

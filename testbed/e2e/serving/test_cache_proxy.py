@@ -630,7 +630,7 @@ def test_real_loaders_load_a_real_model_with_the_manuals_settings(store, nodes, 
         for path in files:
             store.s3.upload_file(original / path, "models", f"real/{path}")
     store.let_age()
-    [recipe] = MANUAL.blocks("vLLM")
+    [recipe] = MANUAL.blocks("vLLM's Run:ai streamer")
     settings = dict(re.findall(r"(\w+)=(\S+)", recipe))
     del settings["AWS_CA_BUNDLE"]
     settings |= {"AWS_ACCESS_KEY_ID": store.keys[0], "AWS_SECRET_ACCESS_KEY": store.keys[1], "HOME": str(folder)}

@@ -400,6 +400,7 @@ def test_pins_survive_an_upgrade_a_rollback_and_a_raise_of_the_level(old):
         run(BIN / "holdfastd")
         pin("--on", "b*")
         pin()
+        assert "need cluster level 8" in refused(nodes, "cache", "warm", "s3://models", "--exclude", "*.pt")
         run(old)
         assert pins() == {"", " on a*", " on b*"}
         run(BIN / "holdfastd")

@@ -20,9 +20,11 @@ from support.recipes import Page, Terminal
 from support.users import add_user
 
 PAGE = Page("serving-models.md")
-BLOCKS = {"Load models by name": 2, "vLLM": 1, "A cache on each GPU node": 1, "Warm and pin models": 2}
-# It needs a Kubernetes cluster with KServe.
-BLOCKS_NOT_RUN = {"KServe": 1}
+DIRECTORY = "Load models from a directory"
+STREAMER = "vLLM's Run:ai streamer"
+BLOCKS = {DIRECTORY: 2, "Load models by name": 2, STREAMER: 1, "A cache on each GPU node": 1, "Warm and pin models": 2}
+# It needs a Kubernetes cluster with KServe, as does the second block of DIRECTORY.
+BLOCKS_NOT_RUN = {"KServe's storage initializer": 1}
 # vLLM needs a GPU. Its loader, the Run:ai streamer, reads the same URL with the block's variables instead.
 LINES_NOT_RUN = ("pip install 'vllm[runai]'", "vllm serve ")
 OLD_HF = ROOT / "target/ci-hub-0.36/bin/hf"
@@ -89,6 +91,23 @@ def test_every_block_is_run_or_named() -> None:
     assert PAGE.count_blocks() == BLOCKS | BLOCKS_NOT_RUN
 
 
+@pytest.mark.usefixtures("caches")
+def test_the_servers_get_a_directory(cluster: Cluster, operator: Terminal, folder: Path) -> None:
+    """vLLM and SGLang need a GPU. In their place, `hf` finds a name offline, and the directory is copied."""
+    write_files(operator.home / "my-model", {"checkpoint-1/optimizer.pt": b"excluded"})
+    operator.run("adminctl hub push my-model acme/served")
+    user = terminal_for(cluster, folder / "user")
+    password = add_user(cluster, "server", "readonly")[1]
+    user.values = {"=inference": "=server", "KEY=...": f"KEY={password}", "acme/my-model": "acme/served"}
+    servers = """
+        vllm() { if [ -d "$2" ]; then cp -r "$2" vllm; else cp -r "$(hf download --quiet "$2")" named; fi; }
+        python() { cp -r "$4" sglang; }
+    """
+    user.run(servers + PAGE.blocks(DIRECTORY)[0])
+    assert read_files(user.home / "vllm") == read_files(user.home / "sglang") == MODEL
+    assert read_files(user.home / "named") == read_files(operator.home / "my-model")
+
+
 @pytest.mark.long("CI imports, pushes and downloads models in the tests of the hub")
 def test_an_imported_and_a_pushed_model_load_by_name(cluster: Cluster, operator: Terminal, folder: Path) -> None:
     if not OLD_HF.exists():
@@ -132,7 +151,7 @@ def test_models_are_warmed_and_stream_from_the_cache(cluster: Cluster, operator:
     cluster.adminctl("policy", "set", "loader", folder / "loader.json")
     user = terminal_for(cluster, folder / "user")
     user.values["KEY=..."] = f"KEY={add_user(cluster, 'inference', 'loader')[1]}"
-    [vllm] = PAGE.blocks("vLLM")
+    [vllm] = PAGE.blocks(STREAMER)
     user.run("\n".join(line for line in vllm.splitlines() if not line.startswith(LINES_NOT_RUN)))
     [url] = re.findall(r"vllm serve (\S+)", vllm)
     loader = f"{LOADER} {ROOT}/testbed/e2e/benchmarks/streamer_loader.py"
