@@ -7,7 +7,9 @@ import re
 import signal
 import subprocess
 import threading
+import time
 from contextlib import suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -41,13 +43,13 @@ class Cache:
     def __init__(self, start, folder, store):
         self.port = free_port()
         self.directory = folder / "disk"
-        env = {"DIR": str(self.directory), "SIZE": "1GiB", "MIN_FREE": "5%"}
+        env = {"DIR": str(self.directory), "SIZE": "64MiB", "MIN_FREE": "5%"}
         env = {f"HOLDFAST_CACHE_{name}": value for name, value in env.items()}
-        self.launch = lambda: start("cache", f"--address=127.0.0.1:{self.port}", "--upstream", store.url, env=env)
+        self.launch = partial(start, "cache", f"--address=127.0.0.1:{self.port}", "--upstream", store.url, env=env)
         self.start()
 
-    def start(self):
-        self.daemon = self.launch()
+    def start(self, *before):
+        self.daemon = self.launch(before=before)
         until("the cache should listen", lambda: is_ready(self.port, "/_health/serving"), details=self.daemon.output)
 
 
@@ -79,7 +81,7 @@ class FakeCache(BaseHTTPRequestHandler):
         with suppress(ConnectionError):
             while not self.server.directory:
                 self.send(event="progress", done_bytes=1024, total_bytes=4096)
-                threading.Event().wait(0.1)
+                time.sleep(0.1)
             facts = {"root": "/cache/holdfast-models", "id": "1", "was_filled": False, "is_private": True}
             self.send(event="ready", path=self.server.directory, hub_cache=None, **facts)
 
@@ -141,6 +143,26 @@ def test_a_volume_outlasts_the_plugin_the_cache_and_the_store(kubelet, cache, st
     for _ in range(2):
         assert kubelet.unpublish("a").code == "OK"
         assert (kubelet.mounts(), target.exists(), list(kubelet.holds.iterdir())) == ([], False, [])
+
+
+def test_a_mounted_model_is_not_evicted_by_a_cache_that_cannot_see_the_mount(kubelet, cache, store):
+    """INV-CACHE-5. Only one of the models fits, and the cache restarts in namespaces like a pod's."""
+    bodies = {name: os.urandom(33 << 20) for name in "ab"}
+    for name, body in bodies.items():
+        store.s3.put_object(Bucket="models", Key=f"{name}/weights", Body=body)
+    target = kubelet.mount("a", KEY, model="s3://models/a")
+    kill(cache.daemon)
+    [manifest] = cache.directory.glob("holdfast-models/dirs/*/manifest.json")
+    os.utime(manifest, (time.time() - 3600,) * 2)
+    hide_mounts = ["sh", "-c", 'umount -R "$0" && exec "$@"', kubelet.root / "pods"]
+    cache.start("unshare", "--pid", "--mount-proc", "--kill-child", *hide_mounts)
+    # The cache's check after a start opens the file, which would keep it too.
+    counters = Path("/proc", run("pgrep", "-P", cache.daemon.process.pid).stdout.strip(), "io")
+    until("the file should be checked", lambda: int(counters.read_text().split()[1]) >= len(bodies["a"]))
+    assert kubelet.publish("b", KEY, model="s3://models/b").code == "ResourceExhausted"
+    assert read(target) == {"weights": bodies["a"]}
+    assert kubelet.unpublish("a").code == "OK"
+    assert read(kubelet.mount("b", KEY, model="s3://models/b")) == {"weights": bodies["b"]}
 
 
 def test_the_manuals_volume_has_both_layouts_and_credentials_are_not_kept(kubelet, store, folder):

@@ -13,8 +13,8 @@ from urllib.parse import quote, unquote
 from containers import own_mounts
 from harness import TIMEOUT, Daemon, run, until
 
-CODES = {0: "OK", 3: "InvalidArgument", 5: "NotFound", 7: "PermissionDenied", 10: "Aborted", 12: "Unimplemented"}
-CODES |= {13: "Internal", 14: "Unavailable"}
+CODES = {0: "OK", 3: "InvalidArgument", 5: "NotFound", 7: "PermissionDenied", 8: "ResourceExhausted"}
+CODES |= {10: "Aborted", 12: "Unimplemented", 13: "Internal", 14: "Unavailable"}
 
 
 class Reply(NamedTuple):

@@ -31,12 +31,12 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%');
 
 /// A mount point below the kubelet's directory of pods.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub(crate) struct MountTarget {
     path: PathBuf,
     hold_name: String,
 }
 
-impl Target {
+impl MountTarget {
     /// `None` unless `path` is below `pods_directory`.
     pub(crate) fn below(pods_directory: &Path, path: &Path) -> Option<Self> {
         let rest = path.strip_prefix(pods_directory).ok().filter(|rest| leads_down(rest))?;
@@ -58,14 +58,14 @@ impl Target {
 }
 
 /// The volumes of this machine. All methods block.
-pub(crate) struct Mounts {
+pub(crate) struct PodMounts {
     pub cache_directory: PathBuf,
     pub pods_directory: PathBuf,
 }
 
-impl Mounts {
+impl PodMounts {
     /// Mounts `directory`, which the cache has named, unless `target` is mounted already.
-    pub(crate) fn mount(&self, directory: &Path, target: &Target) -> io::Result<()> {
+    pub(crate) fn mount(&self, directory: &Path, target: &MountTarget) -> io::Result<()> {
         if target.is_mounted()? {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl Mounts {
     }
 
     /// Removes whatever exists of the mount, the mount point and the hold.
-    pub(crate) fn unmount(&self, target: &Target) -> io::Result<()> {
+    pub(crate) fn unmount(&self, target: &MountTarget) -> io::Result<()> {
         while target.is_mounted()? {
             syscalls::unmount(&target.path)
                 .map_err(|error| explain("cannot unmount", &target.path, &error))?;
@@ -113,7 +113,7 @@ impl Mounts {
                 let Some(escaped) = name.strip_prefix(HOLD_PREFIX) else { continue };
                 let rest = percent_decode_str(escaped).decode_utf8_lossy();
                 let path = self.pods_directory.join(&*rest);
-                if let Some(target) = Target::below(&self.pods_directory, &path)
+                if let Some(target) = MountTarget::below(&self.pods_directory, &path)
                     && !target.is_mounted()?
                 {
                     self.delete_hold(&target)?;
@@ -126,7 +126,7 @@ impl Mounts {
         }
     }
 
-    fn write_hold(&self, target: &Target, id: &str) -> io::Result<()> {
+    fn write_hold(&self, target: &MountTarget, id: &str) -> io::Result<()> {
         let boot_id = fs::read_to_string(BOOT_ID_PATH)?;
         unless_missing(self.delete_hold(target))?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
@@ -136,7 +136,7 @@ impl Mounts {
         File::from(file).write_all(format!("{id} {}", boot_id.trim()).as_bytes())
     }
 
-    fn delete_hold(&self, target: &Target) -> io::Result<()> {
+    fn delete_hold(&self, target: &MountTarget) -> io::Result<()> {
         Ok(unlinkat(self.open_holds()?, &target.hold_name, AtFlags::empty())?)
     }
 

@@ -10,14 +10,14 @@ use tonic::{Code, Status};
 
 use crate::{
     messages::{NodePublishVolumeRequest, NodeUnpublishVolumeRequest},
-    mounts::{Mounts, Target},
+    mounts::{MountTarget, PodMounts},
     volume::Volume,
 };
 
 /// The CSI node service.
 pub(crate) struct NodeService {
     /// The lock keeps the removal of stale holds away from a volume that is being mounted.
-    pub mounts: Arc<Mutex<Mounts>>,
+    pub mounts: Arc<Mutex<PodMounts>>,
     pub pods_directory: PathBuf,
     pub cache_url: String,
     pub http: HttpClient,
@@ -49,16 +49,16 @@ impl NodeService {
         request: NodeUnpublishVolumeRequest,
     ) -> Result<(), Status> {
         let target = self.target(&request.volume_id, &request.target_path)?;
-        self.with_mounts(&target, Mounts::unmount).await?;
+        self.with_mounts(&target, PodMounts::unmount).await?;
         tracing::info!("unmounted {}", request.target_path);
         Ok(())
     }
 
-    fn target(&self, volume_id: &str, path: &str) -> Result<Target, Status> {
+    fn target(&self, volume_id: &str, path: &str) -> Result<MountTarget, Status> {
         if volume_id.is_empty() {
             return Err(Status::invalid_argument("the request has no volume ID"));
         }
-        Target::below(&self.pods_directory, path.as_ref()).ok_or_else(|| {
+        MountTarget::below(&self.pods_directory, path.as_ref()).ok_or_else(|| {
             Status::invalid_argument(format!(
                 "the target path `{path}` is not below {}; set --kubelet-dir (cache.csi.kubeletDir \
                  in the chart) to the kubelet's --root-dir",
@@ -100,8 +100,8 @@ impl NodeService {
     /// Runs `work` to its end, even if the kubelet cancels its call.
     async fn with_mounts<T: Send + 'static>(
         &self,
-        target: &Target,
-        work: impl FnOnce(&Mounts, &Target) -> io::Result<T> + Send + 'static,
+        target: &MountTarget,
+        work: impl FnOnce(&PodMounts, &MountTarget) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
         let mounts = self.mounts.clone();
         let target = target.clone();

@@ -18,7 +18,7 @@ use tonic_prost::ProstCodec;
 use crate::{
     authority::{self, FRAME_BYTES_MAX},
     messages::{GetPluginInfoResponse, NodeGetInfoResponse, RegistrationInfo, RegistrationStatus},
-    mounts::Mounts,
+    mounts::PodMounts,
     node::NodeService,
 };
 
@@ -45,10 +45,10 @@ pub struct CsiSettings {
 pub struct CsiPlugin {
     listener: UnixListener,
     socket: PathBuf,
-    services: Arc<Services>,
+    services: Arc<PluginServices>,
 }
 
-struct Services {
+struct PluginServices {
     driver_name: String,
     node_name: String,
     node: NodeService,
@@ -68,7 +68,7 @@ impl CsiPlugin {
         let CsiSettings { driver_name, node_name, kubelet_directory, cache_directory, cache_url } =
             settings;
         let pods_directory = kubelet_directory.join("pods");
-        let mounts = Mounts { cache_directory, pods_directory: pods_directory.clone() };
+        let mounts = PodMounts { cache_directory, pods_directory: pods_directory.clone() };
         mounts.release_stale_holds();
         let socket = kubelet_directory.join(format!("plugins_registry/{driver_name}.sock"));
         // A killed plugin leaves its socket behind. If that remains, `bind` reports it.
@@ -78,7 +78,11 @@ impl CsiPlugin {
         let mounts = Arc::new(Mutex::new(mounts));
         let http = HttpClient::new(connector);
         let node = NodeService { mounts, pods_directory, cache_url, http, clock };
-        Ok(Self { listener, socket, services: Arc::new(Services { driver_name, node_name, node }) })
+        Ok(Self {
+            listener,
+            socket,
+            services: Arc::new(PluginServices { driver_name, node_name, node }),
+        })
     }
 
     /// Serves until the future is dropped.
@@ -104,7 +108,7 @@ impl Drop for CsiPlugin {
     }
 }
 
-async fn serve_connection(stream: UnixStream, services: Arc<Services>) {
+async fn serve_connection(stream: UnixStream, services: Arc<PluginServices>) {
     let (from_client, to_client) = stream.into_split();
     let (repaired, to_server) = tokio::io::simplex(FRAME_BYTES_MAX.into());
     let service = service_fn(move |request| {
@@ -120,7 +124,7 @@ async fn serve_connection(stream: UnixStream, services: Arc<Services>) {
     }
 }
 
-impl Services {
+impl PluginServices {
     async fn route(&self, request: Request<Incoming>) -> Response<Body> {
         let name = self.driver_name.clone();
         let method = request.uri().path().to_owned();
