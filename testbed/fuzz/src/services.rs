@@ -1,5 +1,5 @@
-//! The small parsers of the hub, the console, notifications, providers, tracing and the import.
-//! The first field is the kind of input.
+//! The small parsers of the hub, the cache, the console, notifications, providers, tracing and the
+//! import. The first field is the kind of input.
 //!
 //! Some files are included by path, because their parsers are private.
 
@@ -14,6 +14,7 @@ mod message;
 #[path = "../../../crates/base/tls/src/x509.rs"]
 mod x509;
 
+use holdfast_cache::is_valid_directory_request;
 use holdfast_engine_api::meta::ObjectMeta;
 use holdfast_hub::fuzzing::{
     parse_authorization, parse_housekeeping, parse_model_card, parse_push, parse_request,
@@ -57,6 +58,7 @@ pub(crate) fn parse(input: &[u8]) -> bool {
         b"revision" => parse_revision(&a, &json()),
         b"refusal" => a.parse().is_ok_and(|status| parse_refusal(status, &parse_headers(second))),
         b"website" => parse_visit(&a, &b, &c),
+        b"directory" => is_valid_directory_request(first),
         b"console" => parse_form(&a, &b),
         b"cookie" => session_cookie().read::<Value>(&parse_headers(first)).is_some(),
         b"notify" => parse_target(&a),

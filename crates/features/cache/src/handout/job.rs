@@ -16,7 +16,7 @@ use super::{
     disk_failure, failure,
     layout::DirectoryLayout,
     on_disk,
-    source::{FileDescription, UpstreamFile},
+    source::{FileDescription, RequestedSource},
     transfer::FileTransfers,
 };
 use crate::{
@@ -48,7 +48,7 @@ pub(super) struct HandoutContext {
     pub(super) store: Arc<ModelStore>,
     pub(super) transfers: FileTransfers,
     /// The request with which each content was last handed out, for its repair.
-    pub(super) sources: Mutex<FifoCache<NamedContent, Arc<UpstreamFile>>>,
+    pub(super) sources: Mutex<FifoCache<NamedContent, Arc<RequestedSource>>>,
     allows_plaintext: bool,
     fills: Mutex<HashMap<[u8; 32], Weak<SharedFill>>>,
 }
@@ -65,7 +65,7 @@ pub(super) struct DirectoryJob {
     context: Arc<HandoutContext>,
     layout: DirectoryLayout,
     /// One for each file of the layout.
-    sources: Vec<Arc<UpstreamFile>>,
+    sources: Vec<Arc<RequestedSource>>,
     /// Set once the caller is authorized.
     fill: OnceLock<Arc<SharedFill>>,
 }
@@ -93,7 +93,7 @@ impl DirectoryJob {
     ) -> Result<Self, DirectoryFailure> {
         let mut sources = Vec::new();
         for file in &layout.files {
-            sources.push(Arc::new(UpstreamFile {
+            sources.push(Arc::new(RequestedSource {
                 proxy: context.proxy.clone(),
                 name: format!("{:?} of {:?}", file.path, layout.model),
                 get: layout.get(file)?,

@@ -29,7 +29,7 @@ use super::{
     job::{DirectoryJob, HandoutContext},
     layout::DirectoryLayout,
     on_disk,
-    source::UpstreamFile,
+    source::RequestedSource,
 };
 use crate::{
     limits::{BUFFERED_BODY_TIMEOUT, QUEUE_TIMEOUT},
@@ -230,7 +230,7 @@ impl ModelDirectories {
     /// Tries the cache's own key, and then the request of the file's last caller.
     async fn repair(&self, context: &HandoutContext, file: &DamagedFile) -> Result<(), String> {
         let own = self.own_key.as_ref().and_then(|key| {
-            Some(Arc::new(UpstreamFile {
+            Some(Arc::new(RequestedSource {
                 proxy: context.proxy.clone(),
                 name: file.name.clone(),
                 get: key.signed_get(&file.source)?.cacheable()?,

@@ -27,7 +27,7 @@ const RETRY_PAUSES_MS: [u64; 4] = [100, 500, 1_500, 4_000];
 /// The longest error document, or body of a probe, that is read.
 const SHORT_BODY_BYTES_MAX: usize = 64 << 10;
 
-pub(super) struct UpstreamFile {
+pub(super) struct RequestedSource {
     pub(super) proxy: Arc<CacheProxy>,
     /// The file's name in messages.
     pub(super) name: String,
@@ -46,7 +46,7 @@ pub(super) struct FileDescription {
     pub(super) content: Option<NamedContent>,
 }
 
-impl UpstreamFile {
+impl RequestedSource {
     pub(super) fn is_in_hub(&self) -> bool {
         self.get.request.target.path().starts_with("/_hub/")
     }

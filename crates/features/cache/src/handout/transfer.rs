@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_cache_api::DirectoryFailure;
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::{on_disk, source::UpstreamFile};
+use super::{on_disk, source::RequestedSource};
 use crate::{
     content::NamedContent,
     limits::BLOCK_BYTES,
@@ -46,7 +46,7 @@ impl FileTransfers {
     pub(super) async fn complete(
         &self,
         claim: &Arc<FileClaim>,
-        source: &Arc<UpstreamFile>,
+        source: &Arc<RequestedSource>,
         hash: Option<ExpectedHash>,
     ) -> Result<(), DirectoryFailure> {
         let _writer = claim.writer.lock().await;
@@ -67,7 +67,7 @@ impl FileTransfers {
     async fn repair(
         &self,
         claim: &Arc<FileClaim>,
-        source: &UpstreamFile,
+        source: &RequestedSource,
     ) -> Result<(), DirectoryFailure> {
         let checked = claim.clone();
         let Some((patch, ranges)) = on_disk(move || checked.begin_repair(RANGE_BYTES)).await?
@@ -101,7 +101,7 @@ impl FileTransfers {
 /// An ETag that only looks like a hash is told from a damaged download by a second download.
 async fn download_verified(
     claim: &Arc<FileClaim>,
-    source: &Arc<UpstreamFile>,
+    source: &Arc<RequestedSource>,
     hash: Option<ExpectedHash>,
 ) -> Result<(), DirectoryFailure> {
     let mut earlier = Vec::new();
@@ -127,7 +127,7 @@ async fn download_verified(
 
 async fn download(
     claim: &Arc<FileClaim>,
-    source: &Arc<UpstreamFile>,
+    source: &Arc<RequestedSource>,
     hash: Option<ExpectedHash>,
     may_use_blocks: bool,
 ) -> Result<(), DirectoryFailure> {
@@ -159,7 +159,7 @@ async fn download(
 
 /// Takes the range's first blocks from the disk cache, as far as it has them.
 async fn read_range(
-    source: Arc<UpstreamFile>,
+    source: Arc<RequestedSource>,
     content: NamedContent,
     range: Range<u64>,
     may_use_blocks: bool,

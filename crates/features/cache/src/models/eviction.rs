@@ -34,7 +34,7 @@ pub(super) struct EvictionGoal {
     pub(super) excess: ModelLoad,
     /// Everything that was last used before this wall time.
     pub(super) expired_before: u64,
-    /// One directory or file that was last used before this wall time.
+    /// The oldest directory with its files, if it was last used before this wall time.
     pub(super) unwanted_before: u64,
     /// The plaintext of encrypted objects.
     pub(super) forbids_plaintext: bool,
@@ -98,10 +98,11 @@ impl EvictionPlan {
             *links.entry(content).or_default() += 1;
         }
         let mut plan = Self { excess: goal.excess, ..Self::default() };
+        let mut unwanted_before = goal.unwanted_before;
         for (used_at, item) in by_age(catalog) {
             let is_due = plan.excess != ModelLoad::default()
                 || used_at < goal.expired_before
-                || (used_at < goal.unwanted_before && plan.victims.is_empty());
+                || used_at < unwanted_before;
             let is_forbidden = |it: NamedContent| {
                 (goal.forbids_plaintext && it.is_encrypted)
                     || (goal.forbids_damage && files.state(it) != FileState::Intact)
@@ -135,6 +136,7 @@ impl EvictionPlan {
             };
             plan.excess = plan.excess.minus(freed);
             plan.victims.push(item);
+            unwanted_before = unwanted_before.min(used_at + 1);
         }
         plan
     }

@@ -2,6 +2,8 @@
 //! with a real disk, between a client and a mock of Holdfast or of MinIO on loopback.
 
 mod caching;
+mod directories;
+mod directory_rig;
 mod faults;
 mod forwarding;
 mod rig;

@@ -122,6 +122,12 @@ pub fn whole(head: Builder, text: &'static str) -> Response<StreamedBody> {
     head.body(Full::from(text).map_err(Into::into).boxed_unsync()).unwrap()
 }
 
+/// The end of a presigned URL's validity, and its user.
+fn presigned(parts: &Parts) -> Option<(u64, &str)> {
+    let (expires, user) = parts.uri.query()?.strip_prefix("Expires=")?.split_once("&Signature=")?;
+    Some((expires.parse().ok()?, user))
+}
+
 fn date(seconds: u64) -> String {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds))
 }
@@ -180,6 +186,9 @@ impl Store {
         let object = self.state.lock().objects.get(parts.uri.path()).cloned();
         let known = parts.headers.get("if-none-match").filter(|_| self.flavor == Flavor::Minio);
         let is_unchanged = known.zip(object.as_ref()).is_some_and(|(etag, it)| *etag == it.etag);
+        if presigned(&parts).is_some_and(|(expires, _)| expires < self.state.lock().now) {
+            return whole(head.status(403), "<Message>Request has expired</Message>");
+        }
         if !is_unchanged && !self.is_authorized(&parts) {
             return whole(head.status(403), "AccessDenied");
         }
@@ -197,6 +206,9 @@ impl Store {
     }
 
     fn is_authorized(&self, parts: &Parts) -> bool {
+        if let Some((_, user)) = presigned(parts) {
+            return !self.state.lock().revoked.contains(user);
+        }
         let Some(sent) = parts.headers.get("authorization") else { return false };
         let words: Vec<_> = sent.to_str().unwrap().split([' ', '=', ',']).collect();
         // The cache's own key has a real signature, which the end-to-end tests verify.

@@ -41,11 +41,11 @@ enum LinkState {
 #[error("{message}")]
 pub(super) struct OpenFailure {
     message: String,
-    kind: FailureKind,
+    kind: LinkFailureKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum FailureKind {
+enum LinkFailureKind {
     ClockSkew,
     LargePacketsLost,
     /// The two releases cannot run together.
@@ -55,10 +55,10 @@ enum FailureKind {
 
 impl LinkState {
     /// The kind of failure; `None` while the link is up.
-    const fn condition(&self) -> Option<FailureKind> {
+    const fn condition(&self) -> Option<LinkFailureKind> {
         match self {
             Self::Up(_) => None,
-            Self::Connecting => Some(FailureKind::Other),
+            Self::Connecting => Some(LinkFailureKind::Other),
             Self::Down(why) => Some(why.kind),
         }
     }
@@ -66,7 +66,7 @@ impl LinkState {
 
 impl OpenFailure {
     fn other(message: String) -> Self {
-        Self { message, kind: FailureKind::Other }
+        Self { message, kind: LinkFailureKind::Other }
     }
 
     fn no_response() -> Self {
@@ -123,14 +123,14 @@ impl Link {
     /// Why the link is down, if the cause is that the clocks differ too much.
     pub(super) fn clock_error(&self) -> Option<String> {
         match &self.state.borrow().0 {
-            LinkState::Down(why) if why.kind == FailureKind::ClockSkew => Some(why.to_string()),
+            LinkState::Down(why) if why.kind == LinkFailureKind::ClockSkew => Some(why.to_string()),
             _ => None,
         }
     }
 
     /// Whether the link is down because the peer's release cannot run together with this one.
     pub(super) fn is_incompatible(&self) -> bool {
-        self.state.borrow().0.condition() == Some(FailureKind::Incompatible)
+        self.state.borrow().0.condition() == Some(LinkFailureKind::Incompatible)
     }
 
     /// The state of the link, for operators.
@@ -140,8 +140,8 @@ impl Link {
         PeerLink {
             peer: config.url.clone(),
             is_up: failure.is_none(),
-            loses_large_packets: failure == Some(FailureKind::LargePacketsLost),
-            has_clock_skew: failure == Some(FailureKind::ClockSkew),
+            loses_large_packets: failure == Some(LinkFailureKind::LargePacketsLost),
+            has_clock_skew: failure == Some(LinkFailureKind::ClockSkew),
             seconds: config.clock.monotonic_micros().saturating_sub(since) / 1_000_000,
             detail: if let LinkState::Down(why) = state { why.message } else { String::new() },
             ..PeerLink::default()
@@ -255,9 +255,9 @@ async fn opening_step<T>(
     let outcome = timeout(settings::CONNECT_TIMEOUT, step).await;
     outcome.map_err(|_| OpenFailure::no_response())?.map_err(|status| {
         let kind = match class_named(&status) {
-            _ if is_clock_skew(&status) => FailureKind::ClockSkew,
-            Some(ErrorClass::Unsupported) => FailureKind::Incompatible,
-            _ => FailureKind::Other,
+            _ if is_clock_skew(&status) => LinkFailureKind::ClockSkew,
+            Some(ErrorClass::Unsupported) => LinkFailureKind::Incompatible,
+            _ => LinkFailureKind::Other,
         };
         OpenFailure { message: why(&status), kind }
     })
@@ -278,7 +278,7 @@ async fn check_large_packets(session: &ClientSession, url: &str) -> Result<(), O
         outcome = small => match outcome.map_err(|_| OpenFailure::no_response())? {
             Ok(_) => {
                 let message = "small packets arrive, but large ones are lost".to_owned();
-                return Err(OpenFailure { message, kind: FailureKind::LargePacketsLost });
+                return Err(OpenFailure { message, kind: LinkFailureKind::LargePacketsLost });
             }
             failed => failed,
         },

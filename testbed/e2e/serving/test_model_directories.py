@@ -1,0 +1,262 @@
+"""The guarantees of a cache's model directories (INV-CACHE-5), with a real node, a cache without privileges, and the
+request itself instead of `adminctl`. DIRECTORY_SEED and DIRECTORY_STEPS select another trial, or a longer one."""
+
+import ctypes
+import http.client
+import json
+import mmap
+import os
+import random
+import signal
+import subprocess
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+
+import boto3
+import pytest
+from botocore.config import Config
+from harness import TIMEOUT, free_port, is_ready, shared, until
+from support.hub_models import read_files
+from support.metrics import samples
+from support.users import add_user
+
+MIB = 1 << 20
+SEED = int(os.environ.get("DIRECTORY_SEED", "1"))
+STEPS = int(os.environ.get("DIRECTORY_STEPS", "60"))
+# Root without capabilities obeys the modes of its own files, as any other user does.
+UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+LIBC = ctypes.CDLL(None)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with shared(1, 2) as made:
+        made.s3().create_bucket(Bucket="models")
+        yield made
+
+
+class Cache:
+    def __init__(self, start, folder, cluster, size, **env):
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.root = folder / "disk/holdfast-models"
+        self.keys = cluster.facts["access_key"], cluster.facts["secret_key"]
+        self.s3 = cluster.s3()
+        self.signers = {}
+        env |= {"HOLDFAST_CACHE_DIR": str(folder / "disk"), "HOLDFAST_CACHE_SIZE": size}
+        env["HOLDFAST_CACHE_MIN_FREE"] = "5%"
+        args = "cache", "--address", f"127.0.0.1:{self.port}", "--upstream", cluster.endpoints[0]
+        self.launch = lambda: start(*args, env=env, before=UNPRIVILEGED)
+        self.start()
+
+    def start(self):
+        self.daemon = self.launch()
+        until("the cache should be ready", lambda: is_ready(self.port), details=self.daemon.output)
+        until("the disk should open", lambda: self.metric("disk_cache_capacity_bytes"))
+
+    def kill(self, *, age=0):
+        """`age` moves all hand-outs that many seconds into the past."""
+        self.daemon.stop(signal.SIGKILL)
+        for manifest in self.root.glob("dirs/*/manifest.json"):
+            os.utime(manifest, (time.time() - age,) * 2)
+        self.start()
+
+    def metric(self, name):
+        with urllib.request.urlopen(f"{self.url}/_metrics", timeout=TIMEOUT) as response:
+            found = samples(response.read().decode())
+        return sum(value for series, value in found.items() if series.startswith(f"holdfast_{name}"))
+
+    def sign(self, key, keys):
+        if keys not in self.signers:
+            login = {"aws_access_key_id": keys[0], "aws_secret_access_key": keys[1]}
+            config = Config(signature_version="s3v4")
+            self.signers[keys] = boto3.client("s3", "us-east-1", endpoint_url=self.url, config=config, **login)
+        return self.signers[keys].generate_presigned_url("get_object", {"Bucket": "models", "Key": key})
+
+    def request(self, prefix, keys=None):
+        """Root lists the files, so only the cache can refuse a caller."""
+        files = [
+            {
+                "path": row["Key"].removeprefix(prefix),
+                "target": self.sign(row["Key"], keys or self.keys).removeprefix(self.url),
+                "size": row["Size"],
+                "etag": row["ETag"],
+            }
+            for row in self.s3.list_objects_v2(Bucket="models", Prefix=prefix)["Contents"]
+        ]
+        return json.dumps({"model": f"s3://models/{prefix}", "reader_uid": os.geteuid(), "files": files}).encode()
+
+    def post(self, request):
+        """The last event, or a failure if the cache was killed."""
+        with suppress(OSError, http.client.HTTPException):
+            with urllib.request.urlopen(f"{self.url}/_cache/directory", request, TIMEOUT) as response:
+                return json.loads(response.read().splitlines()[-1])
+        return {"event": "failed", "kind": "killed"}
+
+    def path(self, prefix):
+        last = self.post(self.request(prefix))
+        assert last["event"] == "ready", last
+        return Path(last["path"])
+
+
+def put(s3, prefix, files):
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda path: s3.put_object(Bucket="models", Key=prefix + path, Body=files[path]), files))
+
+
+def corrupt(path, offset, *, is_silent):
+    """A failing disk leaves the mtime alone, and another program does not."""
+    before = path.stat()
+    path.chmod(0o644)
+    with path.open("r+b", buffering=0) as file:
+        [byte] = os.pread(file.fileno(), 1, offset)
+        os.pwrite(file.fileno(), bytes([byte ^ 0xFF]), offset)
+    if is_silent:
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+def map_and_close(path):
+    """Python's own mmap would keep the file open."""
+    LIBC.mmap.restype = ctypes.c_void_p
+    with path.open("rb") as file:
+        arguments = ctypes.c_size_t(MIB), mmap.PROT_READ, mmap.MAP_SHARED, file.fileno(), ctypes.c_long(0)
+        return ctypes.c_void_p(LIBC.mmap(None, *arguments))
+
+
+def test_a_warm_hand_out_moves_no_data(cluster, start, folder):
+    files = {f"{number}.bin": os.urandom(5000) for number in range(200)}
+    put(cluster.s3(), "many/", files)
+    cache = Cache(start, folder, cluster, "64MiB")
+    path = cache.path("many/")
+    assert read_files(path) == files
+    before = cache.metric("cache_upstream_bytes_total")
+    request = cache.request("many/")
+    began = time.monotonic()
+    last = cache.post(request)
+    print(f"a warm hand-out of 200 files took {time.monotonic() - began:.3f} s")
+    assert (last["path"], last["was_filled"], last["is_private"]) == (str(path), False, True)
+    assert cache.metric("cache_upstream_bytes_total") == before
+    assert cache.metric('cache_directory_requests_total{result="hit"}') == 1
+
+
+def test_mapped_and_mounted_directories_are_not_evicted(cluster, start, folder):
+    for number in range(4):
+        put(cluster.s3(), f"used/{number}/", {"w": os.urandom(20 * MIB)})
+    cache = Cache(start, folder, cluster, "64MiB")
+    mapped, mounted, idle = (cache.path(f"used/{number}/") for number in range(3))
+    (folder / "volume").mkdir()
+    script = 'mount --bind "$0" "$1" && echo mounted && exec cat'
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, mounted, folder / "volume"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
+        assert container.stdout.readline() == b"mounted\n"
+        mapping = map_and_close(mapped / "w")
+        cache.kill(age=3600)
+        cache.path("used/3/")
+        assert [path.exists() for path in (mapped, mounted, idle)] == [True, True, False]
+        assert cache.post(cache.request("used/2/"))["kind"] == "no_space"
+    cache.path("used/2/")
+    assert [path.exists() for path in (mapped, mounted)] == [True, False]
+    LIBC.munmap(mapping, ctypes.c_size_t(MIB))
+
+
+def test_a_pin_uses_the_directory_and_status_names_a_repair(cluster, start, folder):
+    weights = os.urandom(40 * MIB)
+    put(cluster.s3(), "pinned/", {"w": weights})
+    key = {"HOLDFAST_CACHE_ACCESS_KEY": cluster.facts["access_key"]}
+    key["HOLDFAST_CACHE_SECRET_KEY"] = cluster.facts["secret_key"]
+    cache = Cache(start, folder, cluster, "64MiB", **key)
+    cluster.adminctl("cache", "warm", "s3://models/pinned/", "--pin")
+    path = cache.path("pinned/")
+    assert cache.metric("cache_upstream_bytes_total") < 41 * MIB
+    assert cache.metric("disk_cache_used_bytes") < 41 * MIB
+    corrupt(path / "w", 35 * MIB, is_silent=True)
+    cache.kill(age=30 * 86400)
+    named = '"w" of "s3://models/pinned/" was corrupt'
+    until("status should name the file", lambda: named in " ".join(cluster.adminctl("cache", "status").stdout.split()))
+    assert read_files(path) == {"w": weights}
+    cluster.adminctl("cache", "forget", "s3://models/pinned/")
+
+
+class Trial:
+    """Models of the same names and sizes in a cache that has space for only some of them."""
+
+    def __init__(self, cluster, cache):
+        self.cluster = cluster
+        self.cache = cache
+        self.random = random.Random(SEED)
+        self.users = {name: add_user(cluster, name, "readonly") for name in ("ann", "bob")}
+        self.revoked = set()
+        self.models = {f"trial/{number}/": {} for number in range(3)}
+        self.given = {}
+        self.refusals = 0
+        for prefix in self.models:
+            for name in ("config", "a/weights", "b/weights"):
+                self.overwrite(prefix, name)
+
+    def overwrite(self, prefix, name=None):
+        name = name or self.random.choice(sorted(self.models[prefix]))
+        size = self.random.choice([0, 900] if name == "config" else [MIB, 9 * MIB + 1])
+        self.models[prefix][name] = self.random.randbytes(size)
+        put(self.cache.s3, prefix, {name: self.models[prefix][name]})
+
+    def revoke(self, _prefix):
+        name = self.random.choice(sorted(self.users))
+        self.revoked ^= {name}
+        self.cluster.adminctl("user", "disable" if name in self.revoked else "enable", name)
+
+    def ask(self, prefix, meanwhile=None):
+        name = self.random.choice(sorted(self.users))
+        request = self.cache.request(prefix, tuple(self.users[name]))
+        files = dict(self.models[prefix])
+        was_revoked = name in self.revoked
+        with ThreadPoolExecutor(2) as pool:
+            replies = [pool.submit(self.cache.post, request) for _ in range(2)]
+            if meanwhile:
+                time.sleep(self.random.random() / 10)
+                meanwhile(prefix)
+        for last in (reply.result() for reply in replies):
+            if last["event"] == "ready":
+                assert not (was_revoked and name in self.revoked), "a wrong grant"
+                assert self.given.setdefault(Path(last["path"]), files) == files
+                assert read_files(Path(last["path"])) == files, "a wrong byte"
+            elif not meanwhile:
+                assert last["kind"] == ("denied" if was_revoked else "no_space"), last
+                self.refusals += was_revoked
+
+    def disturb(self, prefix):
+        self.ask(prefix, self.random.choice([self.kill, self.overwrite, self.revoke]))
+
+    def kill(self, _prefix):
+        self.cache.kill(age=3600)
+
+    def damage(self, prefix):
+        """A hand-out notices silent corruption only after a read of the proxy or the slow pass."""
+        paths = [path / "a/weights" for path, files in self.given.items() if files == self.models[prefix]]
+        paths = [path for path in paths if path.exists()]
+        if not paths:
+            return
+        is_silent = self.random.random() < 0.5
+        corrupt(paths[0], self.random.randrange(MIB), is_silent=is_silent)
+        if is_silent:
+            self.cache.kill()
+            with urllib.request.urlopen(self.cache.sign(f"{prefix}a/weights", self.cache.keys)) as response:
+                assert response.read() == self.models[prefix]["a/weights"], "a wrong byte from the proxy"
+        self.cache.path(prefix)
+
+    def check_directories(self):
+        """A directory is whole and unchanged, or gone."""
+        for path, files in self.given.items():
+            with suppress(FileNotFoundError):
+                assert read_files(path) == files or not path.exists()
+
+
+def test_a_seeded_trial_has_no_wrong_byte_and_no_wrong_grant(cluster, start, folder):
+    trial = Trial(cluster, Cache(start, folder, cluster, "64MiB"))
+    actions = [trial.ask, trial.ask, trial.disturb, trial.disturb, trial.overwrite, trial.revoke, trial.damage]
+    for _ in range(STEPS):
+        trial.random.choice(actions)(trial.random.choice(sorted(trial.models)))
+        trial.check_directories()
+    assert len(trial.given) > 3 and trial.refusals > 0, "the trial has tested too little"
