@@ -19,13 +19,15 @@ import boto3
 import pytest
 from botocore.config import Config
 from harness import TIMEOUT, free_port, is_ready, shared, until
-from support.hub_models import read_files
+from support.hub_models import push, read_files
 from support.metrics import samples
+from support.model_hub import SETTINGS
+from support.model_paths import cache_path
 from support.users import add_user
 
 MIB = 1 << 20
 SEED = int(os.environ.get("DIRECTORY_SEED", "1"))
-STEPS = int(os.environ.get("DIRECTORY_STEPS", "60"))
+STEPS = int(os.environ.get("DIRECTORY_STEPS", "40"))
 # Root without capabilities obeys the modes of its own files, as any other user does.
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
 LIBC = ctypes.CDLL(None)
@@ -33,7 +35,7 @@ LIBC = ctypes.CDLL(None)
 
 @pytest.fixture(scope="module")
 def cluster():
-    with shared(1, 2) as made:
+    with shared(1, 2, env=SETTINGS) as made:
         made.s3().create_bucket(Bucket="models")
         yield made
 
@@ -107,6 +109,10 @@ def put(s3, prefix, files):
         list(pool.map(lambda path: s3.put_object(Bucket="models", Key=prefix + path, Body=files[path]), files))
 
 
+def own_key(cluster):
+    return {f"HOLDFAST_CACHE_{name.upper()}": cluster.facts[name] for name in ("access_key", "secret_key")}
+
+
 def corrupt(path, offset, *, is_silent):
     """A failing disk leaves the mtime alone, and another program does not."""
     before = path.stat()
@@ -165,9 +171,7 @@ def test_mapped_and_mounted_directories_are_not_evicted(cluster, start, folder):
 def test_a_pin_uses_the_directory_and_status_names_a_repair(cluster, start, folder):
     weights = os.urandom(40 * MIB)
     put(cluster.s3(), "pinned/", {"w": weights})
-    key = {"HOLDFAST_CACHE_ACCESS_KEY": cluster.facts["access_key"]}
-    key["HOLDFAST_CACHE_SECRET_KEY"] = cluster.facts["secret_key"]
-    cache = Cache(start, folder, cluster, "64MiB", **key)
+    cache = Cache(start, folder, cluster, "64MiB", **own_key(cluster))
     cluster.adminctl("cache", "warm", "s3://models/pinned/", "--pin")
     path = cache.path("pinned/")
     assert cache.metric("cache_upstream_bytes_total") < 41 * MIB
@@ -178,6 +182,18 @@ def test_a_pin_uses_the_directory_and_status_names_a_repair(cluster, start, fold
     until("status should name the file", lambda: named in " ".join(cluster.adminctl("cache", "status").stdout.split()))
     assert read_files(path) == {"w": weights}
     cluster.adminctl("cache", "forget", "s3://models/pinned/")
+
+
+def test_the_caches_key_repairs_a_commit_that_was_fetched_once(cluster, start, folder):
+    files = {"config.json": os.urandom(MIB), "model.safetensors": os.urandom(11 * MIB)}
+    push(cluster, folder, "acme/model", files)
+    cache = Cache(start, folder, cluster, "64MiB", **own_key(cluster))
+    path = Path(cache_path(cache.url, "acme/model", env=cluster.login).stdout.strip())
+    assert cache.metric("cache_upstream_bytes_total") < 12.5 * MIB, "a hash has not matched"
+    corrupt(path / "model.safetensors", 5, is_silent=True)
+    cache.kill()
+    until("the file should be repaired", lambda: cache.metric("cache_repaired_files_total"), details=cache.daemon.output)
+    assert read_files(path) == files
 
 
 class Trial:

@@ -19,7 +19,7 @@ use crate::{
     content::{NamedContent, digest, piece_at},
     limits::BLOCK_BYTES,
     memory::CachedPiece,
-    models::{FileState, ModelFiles},
+    models::ModelFiles,
 };
 
 /// The least space that a fragment takes on the disk.
@@ -47,7 +47,7 @@ impl DiskBlocks {
     /// Whether [`Self::read`] would probably succeed.
     pub(crate) fn may_have(&self, content: NamedContent, piece: &Range<u64>) -> bool {
         let block = content.block_at(piece.start);
-        self.files.state(content) == FileState::Intact
+        self.files.may_have(content)
             || [&block, piece]
                 .iter()
                 .any(|stored| self.cache.may_have(&self.locate(content, stored)))

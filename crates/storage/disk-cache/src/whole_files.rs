@@ -88,6 +88,18 @@ impl DiskCache {
         self.state.lock().stats.hit_bytes += bytes;
     }
 
+    /// Whether clients are served from the network for now, because the disk is slow.
+    #[must_use]
+    pub fn is_bypassed(&self) -> bool {
+        let state = self.state.lock();
+        state.are_reads_paused(state.clock.monotonic_micros())
+    }
+
+    /// Notes that a read of a whole file has timed out.
+    pub fn record_slow_read(&self) {
+        self.state.lock().pause_reads();
+    }
+
     /// Whether a pin has this body.
     #[must_use]
     pub fn is_pinned(&self, body: CachedBody) -> bool {

@@ -124,7 +124,7 @@ impl DirectoryJob {
         let running = tokio::select! {
             biased;
             running = fill.running.lock() => running,
-            () = client_left => return Err(failure(FailureKind::Unavailable, "the client has left")),
+            () = client_left => return Err(failure(FailureKind::Unavailable, "no client")),
         };
         let found = self.name_all(found).await?;
         let claims = self.reserve(&found, fill).await?;

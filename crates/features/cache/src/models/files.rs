@@ -92,9 +92,14 @@ impl ModelFiles {
         }
     }
 
+    /// Whether [`Self::read`] would probably succeed.
+    pub(crate) fn may_have(&self, content: NamedContent) -> bool {
+        self.state(content) == FileState::Intact && !self.disk.is_bypassed()
+    }
+
     /// The verified block that starts at `start`, for the proxy.
     pub(crate) async fn read(self: &Arc<Self>, content: NamedContent, start: u64) -> Option<Bytes> {
-        if self.state(content) != FileState::Intact {
+        if !self.may_have(content) {
             return None;
         }
         let files = self.clone();
@@ -108,7 +113,7 @@ impl ModelFiles {
             };
             holdfast_blocking::spawn(read).await.ok()?
         };
-        timeout(READ_TIMEOUT, reading).await.ok()?
+        timeout(READ_TIMEOUT, reading).await.inspect_err(|_| self.disk.record_slow_read()).ok()?
     }
 
     /// A corrupt block makes its file suspect.
