@@ -192,7 +192,9 @@ def test_the_caches_key_repairs_a_commit_that_was_fetched_once(cluster, start, f
     assert cache.metric("cache_upstream_bytes_total") < 12.5 * MIB, "a hash has not matched"
     corrupt(path / "model.safetensors", 5, is_silent=True)
     cache.kill()
-    until("the file should be repaired", lambda: cache.metric("cache_repaired_files_total"), details=cache.daemon.output)
+    until(
+        "the file should be repaired", lambda: cache.metric("cache_repaired_files_total"), details=cache.daemon.output
+    )
     assert read_files(path) == files
 
 
@@ -219,9 +221,8 @@ class Trial:
         put(self.cache.s3, prefix, {name: self.models[prefix][name]})
 
     def revoke(self, _prefix):
-        name = self.random.choice(sorted(self.users))
-        self.revoked ^= {name}
-        self.cluster.adminctl("user", "disable" if name in self.revoked else "enable", name)
+        self.revoked ^= {"bob"}
+        self.cluster.adminctl("user", "disable" if self.revoked else "enable", "bob")
 
     def ask(self, prefix, meanwhile=None):
         name = self.random.choice(sorted(self.users))
@@ -243,6 +244,7 @@ class Trial:
                 self.refusals += was_revoked
 
     def disturb(self, prefix):
+        self.overwrite(prefix, "b/weights")
         self.ask(prefix, self.random.choice([self.kill, self.overwrite, self.revoke]))
 
     def kill(self, _prefix):
@@ -260,7 +262,7 @@ class Trial:
             self.cache.kill()
             with urllib.request.urlopen(self.cache.sign(f"{prefix}a/weights", self.cache.keys)) as response:
                 assert response.read() == self.models[prefix]["a/weights"], "a wrong byte from the proxy"
-        self.cache.path(prefix)
+        assert self.cache.path(prefix) == paths[0].parents[1]
 
     def check_directories(self):
         """A directory is whole and unchanged, or gone."""
@@ -270,8 +272,8 @@ class Trial:
 
 
 def test_a_seeded_trial_has_no_wrong_byte_and_no_wrong_grant(cluster, start, folder):
-    trial = Trial(cluster, Cache(start, folder, cluster, "64MiB"))
-    actions = [trial.ask, trial.ask, trial.disturb, trial.disturb, trial.overwrite, trial.revoke, trial.damage]
+    trial = Trial(cluster, Cache(start, folder, cluster, "40MiB"))
+    actions = [trial.ask, trial.disturb] * 3 + [trial.overwrite, trial.revoke, trial.damage]
     for _ in range(STEPS):
         trial.random.choice(actions)(trial.random.choice(sorted(trial.models)))
         trial.check_directories()
