@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::{
     content::{NamedContent, piece_at},
     disk::DiskBlocks,
-    limits::BLOCK_BYTES,
+    limits::{BLOCK_BYTES, UNHELD_RANGE_BYTES_MAX},
     memory::{CachedPiece, MemoryBlocks},
 };
 
@@ -42,7 +42,7 @@ impl Drop for HeldBlocks {
 }
 
 impl PieceStore {
-    /// Holds the blocks of `range` that the disk lacks; `None` if the memory is too small.
+    /// Holds the blocks of `range` that the disk lacks; `None` if the reader needs a spare.
     pub(crate) fn hold(&self, content: NamedContent, range: &Range<u64>) -> Option<HeldBlocks> {
         let held_max = self.memory.lock().held_max();
         let is_missing = |number: &u64| {
@@ -50,9 +50,14 @@ impl PieceStore {
             !self.disk.as_ref().is_some_and(|disk| disk.may_have(content, &piece))
         };
         let all = range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES);
-        let numbers: Vec<_> = all.filter(is_missing).take(held_max + 1).collect();
-        let fits = self.memory.lock().hold(content, &numbers);
-        fits.then(|| HeldBlocks { memory: self.memory.clone(), content, numbers: numbers.into() })
+        let mut numbers: Vec<_> = all.filter(is_missing).take(held_max + 1).collect();
+        if !self.memory.lock().hold(content, &numbers) {
+            if self.disk.is_none() || range.end - range.start > UNHELD_RANGE_BYTES_MAX {
+                return None;
+            }
+            numbers.clear();
+        }
+        Some(HeldBlocks { memory: self.memory.clone(), content, numbers: numbers.into() })
     }
 
     /// Whether [`Self::get`] would probably succeed.

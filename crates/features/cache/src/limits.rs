@@ -19,6 +19,10 @@ pub(crate) const LEAVE_FETCH_EVERY_BYTES: u64 = 16 * BLOCK_BYTES;
 /// It also leaves its fetch for this many cached bytes, if it can request the range behind them.
 pub(crate) const SKIPPED_BYTES_MIN: u64 = 32 * BLOCK_BYTES;
 
+/// If the memory cannot hold a range up to this size, its reader relies on the disk to take it.
+/// A spare response would carry much of such a range, so a burst of equal ones would not be shared.
+pub(crate) const UNHELD_RANGE_BYTES_MAX: u64 = 16 << 20;
+
 /// The most memory that a request holds: its read-ahead or its fetch, the buffers of its two
 /// connections, and what the allocator wastes on them.
 const REQUEST_BYTES: u64 = 4 << 20;

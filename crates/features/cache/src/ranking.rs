@@ -23,14 +23,14 @@ const ABANDONED_MICROS_MIN: u64 = 2_000_000;
 
 /// A node that cannot write can often still read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestKind {
+pub(crate) enum RankedKind {
     Read,
     Write,
 }
 
 pub(crate) struct NodeRanking {
     clock: Arc<dyn Clock>,
-    /// By the node's index, and then by [`RequestKind`].
+    /// By the node's index, and then by [`RankedKind`].
     records: Mutex<Vec<[NodeRecord; 2]>>,
 }
 
@@ -47,7 +47,7 @@ struct NodeRecord {
 pub(crate) struct RankedAttempt<'a> {
     ranking: &'a NodeRanking,
     node: usize,
-    kind: RequestKind,
+    kind: RankedKind,
     began_micros: u64,
     has_response: bool,
 }
@@ -58,13 +58,13 @@ impl NodeRanking {
     }
 
     /// The nodes among `up` that failed last. They are at most half, so that a store that refuses
-    /// requests at every node does not get them all at one. Writes also avoid nodes that fail reads.
-    pub(crate) fn avoided(&self, up: &[usize], kind: RequestKind) -> Vec<usize> {
+    /// requests at every node does not get them all at one. Failed reads count for writes too.
+    pub(crate) fn avoided(&self, up: &[usize], kind: RankedKind) -> Vec<usize> {
         let now = self.clock.monotonic_micros();
         let records = self.records.lock();
         let failed_at = |node: usize| {
             let own = records[node][kind as usize].failed_micros;
-            let last = own.max(records[node][RequestKind::Read as usize].failed_micros);
+            let last = own.max(records[node][RankedKind::Read as usize].failed_micros);
             last.filter(|at| now < at + AVOID_MICROS)
         };
         let mut failed: Vec<_> = up.iter().copied().filter(|it| failed_at(*it).is_some()).collect();
@@ -73,18 +73,18 @@ impl NodeRanking {
         failed
     }
 
-    pub(crate) fn record_fault(&self, node: usize, kind: RequestKind) {
+    pub(crate) fn record_fault(&self, node: usize, kind: RankedKind) {
         let now = self.clock.monotonic_micros();
         self.records.lock()[node][kind as usize].failed_micros = Some(now);
     }
 
-    pub(crate) fn begin(&self, node: usize, kind: RequestKind) -> RankedAttempt<'_> {
+    pub(crate) fn begin(&self, node: usize, kind: RankedKind) -> RankedAttempt<'_> {
         let began_micros = self.clock.monotonic_micros();
         RankedAttempt { ranking: self, node, kind, began_micros, has_response: false }
     }
 
     /// Records the time of a response, and returns whether the node now counts as slow.
-    fn record_time(&self, node: usize, kind: RequestKind, micros: u64) -> bool {
+    fn record_time(&self, node: usize, kind: RankedKind, micros: u64) -> bool {
         let mut records = self.records.lock();
         let is_slow = micros > SLOW_MICROS_MIN && {
             let others = records.iter().enumerate().filter(|(index, _)| *index != node);
@@ -106,7 +106,7 @@ impl RankedAttempt<'_> {
         self.has_response = true;
         let is_fault = match status.as_u16() {
             // The cache itself sends a refused read to another node.
-            429 | 503 => self.kind == RequestKind::Write,
+            429 | 503 => self.kind == RankedKind::Write,
             500 | 502 | 504 => true,
             _ => is_timed && self.ranking.record_time(self.node, self.kind, self.elapsed_micros()),
         };

@@ -18,7 +18,7 @@ use crate::{
     balancer::unless_misrouted,
     error::ProxyError,
     node::{UpstreamBody, UpstreamNode},
-    ranking::RequestKind,
+    ranking::RankedKind,
     request::{ForwardedRequest, remove_hop_by_hop},
     upstream::UpstreamNodes,
 };
@@ -59,7 +59,7 @@ impl UploadPool {
             if error.is_user() {
                 return ProxyError::BadRequest(format!("its body is incomplete: {error}"));
             }
-            upstream.ranking.record_fault(node.index, RequestKind::Write);
+            upstream.ranking.record_fault(node.index, RankedKind::Write);
             ProxyError::Unreachable(upstream.report(&node, &error.to_string(), false))
         };
         // The client is asked for its body when the body is first polled. That waits until the
@@ -74,7 +74,7 @@ impl UploadPool {
                 notified.send_replace(true);
             }
         });
-        let attempt = upstream.ranking.begin(node.index, RequestKind::Write);
+        let attempt = upstream.ranking.begin(node.index, RankedKind::Write);
         let mut response =
             node.wait(connection.sender.send_request(built)).await.map_err(failed)?;
         attempt.finish(response.status(), false);
@@ -96,7 +96,7 @@ impl UploadPool {
         request: &ForwardedRequest,
     ) -> Result<UploadConnection, ProxyError> {
         let mut failure = String::new();
-        for node in upstream.route(request, RequestKind::Write) {
+        for node in upstream.route(request, RankedKind::Write) {
             if let Some(idle) = self.take_idle(&node) {
                 return Ok(idle);
             }

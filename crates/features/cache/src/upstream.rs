@@ -18,7 +18,7 @@ use crate::{
     error::ProxyError,
     limits::{BUSY_STALL_TIMEOUTS, STALL_TIMEOUT},
     node::{UpstreamBody, UpstreamNode},
-    ranking::{NodeRanking, RequestKind},
+    ranking::{NodeRanking, RankedKind},
     request::{ForwardedRequest, VIA_HEADER, remove_hop_by_hop},
 };
 
@@ -62,7 +62,7 @@ impl UpstreamNodes {
     pub(crate) fn route(
         &self,
         request: &ForwardedRequest,
-        kind: RequestKind,
+        kind: RankedKind,
     ) -> Vec<Arc<UpstreamNode>> {
         let path = request.target.path().as_bytes();
         let range = request.headers.get(header::RANGE).map_or(&[][..], HeaderValue::as_bytes);
@@ -117,7 +117,7 @@ impl UpstreamNodes {
         body: Bytes,
     ) -> Result<Response<UpstreamBody>, ProxyError> {
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
-        let kind = if is_read { RequestKind::Read } else { RequestKind::Write };
+        let kind = if is_read { RankedKind::Read } else { RankedKind::Write };
         let mut failure = String::new();
         let mut refusals = Vec::new();
         for node in self.route(request, kind) {
@@ -177,14 +177,14 @@ impl UpstreamNodes {
             match timeout(STALL_TIMEOUT * 4_u32.pow(stalls), &mut chunk).await {
                 Ok(Ok(chunk)) => return Some(Ok(chunk)),
                 Ok(Err(why)) => {
-                    self.ranking.record_fault(node, RequestKind::Read);
+                    self.ranking.record_fault(node, RankedKind::Read);
                     return Some(Err(why));
                 }
                 Err(_) if received() == before => break,
                 Err(_) => {}
             }
         }
-        self.ranking.record_fault(node, RequestKind::Read);
+        self.ranking.record_fault(node, RankedKind::Read);
         None
     }
 

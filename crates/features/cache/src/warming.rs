@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{content::NamedContent, fetch::SharedFetches};
 
-/// Nobody waits for a fetch that is further away than this, and no client with a longer range waits.
+/// The warmer ignores fetches that are further away, and a client with a longer range never waits.
 const DISTANCE_BYTES_MAX: u64 = 64 << 20;
 
 /// How long a client waits for the warmer.

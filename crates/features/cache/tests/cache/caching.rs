@@ -143,6 +143,21 @@ async fn concurrent_readers_share_one_fetch_and_get_bytes_at_once() {
     }
 }
 
+#[tokio::test]
+async fn with_a_disk_readers_of_a_part_share_one_response_even_if_the_memory_is_too_small() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(12, 8 * MIB);
+    rig.store.put("/b/model", &model);
+    rig.store.flows.send_replace(false);
+    let first = rig.cache.open(signed("ann", "/b/model", &[])).await;
+    let second = rig.cache.open(signed("bob", "/b/model", &[])).await;
+    assert_eq!(rig.store.take_body_bytes(), model.len());
+    rig.store.flows.send_replace(true);
+    for response in [first, second] {
+        assert!(Reply::read(response).await.unwrap().body == model);
+    }
+}
+
 /// The model is larger than the memory and the sockets' buffers, and there is no disk.
 #[tokio::test]
 async fn a_reader_that_pauses_delays_no_other_and_continues_later() {
