@@ -8,7 +8,7 @@ from subprocess import PIPE, Popen
 
 import boto3
 import pytest
-from harness import BIN, TIMEOUT, free_port, run, shared
+from harness import BIN, TIMEOUT, free_port, run, shared, until
 from minio_server import ACCESS_KEY, SECRET_KEY, running_minio
 from support.hub_models import push, read_files
 from support.hub_upstream import pull_upstream
@@ -218,13 +218,20 @@ def test_a_cache_warms_only_the_selected_files(cluster, start, folder):
     files = {"model.bin": os.urandom(1 << 20), "checkpoint-1/model.bin": os.urandom(2 << 20)}
     put(cluster.s3(), "warmed", files)
     push(cluster, folder, "acme/warmed", files)
+    expected = {}
     for target in ("s3://models/warmed", "acme/warmed@main"):
         for option, size in (("--exclude", 1 << 20), ("--include", 2 << 20)):
-            done = cluster.ask("cache", "warm", target, "--pin", option, "checkpoint-*/")
-            assert done["target"] == f"{target} {option} checkpoint-*/*"
-            assert [it["progress"]["total_bytes"] for it in done["gateways"]] == [size]
+            cluster.adminctl("cache", "warm", target, "--pin", "--no-wait", option, "checkpoint-*/")
+            expected[f"{target} {option} checkpoint-*/*"] = size
         refused = cluster.adminctl("cache", "warm", target, "--include", "*.gguf", check=False)
         assert "--include '*.gguf' selects no file" in refused.stderr
+
+    def ready():
+        machines = cluster.ask("cache", "status")["gateways"]
+        requests = [request for machine in machines for request in machine["requests"].items()]
+        return {name: it["total_bytes"] for name, it in requests if it["state"] == "ready"}
+
+    until("the selected files should be cached", lambda: ready() == expected, details=ready)
     assert cache.metric("disk_cache_pinned_bytes") >= 6 << 20
     cluster.adminctl("cache", "forget", "s3://models/warmed")
     cluster.adminctl("cache", "forget", "acme/warmed --include checkpoint-*/*")

@@ -91,6 +91,7 @@ def test_every_block_is_run_or_named() -> None:
     assert PAGE.count_blocks() == BLOCKS | BLOCKS_NOT_RUN
 
 
+@pytest.mark.long("CI runs the same commands in test_cache_path.py")
 @pytest.mark.usefixtures("caches")
 def test_the_servers_get_a_directory(cluster: Cluster, operator: Terminal, folder: Path) -> None:
     """vLLM and SGLang need a GPU. In their place, `hf` finds a name offline, and the directory is copied."""

@@ -80,9 +80,12 @@ pub(crate) fn explain(error: &CallError, needs: &str) -> ModelError {
         CallError::Invalid(why) => (ModelErrorKind::Invalid, why.clone()),
         CallError::Refused { status, code, message, .. } => {
             let problem = format!("{} ({code})", message.trim_end_matches('.'));
+            // S3 refuses temporary credentials with status 400.
+            let is_denied = matches!(status.as_u16(), 401 | 403)
+                || matches!(code.as_str(), "ExpiredToken" | "InvalidToken");
             match status.as_u16() {
                 _ if error.is_transient() => (ModelErrorKind::Unavailable, problem),
-                401 | 403 => (ModelErrorKind::Denied, format!("{problem}; {needs}")),
+                _ if is_denied => (ModelErrorKind::Denied, format!("{problem}; {needs}")),
                 404 => (ModelErrorKind::NotFound, problem),
                 _ => (ModelErrorKind::Invalid, problem),
             }
