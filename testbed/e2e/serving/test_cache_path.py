@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import threading
+from functools import partial
 from subprocess import PIPE, Popen
 
 import boto3
@@ -14,6 +15,7 @@ from support.hub_models import push, read_files
 from support.hub_upstream import pull_upstream
 from support.model_hub import hub_client
 from support.model_paths import NOBODY, PathCache, as_user, aws_keys, cache_path
+from support.releases import old as old
 from support.source_proxy import SourceProxy
 from support.users import add_user
 
@@ -162,7 +164,7 @@ def test_a_prefix_that_changes_during_the_fill_is_not_mixed(cluster, watched, wr
     cache, proxy = watched
     s3 = cluster.s3()
     prefix = f"changing-{written[0]}"
-    old = {"a": b"old a", "b": b"old b"}
+    before = {"a": b"old a", "b": b"old b"}
     new = {path: f"new {path}".encode() for path in written}
     once = threading.Lock()
 
@@ -170,9 +172,9 @@ def test_a_prefix_that_changes_during_the_fill_is_not_mixed(cluster, watched, wr
         if exchange.path == f"/models/{prefix}/a" and once.acquire(blocking=False):
             put(s3, prefix, new)
 
-    put(s3, prefix, old)
+    put(s3, prefix, before)
     proxy.change = change
-    assert read_files(cache.path(f"s3://models/{prefix}")) == old | new
+    assert read_files(cache.path(f"s3://models/{prefix}")) == before | new
 
 
 def test_the_command_shows_progress_and_outlasts_a_restart_of_the_cache(cluster, watched):
@@ -209,7 +211,10 @@ def test_a_wrong_endpoint_is_named(cluster):
     assert "check that `holdfastd cache` runs there" in closed.stderr
 
 
-def test_a_cache_warms_only_the_selected_files(cluster, start, folder):
+@pytest.mark.parametrize("release", ["this", pytest.param("last", marks=pytest.mark.long("it needs the last release"))])
+def test_a_cache_warms_only_the_selected_files(cluster, start, folder, release, request):
+    if release == "last":
+        start = partial(start, binary=request.getfixturevalue("old"))
     key = {
         "HOLDFAST_CACHE_ACCESS_KEY": "warmer",
         "HOLDFAST_CACHE_SECRET_KEY": add_user(cluster, "warmer", "consoleAdmin")[1],
@@ -237,3 +242,5 @@ def test_a_cache_warms_only_the_selected_files(cluster, start, folder):
     cluster.adminctl("cache", "forget", "acme/warmed --include checkpoint-*/*")
     [left] = cluster.ask("cache", "status")["requests"]
     assert left["target"] == "acme/warmed@main --exclude checkpoint-*/*"
+    cluster.adminctl("cache", "forget", "acme/warmed")
+    cache.daemon.stop()

@@ -460,3 +460,9 @@ def test_the_console_shows_who_has_what_and_withdraws_a_pin(nodes, start, folder
     tab.click("Withdraw")
     tab.submit("Withdraw")
     assert nodes.ask("cache", "status")["requests"] == []
+    nodes.adminctl("cache", "warm", "s3://models", "--no-wait", "--include", "sho*", "--exclude", "*.pt", "--on", "*")
+    tab.page.reload()
+    tab.click("Pin")
+    tab.submit("Warm")
+    pin = {"target": "s3://models/ --include sho* --exclude *.pt on *", "pinned": True}
+    assert nodes.ask("cache", "status")["requests"] == [pin]
