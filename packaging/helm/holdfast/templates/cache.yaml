@@ -1,4 +1,4 @@
-{{- if and ((.Values.cache).csi).enabled (not .Values.cache.enabled) }}
+{{- if and ((.Values.cache).csi).enabled (not (.Values.cache).enabled) }}
 {{- fail "cache.csi needs cache.enabled" }}
 {{- end }}
 {{- if (.Values.cache).enabled }}
