@@ -97,7 +97,7 @@ impl Cli {
 /// What a process can be.
 #[derive(Subcommand, Debug, Clone)]
 pub enum DaemonCommand {
-    /// Run a storage node, which serves S3 and stores data on its local drives.
+    /// Run a storage node, which serves S3 and stores data on local drives.
     Server(ServerArgs),
     /// Run a gateway, which has no drives and serves S3 from the drives of the cluster's nodes.
     Gateway(GatewayArgs),
@@ -106,7 +106,7 @@ pub enum DaemonCommand {
     /// It serves S3 and the model hub from memory, and from a disk if HOLDFAST_CACHE_DIR and
     /// HOLDFAST_CACHE_SIZE are set. It needs no cluster secret: the store authorizes each request.
     Cache(CacheArgs),
-    /// Run the CSI node plugin, which mounts models from this machine's cache into Kubernetes pods.
+    /// Run the CSI plugin, which mounts cached models into Kubernetes pods.
     ///
     /// The Helm chart starts it if cache.csi.enabled is set. It needs root and Linux 5.12.
     Csi(CsiArgs),
