@@ -60,11 +60,14 @@ class Cache:
         until("the disk should open", lambda: self.metric("disk_cache_capacity_bytes"))
 
     def kill(self, *, age=0):
+        self.stop(age=age)
+        self.start()
+
+    def stop(self, *, age):
         """`age` moves all hand-outs that many seconds into the past."""
         self.daemon.stop(signal.SIGKILL)
         for manifest in self.root.glob("dirs/*/manifest.json"):
             os.utime(manifest, (time.time() - age,) * 2)
-        self.start()
 
     def metric(self, name):
         with urllib.request.urlopen(f"{self.url}/_metrics", timeout=TIMEOUT) as response:
@@ -93,9 +96,9 @@ class Cache:
 
     def post(self, request):
         """The last event, or a failure if the cache was killed."""
-        with suppress(OSError, http.client.HTTPException):
-            with urllib.request.urlopen(f"{self.url}/_cache/directory", request, TIMEOUT) as response:
-                return json.loads(response.read().splitlines()[-1])
+        url = f"{self.url}/_cache/directory"
+        with suppress(OSError, http.client.HTTPException), urllib.request.urlopen(url, request, TIMEOUT) as response:
+            return json.loads(response.read().splitlines()[-1])
         return {"event": "failed", "kind": "killed"}
 
     def path(self, prefix):
@@ -166,6 +169,21 @@ def test_mapped_and_mounted_directories_are_not_evicted(cluster, start, folder):
     cache.path("used/2/")
     assert [path.exists() for path in (mapped, mounted)] == [True, False]
     LIBC.munmap(mapping, ctypes.c_size_t(MIB))
+
+
+def test_the_slow_pass_does_not_keep_a_directory_in_use(cluster, start, folder):
+    """The pass starts with the cache. Its open file once made the only other model count as in use."""
+    cache = Cache(start, folder, cluster, "48MiB")
+    for number in range(2):
+        put(cluster.s3(), f"turns/{number}/", {"w": os.urandom(32 * MIB)})
+    requests = [cache.request(f"turns/{number}/") for number in range(2)]
+    for request in requests * 3:
+        cache.stop(age=3600)
+        cache.daemon = cache.launch()
+        deadline = time.monotonic() + TIMEOUT
+        while (last := cache.post(request)).get("kind") in ("killed", "unavailable"):
+            assert time.monotonic() < deadline, last
+        assert last["event"] == "ready", last
 
 
 def test_a_pin_uses_the_directory_and_status_names_a_repair(cluster, start, folder):

@@ -314,7 +314,11 @@ impl ModelStore {
             let begun = cursors.checked.take().filter(|(content, _)| due.contains_key(content));
             let oldest = || Some((*due.iter().min_by_key(|(_, file)| file.checked_at)?.0, 0));
             let Some((content, number)) = begun.or_else(oldest) else { return };
-            let is_intact = self.files.read_block(content, number).is_some();
+            let is_intact = {
+                // An eviction would take the open file for a loader's.
+                let _no_eviction = self.catalog.lock();
+                self.files.read_block(content, number).is_some()
+            };
             if is_intact && number + 1 < block_count(content) {
                 cursors.checked = Some((content, number + 1));
                 continue;
