@@ -62,7 +62,8 @@ S3_ARGUMENTS: dict[str, dict[str, Any]] = {
 UNSENT_ROUTES = {
     *("requests", "trace", "log", "nodes/machine", "nodes/log", "nodes/requests"),
     *("jobs/show", "kms/rewrap-bucket", "replication/verify"),
-    *("events/losses", "replication/losses", "site/losses", "hub/uses", "replication/mrf", "cache/keys"),
+    *("events/losses", "replication/losses", "site/losses", "replication/mrf", "cache/keys"),
+    *("hub/uses", "hub/repositories"),
     *("replication-metrics", "replication-reset-status", "pools/status", "rebalance/status"),
     *("config", "get-config-kv", "idp-config/*", "list-config-history-kv", "list-users"),
     *("info-service-account", "info-access-key", "temporary-account-info", "list-service-accounts"),
