@@ -284,6 +284,7 @@ def test_a_mirror_restores_a_repository_that_s3_tools_have_deleted(cluster, s3, 
     assert load(s3, directory) == SECOND == hub_client(cluster).files(name)
 
 
+@pytest.mark.long("it needs the previous release")
 @pytest.mark.skipif(RELEASED_LEVEL > 7, reason="only release 0.5 has `materialize`")
 def test_the_previous_adminctl_materializes_and_prunes_without_damage(cluster, s3, old):
     """It must not take a file that the view shows for a copy that is stored in the commit's directory."""
