@@ -65,9 +65,10 @@ def operator(cluster: Cluster, folder: Path) -> Terminal:
     return terminal
 
 
-@pytest.fixture
-def caches(cluster: Cluster, folder: Path) -> Iterator[None]:
+@pytest.fixture(scope="module")
+def caches(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """The machines gpu-a1, at the default address, and gpu-b1."""
+    folder = tmp_path_factory.mktemp("machines")
     [start] = PAGE.blocks("A cache on each GPU node")
     policy, _ = PAGE.blocks("Warm and pin models")
     (folder / "policy.json").write_text(policy)
