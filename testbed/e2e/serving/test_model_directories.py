@@ -27,7 +27,7 @@ from support.users import add_user
 
 MIB = 1 << 20
 SEED = int(os.environ.get("DIRECTORY_SEED", "1"))
-STEPS = int(os.environ.get("DIRECTORY_STEPS", "40"))
+STEPS = int(os.environ.get("DIRECTORY_STEPS", "27"))
 # Root without capabilities obeys the modes of its own files, as any other user does.
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
 LIBC = ctypes.CDLL(None)
@@ -242,8 +242,13 @@ class Trial:
         self.revoked ^= {"bob"}
         self.cluster.adminctl("user", "disable" if self.revoked else "enable", "bob")
 
-    def ask(self, prefix, meanwhile=None):
-        name = self.random.choice(sorted(self.users))
+    def ask_around_revocation(self, prefix):
+        self.ask(prefix, name="bob")
+        self.revoke(prefix)
+        self.ask(prefix, name="bob")
+
+    def ask(self, prefix, meanwhile=None, name=None):
+        name = name or self.random.choice(sorted(self.users))
         request = self.cache.request(prefix, tuple(self.users[name]))
         files = dict(self.models[prefix])
         was_revoked = name in self.revoked
@@ -291,8 +296,10 @@ class Trial:
 
 def test_a_seeded_trial_has_no_wrong_byte_and_no_wrong_grant(cluster, start, folder):
     trial = Trial(cluster, Cache(start, folder, cluster, "40MiB"))
-    actions = [trial.ask, trial.disturb] * 3 + [trial.overwrite, trial.revoke, trial.damage]
-    for _ in range(STEPS):
-        trial.random.choice(actions)(trial.random.choice(sorted(trial.models)))
+    actions = [trial.ask, trial.disturb] * 3 + [trial.overwrite, trial.ask_around_revocation, trial.damage]
+    for step in range(STEPS):
+        if step % len(actions) == 0:
+            trial.random.shuffle(actions)
+        actions[step % len(actions)](trial.random.choice(sorted(trial.models)))
         trial.check_directories()
     assert len(trial.given) > 3 and trial.refusals > 0, "the trial has tested too little"
