@@ -41,7 +41,7 @@ def cluster():
 
 
 class Cache:
-    def __init__(self, start, folder, cluster, size, **env):
+    def __init__(self, start, folder, cluster, size, *, before=UNPRIVILEGED, **env):
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.root = folder / "disk/holdfast-models"
@@ -51,7 +51,7 @@ class Cache:
         env |= {"HOLDFAST_CACHE_DIR": str(folder / "disk"), "HOLDFAST_CACHE_SIZE": size}
         env["HOLDFAST_CACHE_MIN_FREE"] = "5%"
         args = "cache", "--address", f"127.0.0.1:{self.port}", "--upstream", cluster.endpoints[0]
-        self.launch = lambda: start(*args, env=env, before=UNPRIVILEGED)
+        self.launch = lambda: start(*args, env=env, before=before)
         self.start()
 
     def start(self):
@@ -169,6 +169,59 @@ def test_mapped_and_mounted_directories_are_not_evicted(cluster, start, folder):
     cache.path("used/2/")
     assert [path.exists() for path in (mapped, mounted)] == [True, False]
     LIBC.munmap(mapping, ctypes.c_size_t(MIB))
+
+
+@pytest.mark.parametrize("options", [[], ["--pin"]], ids=["unpinned", "pinned"])
+def test_idle_directories_make_way_for_warming(cluster, start, folder, options):
+    """The oldest directory is in use, as that of a long-running server is."""
+    for number in range(5):
+        put(cluster.s3(), f"way/{number}/", {"w": os.urandom(3 * MIB)})
+    for name, mib in (("fits", 9), ("large", 14)):
+        put(cluster.s3(), f"way/{name}/", {"w": os.urandom(mib * MIB)})
+    machine = f"way-{len(options)}"
+    cache = Cache(start, folder, cluster, "16MiB", HOLDFAST_CACHE_NAME=machine, **own_key(cluster))
+    used, *idle = (cache.path(f"way/{number}/") for number in range(5))
+    with (used / "w").open("rb"):
+        cache.stop(age=3600)
+        os.utime(used.parent / "manifest.json", (time.time() - 30 * 86400,) * 2)
+        cache.start()
+        try:
+            if not options:
+                cluster.adminctl("cache", "warm", "s3://models/way/large/", "--on", machine, "--no-wait")
+                why = "does not fit beside the directories"
+                until("status should say why", lambda: why in json.dumps(cluster.ask("cache", "status")))
+                cluster.adminctl("cache", "forget", "s3://models/way/large/")
+                assert all(path.exists() for path in idle)
+            cluster.adminctl("cache", "warm", "s3://models/way/fits/", "--on", machine, *options)
+        finally:
+            for name in ("fits", "large"):
+                cluster.adminctl("cache", "forget", f"s3://models/way/{name}/", check=False)
+    assert cache.metric("cache_upstream_bytes_total") < 10 * MIB
+    assert used.exists() and sum(path.exists() for path in idle) == 1
+    cache.daemon.stop()
+
+
+def test_an_anonymous_request_takes_little_memory_and_few_directories(cluster, start, folder):
+    cache = Cache(start, folder, cluster, "16MiB")
+
+    def refusal(model, host, paths):
+        files = [{"path": path, "target": "/models/w", "size": 1} for path in paths]
+        body = json.dumps({"model": model, "files": files}).encode()
+        request = urllib.request.Request(f"{cache.url}/_cache/directory", body, {"Host": host})
+        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
+            return json.loads(response.read().splitlines()[-1])["message"]
+
+    assert "Host is too long" in refusal("m", "a." * 4000, ["w"])
+    assert len(refusal("\1" * 2000, "localhost", ["w"])) < 400, "each file's name has all of the model's"
+    assert "subdirectories" in refusal("m", "localhost", [f"{number}/" * 63 + "w" for number in range(400)])
+
+
+def test_a_reader_that_an_acl_cannot_name_opens_the_directory_to_nobody(cluster, start, folder):
+    put(cluster.s3(), "unmapped/", {"w": b"weights"})
+    cache = Cache(start, folder, cluster, "16MiB", before=["unshare", "--map-root-user"])
+    last = cache.post(json.dumps(json.loads(cache.request("unmapped/")) | {"reader_uid": 4321}).encode())
+    assert "user 4321 is not in its user namespace" in last.get("message", ""), last
+    assert not list(cache.root.glob("dirs/*"))
 
 
 def test_the_slow_pass_does_not_keep_a_directory_in_use(cluster, start, folder):

@@ -58,6 +58,10 @@ pub(crate) struct WholeFileSet {
     pub(crate) bytes: u64,
     /// Set when blocks lack space: those that were last used before this wall time should go.
     pub(crate) unwanted_before_micros: Option<u64>,
+    /// Set while warming waits for space: the bytes that it needs beside the pins.
+    pub(crate) wanted_bytes: Option<u64>,
+    /// The last repair of a corrupt one, and its monotonic time.
+    pub(crate) repair: Option<(String, u64)>,
 }
 
 #[derive(Default)]

@@ -6,7 +6,7 @@
 //! write queue is full. They run on the writer threads, so the reader threads stay free for
 //! clients. Each call runs after the writes that are already queued for its file.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use holdfast_types::amount::show_bytes;
@@ -68,6 +68,39 @@ impl DiskCache {
         }
         self.touch_older(&files, u64::MAX);
         Ok(())
+    }
+
+    /// Waits until the whole files leave space for `bodies` and the pins. Their owner evicts them
+    /// in its own time, so writes would otherwise fail, or evict each other, until then.
+    ///
+    /// # Errors
+    /// If too many of the whole files are in use.
+    pub async fn make_way_for(&self, bodies: &[CachedBody]) -> Result<(), String> {
+        let files = files_of(bodies);
+        for check in 0..CHECKS_MAX {
+            {
+                let index = &mut self.state.lock().index;
+                if index.whole.bytes == 0 {
+                    return Ok(());
+                }
+                let is_added = |id| !index.is_pinned(id) && !index.whole.ids.contains(&id);
+                let added = files.iter().filter(|(id, _)| is_added(**id));
+                let added_bytes: u64 = added.map(|(_, bytes)| bytes).sum();
+                let block_bytes = added_bytes + index.pinned_block_bytes(&BTreeSet::new());
+                if block_bytes == 0 || index.whole.bytes + block_bytes <= index.limit_bytes {
+                    return Ok(());
+                }
+                if check == 0 {
+                    index.whole.wanted_bytes = index.whole.wanted_bytes.max(Some(added_bytes));
+                } else if index.whole.wanted_bytes.is_none() {
+                    break;
+                }
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+        Err("it does not fit beside the directories that are in use, or were handed out in the \
+             last ten minutes; stop another model, or raise HOLDFAST_CACHE_SIZE"
+            .to_owned())
     }
 
     /// Unread data is deleted after this time.

@@ -9,6 +9,9 @@ use crate::{
     state::{DiskCacheConfig, Evictable},
 };
 
+/// A repair is shown until the next daily check.
+const REPAIR_SHOWN_MICROS: u64 = 86_400_000_000;
+
 /// What the owner of the whole files needs in order to decide on an eviction.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedSpace {
@@ -111,6 +114,31 @@ impl DiskCache {
     #[must_use]
     pub fn take_shortage(&self) -> Option<u64> {
         self.state.lock().index.whole.unwanted_before_micros.take()
+    }
+
+    /// If warming [waits for space](Self::make_way_for), calls `evict` with the bytes that it needs
+    /// beside the pins, and then ends the wait.
+    pub fn answer_warming<T>(&self, evict: impl FnOnce(u64) -> T) -> Option<T> {
+        let wanted_bytes = self.state.lock().index.whole.wanted_bytes?;
+        let outcome = evict(wanted_bytes);
+        self.state.lock().index.whole.wanted_bytes.take_if(|it| *it == wanted_bytes);
+        Some(outcome)
+    }
+
+    /// Reports `text` as a fault, and keeps it as the [last repair](Self::last_repair).
+    pub fn report_repair(&self, text: String) {
+        let mut state = self.state.lock();
+        let repair = (state.describe(&text), state.clock.monotonic_micros());
+        state.index.whole.repair = Some(repair);
+        state.report(text);
+    }
+
+    /// The last repair of a whole file, if that was within a day.
+    #[must_use]
+    pub fn last_repair(&self) -> Option<String> {
+        let state = self.state.lock();
+        let (text, at) = state.index.whole.repair.as_ref()?;
+        (state.clock.monotonic_micros() < at + REPAIR_SHOWN_MICROS).then(|| text.clone())
     }
 
     /// Makes `text` the cache's [problem](Self::problem) for a minute.

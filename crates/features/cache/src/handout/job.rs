@@ -35,6 +35,13 @@ const FILES_AT_ONCE: usize = 8;
 const NAMING_PAUSE: Duration = Duration::from_millis(250);
 const NAMING_ATTEMPTS: u32 = 60;
 
+/// A cache that has just started knows its pins within seconds, or gives up after ten minutes.
+const PINS_PAUSE: Duration = Duration::from_millis(500);
+
+/// Each file's name in messages has this much of the model's, because an anonymous request could
+/// otherwise take hundreds of times its size in memory.
+const SHOWN_MODEL_CHARS: usize = 200;
+
 /// After a failure that a retry may overcome, the fetched parts of files are kept for this long.
 const RESUME_WITHIN: Duration = Duration::from_secs(60);
 
@@ -91,11 +98,12 @@ impl DirectoryJob {
         context: Arc<HandoutContext>,
         layout: DirectoryLayout,
     ) -> Result<Self, DirectoryFailure> {
+        let model: String = layout.model.escape_debug().take(SHOWN_MODEL_CHARS).collect();
         let mut sources = Vec::new();
         for file in &layout.files {
             sources.push(Arc::new(RequestedSource {
                 proxy: context.proxy.clone(),
-                name: format!("{:?} of {:?}", file.path, layout.model),
+                name: format!("{:?} of \"{model}\"", file.path),
                 get: layout.get(file)?,
                 own_key: None,
             }));
@@ -155,8 +163,10 @@ impl DirectoryJob {
         step: impl Fn(usize) -> BoxFuture<'a, Result<T, DirectoryFailure>> + Send + Sync,
     ) -> Result<Vec<T>, DirectoryFailure> {
         let numbered = |at| step(at).map(move |outcome| outcome.map(|it| (at, it))).boxed();
-        let steps: Vec<_> = (0..self.sources.len()).map(numbered).collect();
-        let mut all: Vec<_> = stream::iter(steps).buffer_unordered(at_once).try_collect().await?;
+        // A step takes kilobytes, so it is created only when it starts.
+        let steps = stream::iter(0..self.sources.len()).map(numbered).buffer_unordered(at_once);
+        let collecting = steps.try_collect::<Vec<_>>().boxed();
+        let mut all = collecting.await?;
         all.sort_by_key(|(at, _)| *at);
         Ok(all.into_iter().map(|(_, result)| result).collect())
     }
@@ -237,12 +247,15 @@ impl DirectoryJob {
         found: &[FileDescription],
         fill: &SharedFill,
     ) -> Result<HashMap<NamedContent, Arc<FileClaim>>, DirectoryFailure> {
-        let store = self.context.store.clone();
-        let manifest = self.manifest(found);
-        let claims = match on_disk(move || Ok(store.reserve(&manifest))).await? {
-            Ok(claims) => claims,
-            Err(ReserveError::NoSpace(why)) => return Err(self.no_space(&why)),
-            Err(ReserveError::Disk(error)) => return Err(disk_failure(error)),
+        let claims = loop {
+            let store = self.context.store.clone();
+            let manifest = self.manifest(found);
+            match on_disk(move || Ok(store.reserve(&manifest))).await? {
+                Ok(claims) => break claims,
+                Err(ReserveError::AwaitsPins) => sleep(PINS_PAUSE).await,
+                Err(ReserveError::NoSpace(why)) => return Err(self.no_space(&why)),
+                Err(ReserveError::Disk(error)) => return Err(disk_failure(error)),
+            }
         };
         let claims: HashMap<_, _> = claims.into_iter().map(|it| (it.content, it)).collect();
         let of_files = found.iter().filter_map(|it| claims.get(&it.content?));

@@ -16,6 +16,9 @@ const NAME_BYTES_MAX: usize = 255;
 /// The longest key of S3. It leaves space for the cache's own directories in a path of Linux.
 const PATH_BYTES_MAX: usize = 1024;
 
+/// The longest name in DNS, with a port. Each file's GET has copies of the host.
+const HOST_BYTES_MAX: usize = 260;
+
 const DEPTH_MAX: usize = 64;
 const REFS_MAX: usize = 16;
 
@@ -45,6 +48,9 @@ impl DirectoryLayout {
             return Err(invalid(
                 "the model's name is too long, or the reader's user ID is invalid",
             ));
+        }
+        if headers.get(header::HOST).is_some_and(|host| host.len() > HOST_BYTES_MAX) {
+            return Err(invalid("the header Host is too long"));
         }
         if !(1..=DIRECTORY_FILES_MAX).contains(&files.len()) {
             return Err(invalid(format!(
@@ -131,10 +137,19 @@ fn check_paths<'a>(paths: impl Iterator<Item = &'a str>) -> Result<(), Directory
             return Err(unusable(path, why));
         }
     }
+    // Each directory is flushed, while other hand-outs wait.
+    let mut directories = BTreeSet::new();
     for path in &all {
-        let mut parents = path.match_indices('/').map(|(at, _)| &path[..at]);
-        if let Some(parent) = parents.find(|parent| all.contains(parent)) {
-            return Err(unusable(parent, &format!("it is also the directory of {path:?}")));
+        for parent in path.match_indices('/').map(|(at, _)| &path[..at]) {
+            if all.contains(parent) {
+                return Err(unusable(parent, &format!("it is also the directory of {path:?}")));
+            }
+            directories.insert(parent);
+        }
+        if directories.len() > DIRECTORY_FILES_MAX {
+            return Err(invalid(format!(
+                "it has more than {DIRECTORY_FILES_MAX} subdirectories; change the selection"
+            )));
         }
     }
     Ok(())

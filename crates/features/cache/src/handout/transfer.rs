@@ -92,7 +92,7 @@ impl FileTransfers {
                 source.name
             );
             tracing::warn!("{text}");
-            self.store.report(text);
+            self.store.report_repair(text);
         }
         Ok(())
     }

@@ -63,6 +63,8 @@ pub(crate) struct HandedDirectory {
 
 pub(crate) enum ReserveError {
     NoSpace(String),
+    /// It needs an eviction, which must wait until the cache has read its pins after a start.
+    AwaitsPins,
     Disk(io::Error),
 }
 
@@ -139,7 +141,7 @@ impl ModelStore {
             let claim = |()| contents.into_iter().map(|it| self.files.claim(it)).collect();
             Ok(self.make_space(catalog, manifest)?.map(claim))
         });
-        reserved.map_err(ReserveError::Disk)?.map_err(ReserveError::NoSpace)
+        reserved.map_err(ReserveError::Disk)?
     }
 
     /// One round of eviction and verification. Returns the files to repair. After a repair has
@@ -152,6 +154,7 @@ impl ModelStore {
             return Ok(Vec::new());
         }
         self.with_catalog(|catalog| {
+            self.files.disk.answer_warming(|bytes| self.make_way(catalog, bytes)).transpose()?;
             self.evict(catalog, &mut cursors, has_repair_failed)?;
             self.inspect_next(catalog, &mut cursors)
         })?;
@@ -162,6 +165,11 @@ impl ModelStore {
     /// Shows a fault in the cache's report and its log.
     pub(crate) fn report(&self, text: String) {
         self.files.disk.report_fault(text);
+    }
+
+    /// Like [`Self::report`], but `adminctl cache status` shows it for a day.
+    pub(crate) fn report_repair(&self, text: String) {
+        self.files.disk.report_repair(text);
     }
 
     fn with_catalog<T>(
@@ -183,7 +191,8 @@ impl ModelStore {
         &self,
         catalog: &mut ModelCatalog,
         manifest: &ModelManifest,
-    ) -> io::Result<Result<(), String>> {
+    ) -> io::Result<Result<(), ReserveError>> {
+        let no_space = |why: String| Ok(Err(ReserveError::NoSpace(why)));
         let own: HashSet<_> = manifest.files().map(|(content, _)| content).collect();
         let own_bytes = own.iter().fold(0_u64, |sum, it| sum.saturating_add(disk_bytes(*it)));
         let disk = &self.files.disk;
@@ -194,7 +203,7 @@ impl ModelStore {
             return Ok(Ok(()));
         }
         if own_bytes > capacity_bytes {
-            return Ok(Err(self.describe_shortage(own_bytes, capacity_bytes)));
+            return no_space(self.describe_shortage(own_bytes, capacity_bytes));
         }
         let mut coming = self.files.claimed();
         coming.extend(own);
@@ -210,17 +219,17 @@ impl ModelStore {
             return Ok(Ok(()));
         }
         if space.awaits_pins {
-            return Err(io::Error::other("it evicts nothing until it has read its pins"));
+            return Ok(Err(ReserveError::AwaitsPins));
         }
         let goal = EvictionGoal { excess, ..EvictionGoal::default() };
         let plan = EvictionPlan::new(catalog, &goal, &coming);
         if plan.excess.bytes > 0 {
             let available_bytes = own_bytes.saturating_sub(plan.excess.bytes);
-            return Ok(Err(self.describe_shortage(own_bytes, available_bytes)));
+            return no_space(self.describe_shortage(own_bytes, available_bytes));
         }
         if plan.excess.names > 0 {
             let why = "the cache's directories have too many files; exclude some, or retry later";
-            return Ok(Err(why.to_owned()));
+            return no_space(why.to_owned());
         }
         self.evicted_count.fetch_add(plan.carry_out(catalog)?, Relaxed);
         Ok(Ok(()))
@@ -245,6 +254,22 @@ impl ModelStore {
              use, or handed out in the last ten minutes; exclude files, stop or forget another \
              model, or {fix}"
         )
+    }
+
+    /// Evicts as much as the pins and `wanted_bytes` of blocks need, or nothing if that is not
+    /// possible.
+    fn make_way(&self, catalog: &mut ModelCatalog, wanted_bytes: u64) -> io::Result<()> {
+        let coming = self.files.claimed();
+        let bodies = Vec::from_iter(coming.iter().map(|it| self.files.body(*it)));
+        let limit_bytes = self.files.disk.shared_space(&bodies).limit_bytes;
+        let limit = ModelLoad { bytes: limit_bytes.saturating_sub(wanted_bytes), names: NAMES_MAX };
+        let excess = ModelLoad::of(catalog, &coming).minus(limit);
+        let goal = EvictionGoal { excess, ..EvictionGoal::default() };
+        let plan = EvictionPlan::new(catalog, &goal, &coming);
+        if plan.excess.bytes == 0 {
+            self.evicted_count.fetch_add(plan.carry_out(catalog)?, Relaxed);
+        }
+        Ok(())
     }
 
     fn evict(

@@ -12,6 +12,7 @@ use std::{
 
 use rustix::{
     fs::{XattrFlags, setxattr},
+    io::Errno,
     process::geteuid,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -205,8 +206,15 @@ fn admit(gate: &Path, reader_uid: Option<u32>) -> io::Result<()> {
         acl.extend(permissions.to_le_bytes());
         acl.extend(if tag == 2 { uid } else { u32::MAX }.to_le_bytes());
     }
-    let has_acl = setxattr(gate, "system.posix_acl_access", &acl, XattrFlags::empty()).is_ok();
-    if has_acl || uid == 0 || uid == geteuid().as_raw() { Ok(()) } else { set_mode(gate, 0o711) }
+    match setxattr(gate, "system.posix_acl_access", &acl, XattrFlags::empty()) {
+        Ok(()) => Ok(()),
+        Err(_) if uid == 0 || uid == geteuid().as_raw() => Ok(()),
+        Err(Errno::NOTSUP) => set_mode(gate, 0o711),
+        Err(Errno::INVAL) => Err(io::Error::other(format!(
+            "user {uid} is not in its user namespace, so pass another --reader, or --any-reader"
+        ))),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn write_name<S: Serializer>(content: &NamedContent, serializer: S) -> Result<S::Ok, S::Error> {

@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_cache_api::{BOOT_ID_PATH, FailureKind, HubSnapshot};
+use http_body_util::BodyExt as _;
 use ring::digest::{SHA256, digest};
 
 use crate::{
@@ -255,6 +256,23 @@ async fn a_directory_in_use_is_not_evicted_even_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_fill_that_must_evict_waits_for_the_pins() {
+    let rig = DirectoryRig::start_without_pins(Flavor::Holdfast, 6).await;
+    rig.store.put("/b/0/w", &noise(0, 4 * MIB));
+    rig.store.put("/b/1/w", &noise(1, 4 * MIB));
+    let old = rig.path("/b/0/").await;
+    rig.advance(9 * MINUTE).await;
+    let mut response = rig.post(&rig.request("ann", "/b/1/")).await;
+    for _ in 0..3 {
+        let line = response.body.frame().await.unwrap().unwrap().into_data().unwrap();
+        assert!(str::from_utf8(&line).unwrap().contains("progress"), "{line:?}");
+    }
+    assert!(old.exists());
+    rig.advance(2 * MINUTE).await;
+    assert_has(Path::new(&outcome(response).await.unwrap().path), "w", &noise(1, 4 * MIB));
+}
+
+#[tokio::test]
 async fn a_pinned_model_counts_once_and_does_not_expire() {
     let rig = small_rig().await;
     let object = own_key(&rig.cache).look_up("b", "0/w").await.unwrap().unwrap();
@@ -306,6 +324,10 @@ async fn the_slow_pass_repairs_an_open_file_with_either_key() {
         let problem = rig.disk.problem().unwrap();
         assert!(problem.contains(r#""w" of "/b/0/" was corrupt"#), "{problem}");
         assert_eq!(rig.models.stats().repaired_files, 1);
+        rig.advance(60 * MINUTE).await;
+        assert_eq!(rig.disk.last_repair(), Some(problem));
+        rig.advance(DAY).await;
+        assert_eq!(rig.disk.last_repair(), None);
     }
 }
 

@@ -48,6 +48,13 @@ pub struct Options {
 
 impl DirectoryRig {
     pub async fn start(flavor: Flavor, capacity_mib: u64) -> Self {
+        let rig = Self::start_without_pins(flavor, capacity_mib).await;
+        rig.disk.resume_eviction();
+        rig
+    }
+
+    /// A cache that has not read its pins yet.
+    pub async fn start_without_pins(flavor: Flavor, capacity_mib: u64) -> Self {
         let store = Store::new(flavor);
         let node = store.node().await;
         let directory = TempDir::new().unwrap();
@@ -60,8 +67,7 @@ impl DirectoryRig {
         let disk = DiskCache::start(config, MEMORY.disk_queue_bytes, clock.clone());
         let disk = Arc::new(disk.unwrap());
         disk.leave_free(0);
-        disk.resume_eviction();
-        disk.wait_until_open().await.unwrap();
+        until("the disk is open", || disk.stats().is_healthy).await;
         let (cache, models, server) = start_cache(&node, &disk, Options::default()).await;
         Self { store, cache, models, disk, clock, node, server, directory }
     }

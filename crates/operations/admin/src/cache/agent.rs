@@ -229,6 +229,10 @@ impl Worker for CacheWorker {
         let healthy = self.healthy_seconds.filter(|_| !view.fault.is_empty()).unwrap_or(now);
         self.healthy_seconds = Some(healthy);
         view.fault_seconds = now.saturating_sub(healthy);
+        // A past repair is shown, but does not count as a failing disk.
+        if let Some(context) = agent.context.as_ref().filter(|_| view.fault.is_empty()) {
+            view.fault = context.cache.last_repair().unwrap_or_default();
+        }
         let is_current = self.reported.as_ref().is_some_and(|(last, seconds)| {
             now < seconds + REPORT_SECONDS
                 && (&last.requests, &last.fault) == (&view.requests, &view.fault)

@@ -230,6 +230,7 @@ impl WarmTask {
             cache.prepare_for(&bodies).map_err(WarmFailure::Lasting)?;
         }
         if !is_complete {
+            cache.make_way_for(&bodies).await?;
             let filled = self.fill().await;
             // Repeated failures reduce `fills_left` too. Otherwise one unreadable object would make
             // the task fetch the other objects again whenever they are evicted.
