@@ -193,12 +193,12 @@ def test_idle_directories_make_way_for_warming(cluster, start, folder, options):
                 cluster.adminctl("cache", "forget", "s3://models/way/large/")
                 assert all(path.exists() for path in idle)
             cluster.adminctl("cache", "warm", "s3://models/way/fits/", "--on", machine, *options)
+            assert cache.metric("cache_upstream_bytes_total") < 10 * MIB
+            assert used.exists() and len(list(cache.root.glob("files/*.sums"))) == 2
         finally:
+            cache.daemon.stop()
             for name in ("fits", "large"):
                 cluster.adminctl("cache", "forget", f"s3://models/way/{name}/", check=False)
-    assert cache.metric("cache_upstream_bytes_total") < 10 * MIB
-    assert used.exists() and sum(path.exists() for path in idle) == 1
-    cache.daemon.stop()
 
 
 def test_an_anonymous_request_takes_little_memory_and_few_directories(cluster, start, folder):
