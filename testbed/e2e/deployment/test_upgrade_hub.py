@@ -201,7 +201,9 @@ def test_nodes_of_both_releases_share_one_push_whose_weights_are_later_skipped(o
             restart(cluster, node, NEW)
         cluster.wait_healthy()
         cluster.adminctl("level", "raise", "--yes")
-        until("each node should know the level", lambda: set(marks(cluster)) == {LEVEL})
+        # A node's hub learns the level some seconds after its drives.
+        hubs = [HubClient(node, token) for node in cluster.endpoints]
+        until("each hub should know", lambda: all(b'"list_version":3' in it.get("api/holdfast").body for it in hubs))
         left = open_uploads(cluster.s3(), "o/m")
         with balancer(cluster.endpoints, lambda path, _: xorbs.append("/xorbs/" in path)) as url:
             push(url, {"README.md": b"records the chunks"})
