@@ -9,6 +9,7 @@ and `fusermount3`, and reads through the same warm cache.
 
 import argparse
 import os
+import random
 import resource
 import shutil
 import signal
@@ -137,12 +138,13 @@ def compare_loads(cluster: Cluster, plain: Path, prefix: str | None, size: int, 
             load(finders[name](), size)
 
         costs: dict[str, list[Cost]] = {name: [] for name in finders}
-        for _ in range(rounds + 1):
-            for name, measured in costs.items():
+        for number in range(rounds + 1):
+            # A load's cost depends on the one before it, which leaves the memory and the disk in its own state.
+            for name in random.Random(number).sample(list(costs), len(costs)):
                 until("the writes should end", lambda: cache.metric("disk_cache_queued_bytes") == 0)
                 for directory in stored:
                     drop_pages(directory)
-                measured.append(measure(partial(find_and_load, name), pids))
+                costs[name].append(measure(partial(find_and_load, name), pids))
     ours, *others = report({name: measured[1:] for name, measured in costs.items()}, size)
     for other, name, aim in zip(others, ("plain files", "rclone mount"), (1.1, 0.2), strict=False):
         print(f"CPU of a warm load against {name}: {ours / other:.2f} (aim: at most {aim})")
