@@ -186,13 +186,17 @@ impl RepoCatalog {
                 _ => {}
             }
         }
+        let mut lineage = crate::history::Lineage::default();
         for (commit, listed) in std::mem::take(&mut self.lists) {
             match repo.read(&repository.commit_key(&commit)).await {
                 // Compare only if the commit's list is unchanged since the bucket was listed. A
                 // newer list can name files that were written later, and they would seem to be
                 // missing.
                 Ok(Some((etag, json))) if etag == listed.etag => match CommitList::parse(&json) {
-                    Ok(list) => self.compare(&commit, list),
+                    Ok(list) => {
+                        lineage.add(&commit, &list);
+                        self.compare(&commit, list);
+                    }
                     Err(why) => {
                         self.summary(&commit).damage = Some(format!("unreadable file list: {why}"));
                     }
@@ -213,7 +217,11 @@ impl RepoCatalog {
             }
         }
         let private = self.is_private;
-        Ok(self.revisions.into_values().map(|it| RevisionSummary { private, ..it }).collect())
+        let mut revisions: Vec<_> =
+            self.revisions.into_values().map(|it| RevisionSummary { private, ..it }).collect();
+        let depths = lineage.depths();
+        revisions.sort_by_key(|it| std::cmp::Reverse(depths.get(&it.revision)));
+        Ok(revisions)
     }
 
     fn compare(&mut self, commit: &str, mut list: CommitList) {

@@ -98,3 +98,42 @@ pub(crate) async fn bridge_history(
     }
     Ok(())
 }
+
+/// The predecessors of some commits. It orders commits whose times, in whole seconds, are equal.
+#[derive(Default)]
+pub(crate) struct Lineage(BTreeMap<String, String>);
+
+impl Lineage {
+    pub(crate) fn add(&mut self, commit: &str, list: &CommitList) {
+        self.0.extend(predecessor_of(list).map(|older| (commit.to_owned(), older)));
+    }
+
+    /// A number for each commit with a predecessor, which is above that of its predecessor. Lists
+    /// of earlier releases can form a cycle, which is cut anywhere.
+    pub(crate) fn depths(mut self) -> BTreeMap<String, usize> {
+        let mut depths = BTreeMap::new();
+        while let Some((commit, mut older)) = self.0.pop_first() {
+            let mut chain = vec![commit];
+            while let Some(next) = self.0.remove(&older) {
+                chain.push(std::mem::replace(&mut older, next));
+            }
+            let base = depths.get(&older).copied().unwrap_or(0);
+            depths.extend(chain.into_iter().rev().zip(base + 1..));
+        }
+        depths
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn depths_follow_the_ancestors_whatever_the_ids_and_end_in_a_cycle() {
+        let links = [("c", "z"), ("a", "c"), ("d", "a"), ("b", "c"), ("x", "y"), ("y", "x")];
+        let links = links.map(|(commit, older)| (commit.to_owned(), older.to_owned()));
+        let depths = Lineage(links.into()).depths();
+        assert_eq!(["c", "a", "b", "d"].map(|it| depths[it]), [1, 2, 2, 3]);
+        assert_eq!(depths.len(), 6);
+    }
+}

@@ -161,11 +161,13 @@ async fn expired_commits(
     in_use.extend(read_tags(repo).await?.into_values());
     let mut replaced_at = read_untagged(repo).await?;
     let mut unused = Vec::new();
+    let mut lineage = crate::history::Lineage::default();
     for object in repo.list(&repo.repository.commit_key("")).await? {
         if is_commit(&object.path)
             && let Some(list) = repo.read_list(&object.path).await?
         {
             let created = list.created.unwrap_or(object.modified_seconds()?);
+            lineage.add(&object.path, &list);
             let pins = &rules.uses.cache_pins;
             let is_pinned = list.is_pinned(&object.path)
                 || pins.has_revision(&object.path)
@@ -183,7 +185,8 @@ async fn expired_commits(
         let known = [replaced_at.get(commit), rules.uses.used_at.get(commit)];
         *used_at = known.into_iter().flatten().fold(*used_at, |latest, at| latest.max(*at));
     }
-    unused.sort();
+    let depths = lineage.depths();
+    unused.sort_by_cached_key(|(at, modified, commit)| (*at, modified.clone(), depths.get(commit)));
     unused.truncate(unused.len().saturating_sub(rules.keep));
     let age = |used_at: u64| rules.now_seconds.saturating_sub(used_at.max(rules.uses.known_since));
     unused.retain(|(used_at, ..)| age(*used_at) >= rules.age_seconds);
