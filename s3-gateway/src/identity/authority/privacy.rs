@@ -90,14 +90,18 @@ impl PrivacyCheck<'_> {
                 Ok(_) => {}
             }
             let read = RequiredAction::new(READ_PRIVATE, bucket, marker);
-            let may_read = self.0.decide(&read, settings, None).await?.is_allowed();
-            Ok(!(may_read || self.may_write(bucket, marker, settings).await?))
+            // A refusal by `decide` waits for the newest users. Writers are spared that wait, and
+            // the second check covers those who have just become one.
+            let is_admitted = self.may_write(bucket, marker, settings).await?
+                || self.0.decide(&read, settings, None).await?.is_allowed()
+                || self.may_write(bucket, marker, settings).await?;
+            Ok(!is_admitted)
         };
         known.get_or_try_init(decide).await.copied()
     }
 
-    /// Whether the caller could store the marker. A policy may allow that only with a header that
-    /// names an encryption, which a read does not have.
+    /// Whether the caller could store the marker, by the cached users. A policy may allow that only
+    /// with a header that names an encryption, which a read does not have.
     async fn may_write(
         self,
         bucket: &str,
@@ -124,7 +128,7 @@ impl PrivacyCheck<'_> {
                 DecisionRecorder::default(),
             );
             let write = RequiredAction::new(action, bucket, marker);
-            if writer.decide(&write, settings, None).await?.is_allowed() {
+            if writer.authorize_cached_with_object(&write, settings, None).await?.is_allowed() {
                 return Ok(true);
             }
         }
