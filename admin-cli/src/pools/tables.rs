@@ -82,7 +82,10 @@ pub(super) fn status(view: &PoolsView) -> String {
     let active = view.progress.active.iter();
     lines.extend(active.map(|it| format!("{} is moving {}/{}", it.node, it.bucket, it.position)));
     lines.extend(view.obstacles.iter().map(|obstacle| format!("waiting: {obstacle}")));
-    if view.progress.blockers.iter().any(|blocker| !blocker.key.is_empty()) {
+    if view.progress.blockers.iter().any(|it| it.lacks_space) {
+        lines.push("the move waits for free space; `adminctl status` shows how to make it".into());
+    }
+    if view.progress.blockers.iter().any(|it| !it.key.is_empty() && !it.lacks_space) {
         let advice = "these keys are retried, so bring offline drives back; as a last resort, \
                       `adminctl pool accept-loss` gives up unreadable versions for good";
         lines.push(advice.to_owned());

@@ -166,7 +166,8 @@ def test_a_move_waits_when_its_target_is_full_and_continues_with_more_space(node
 
     node.until("status should name the wait", lambda: space_problem(node))
     assert "pool add" not in space_problem(node).get("cure", "")
-    assert "waits for free space" in node.adminctl("pool", "status")
+    shown = node.adminctl("pool", "status")
+    assert "waits for free space" in shown and "accept-loss" not in shown
     for file in ballast:
         file.unlink()
     until("the move should finish", lambda: not pool_status(node)["in_progress"], 240, lambda: pool_status(node))

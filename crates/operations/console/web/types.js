@@ -133,7 +133,8 @@
  * @typedef {{pools: PoolStatus[], command: string, in_progress: boolean, planned_bytes: number,
  *   seconds_left: number | null, obstacles: string[], progress: {paused: boolean,
  *   rate_limit: number, bytes_moved: number, bytes_per_second: number, buckets: number,
- *   buckets_left: number, versions_lost?: number, blockers: {key: string}[]}}} PoolsView
+ *   buckets_left: number, versions_lost?: number,
+ *   blockers: {key: string, lacks_space?: boolean}[]}}} PoolsView
  * @typedef {{bucket: string, key: string, version_id: string, part: number | null,
  *   size: number}} LostVersion
  * @typedef {{set: number, pending_versions: number | null, pending_bytes: number | null,

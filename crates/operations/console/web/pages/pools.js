@@ -152,7 +152,7 @@ function moveSection(view, can) {
     h("p", { class: "callout warn" }, visible(sentence(it))),
   );
   const advice =
-    counters.blockers.some((it) => it.key) &&
+    counters.blockers.some((it) => it.key && !it.lacks_space) &&
     h(
       "p",
       {},
