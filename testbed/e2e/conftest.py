@@ -40,6 +40,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     longest = [
         "test_road",
         "test_a_ten_minute_transfer_survives_restarts_and_is_sent_about_once",
+        "test_simulation",
+        "test_growth",
         "test_services",
         "test_packages",
         "test_processors",
