@@ -17,10 +17,10 @@ use holdfast_cache_api::{
 };
 use holdfast_remote::{StreamFailure, StreamedBody};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
-use http_body_util::{BodyExt as _, Limited, StreamBody};
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc},
     time::{sleep, timeout},
 };
 
@@ -40,9 +40,11 @@ use crate::{
 };
 
 /// The longest body of a request, and the most that the bodies of all running requests may have.
+/// The bodies that are arriving, or that wait to run, may have as much again.
 const BODY_BYTES_MAX: u32 = 32 << 20;
 
-/// A request counts with at least this size, which limits their number.
+/// A request counts with at least this size, which limits their number. Until it runs, this much
+/// of its body does not count, so that no stalled request holds up a small one.
 const BODY_BYTES_MIN: u32 = 128 << 10;
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
@@ -60,6 +62,7 @@ pub struct ModelDirectories {
     context: Option<Arc<HandoutContext>>,
     own_key: Option<Arc<KeyedClient>>,
     body_bytes: Arc<Semaphore>,
+    arriving_bytes: Semaphore,
     results: [AtomicU64; RESULTS.len()],
     damaged_count: AtomicU64,
     paused_rounds: AtomicU64,
@@ -98,6 +101,7 @@ impl ModelDirectories {
             context,
             own_key: own_key.map(Arc::new),
             body_bytes: Arc::new(Semaphore::new(BODY_BYTES_MAX as usize)),
+            arriving_bytes: Semaphore::new(BODY_BYTES_MAX as usize),
             results: Default::default(),
             damaged_count: AtomicU64::new(0),
             paused_rounds: AtomicU64::new(0),
@@ -207,24 +211,41 @@ impl ModelDirectories {
                 headers.insert(name, value.clone());
             }
         }
-        let length = body.size_hint().exact().unwrap_or(BODY_BYTES_MAX.into());
-        let Some(length) = u32::try_from(length).ok().filter(|it| *it <= BODY_BYTES_MAX) else {
-            return Err(invalid("the request has more than 32 MiB; select fewer files".to_owned()));
-        };
-        let permit = self.body_bytes.clone().acquire_many_owned(length.max(BODY_BYTES_MIN));
-        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, permit).await else {
-            return Err(failure(FailureKind::Unavailable, "the cache has too many fills; retry"));
-        };
-        let reading = Limited::new(body, length as usize).collect();
-        let Ok(Ok(json)) = timeout(BUFFERED_BODY_TIMEOUT, reading).await else {
-            return Err(invalid("the request's body is incomplete or too long".to_owned()));
-        };
-        let layout = DirectoryLayout::parse(&json.to_bytes(), headers)?;
+        let received = timeout(BUFFERED_BODY_TIMEOUT, self.receive(body)).await;
+        let (json, _arrived) = received.map_err(|_| incomplete())??;
+        let length = BODY_BYTES_MIN.max(json.len() as u32);
+        let permit = self.body_bytes.clone().acquire_many_owned(length);
+        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, permit).await else { return Err(busy()) };
+        let layout = DirectoryLayout::parse(&json, headers)?;
         let context = self.context.clone().ok_or_else(|| {
             let why = "the cache has no disk; set HOLDFAST_CACHE_DIR and HOLDFAST_CACHE_SIZE";
             failure(FailureKind::NoDisk, why)
         })?;
         Ok((DirectoryJob::new(context, layout)?, permit))
+    }
+
+    /// Takes memory as the bytes arrive. It never waits for more, because bodies that have each
+    /// taken a part would wait for each other.
+    async fn receive(
+        &self,
+        mut body: Incoming,
+    ) -> Result<(Vec<u8>, SemaphorePermit<'_>), DirectoryFailure> {
+        let take = |bytes: usize| self.arriving_bytes.try_acquire_many(bytes as u32).ok();
+        let mut kept = take(0).map(|permit| (Vec::new(), permit));
+        let mut length = 0;
+        while body.size_hint().lower().saturating_add(length as u64) <= BODY_BYTES_MAX.into() {
+            let Some(frame) = body.frame().await else { return kept.ok_or_else(busy) };
+            let chunk = frame.map_err(|_| incomplete())?.into_data().unwrap_or_default();
+            length += chunk.len();
+            // A refused body is read to its end, so that its client gets the response.
+            kept = kept.and_then(|(mut json, mut permit)| {
+                let counted = length.saturating_sub(BODY_BYTES_MIN as usize);
+                permit.merge(take(counted - permit.num_permits())?);
+                json.extend_from_slice(&chunk);
+                Some((json, permit))
+            });
+        }
+        Err(failure(FailureKind::Invalid, "the request has more than 32 MiB; select fewer files"))
     }
 
     /// Tries the cache's own key, and then the request of the file's last caller.
@@ -268,6 +289,14 @@ async fn run(job: &DirectoryJob, sender: &EventSender) -> Result<ReadyDirectory,
         // A client that does not read holds up nothing.
         let _ = sender.try_send(Ok(line(&DirectoryEvent::Progress { done_bytes, total_bytes })));
     }
+}
+
+fn busy() -> DirectoryFailure {
+    failure(FailureKind::Unavailable, "the cache has too many fills; retry")
+}
+
+fn incomplete() -> DirectoryFailure {
+    failure(FailureKind::Invalid, "the request's body is incomplete")
 }
 
 fn line(event: &DirectoryEvent) -> Frame<Bytes> {

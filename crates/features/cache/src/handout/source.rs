@@ -4,6 +4,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_cache_api::{DirectoryFailure, FailureKind};
+use holdfast_hub_format::HASH_HEADER;
 use holdfast_remote::s3::{CONTENT_ID_HEADER, ErrorDocument};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
@@ -42,6 +43,8 @@ pub(super) struct FileDescription {
     pub(super) size: u64,
     /// Without its quotes.
     pub(super) etag: String,
+    /// Empty unless the hub has written the object.
+    hub_hash: String,
     /// `None` if the file is empty, too new, or not stored by pull-through yet.
     pub(super) content: Option<NamedContent>,
 }
@@ -52,7 +55,12 @@ impl RequestedSource {
     }
 
     pub(super) fn expected_hash(&self, found: &FileDescription) -> Option<ExpectedHash> {
-        ExpectedHash::of_etag(&found.etag, self.is_in_hub(), found.content?)
+        let content = found.content?;
+        if self.is_in_hub() {
+            return ExpectedHash::of_etag(&found.etag, true, content);
+        }
+        ExpectedHash::of_metadata(&found.hub_hash, content)
+            .or_else(|| ExpectedHash::of_etag(&found.etag, false, content))
     }
 
     /// Has the store authorize a GET of the first byte. Holdfast reads no data for that, if the
@@ -71,14 +79,15 @@ impl RequestedSource {
             let (head, body) = self.send(&request).await?.into_parts();
             read_short(body).await;
             let etag = header_text(&head.headers, "etag").trim_matches('"').to_owned();
+            let hub_hash = header_text(&head.headers, HASH_HEADER).to_owned();
             if head.status == StatusCode::NOT_MODIFIED {
                 let Some(known) = known.take() else { return Err(self.unusable(head.status)) };
                 // A proxy in between may have removed headers, or have answered itself.
                 if known.confirm(&self.get, &head.headers).is_none() || etag.is_empty() {
                     continue;
                 }
-                let content = known.content;
-                return Ok(FileDescription { size: content.size, etag, content: Some(content) });
+                let size = known.content.size;
+                return Ok(FileDescription { size, etag, hub_hash, content: Some(known.content) });
             }
             let size = match content_range(&head.headers) {
                 Some((_, size)) => Some(size),
@@ -90,7 +99,7 @@ impl RequestedSource {
             if let Some(content) = content {
                 self.proxy.remember(&self.get.variant, KnownObject::new(content, &head.headers));
             }
-            return Ok(FileDescription { size, etag, content });
+            return Ok(FileDescription { size, etag, hub_hash, content });
         }
     }
 

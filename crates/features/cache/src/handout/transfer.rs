@@ -98,7 +98,8 @@ impl FileTransfers {
     }
 }
 
-/// An ETag that only looks like a hash is told from a damaged download by a second download.
+/// A second download tells a damaged one from an ETag that only looks like a hash, and from the
+/// outdated hash of an edited object.
 async fn download_verified(
     claim: &Arc<FileClaim>,
     source: &Arc<RequestedSource>,
@@ -120,8 +121,8 @@ async fn download_verified(
         on_disk(discard).await?;
     }
     Err(source.unavailable(
-        "its bytes do not have the hash in its ETag; check the network, and for a model in the \
-         hub run `adminctl hub verify`",
+        "its bytes do not have the hash that the store names; check the network, and for a model \
+         in the hub run `adminctl hub verify`",
     ))
 }
 

@@ -1,4 +1,4 @@
-//! The hash that an ETag promises for a file's bytes.
+//! The hash that the store promises for a file's bytes.
 
 use holdfast_hashes::Md5;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
@@ -12,6 +12,8 @@ const GIT_BLOB_BYTES_MAX: u64 = 10 << 20;
 #[derive(Clone)]
 pub(crate) enum ExpectedHash {
     Sha256(String),
+    /// From the object's metadata, which an edited object keeps.
+    NotedSha256(String),
     GitBlob(String),
     Md5(String),
 }
@@ -34,6 +36,14 @@ impl ExpectedHash {
         }
     }
 
+    /// The hash that the hub notes on the objects that it writes.
+    pub(crate) fn of_metadata(hub_hash: &str, content: NamedContent) -> Option<Self> {
+        match Self::of_etag(hub_hash, true, content)? {
+            Self::Sha256(digits) => Some(Self::NotedSha256(digits)),
+            other => Some(other),
+        }
+    }
+
     /// Whether a mismatch proves that the bytes are wrong. Other ETags can look like the shorter
     /// hashes, such as those of the hub's plain directories.
     pub(crate) const fn is_certain(&self) -> bool {
@@ -41,13 +51,16 @@ impl ExpectedHash {
     }
 
     pub(crate) fn digits(&self) -> &str {
-        let (Self::Sha256(digits) | Self::GitBlob(digits) | Self::Md5(digits)) = self;
+        let (Self::Sha256(digits)
+        | Self::NotedSha256(digits)
+        | Self::GitBlob(digits)
+        | Self::Md5(digits)) = self;
         digits
     }
 
     pub(super) fn start(&self, size: u64) -> RunningHash {
         match self {
-            Self::Sha256(_) => RunningHash::Sha(Context::new(&SHA256)),
+            Self::Sha256(_) | Self::NotedSha256(_) => RunningHash::Sha(Context::new(&SHA256)),
             Self::GitBlob(_) => {
                 let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
                 context.update(format!("blob {size}\0").as_bytes());

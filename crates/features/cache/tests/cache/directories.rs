@@ -8,9 +8,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_cache_api::{BOOT_ID_PATH, FailureKind, HubSnapshot};
+use holdfast_cache_api::{BOOT_ID_PATH, DIRECTORY_PATH, FailureKind, HubSnapshot};
 use http_body_util::BodyExt as _;
 use ring::digest::{SHA256, digest};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
 
 use crate::{
     directory_rig::{DAY, DirectoryRig, MINUTE, Options, assert_has, outcome, own_key},
@@ -157,6 +161,56 @@ async fn bytes_must_have_the_hubs_hash() {
         assert_has(&rig.path("/b/m/").await, "w", text.as_bytes());
         assert_eq!(rig.store.take_body_bytes(), 1 + downloads);
     }
+}
+
+#[tokio::test]
+async fn a_hub_file_is_checked_under_its_s3_name_too() {
+    for flavor in FLAVORS {
+        let rig = DirectoryRig::start(flavor, 64).await;
+        let hub_hash = Some(hex::encode(digest(&SHA256, &noise(1, MIB))));
+        // The last object was edited, and has kept its metadata.
+        for (seed, is_damaged, downloads) in [(1, false, 1), (1, true, 2), (2, false, 2)] {
+            let bytes = noise(seed, MIB);
+            let etag = "\"multipart-2\"".to_owned();
+            let object = Object { bytes, etag, hub_hash: hub_hash.clone(), ..Object::default() };
+            rig.store.write("/hub/m/w", object);
+            rig.store.state.lock().now += 10;
+            // Holdfast then describes the file with a 304.
+            rig.cache.get("/hub/m/w", &[("range", "bytes=0-0")]).await;
+            rig.store.state.lock().is_next_damaged = is_damaged;
+            rig.store.take_body_bytes();
+            assert_has(&rig.path("/hub/m/").await, "w", &noise(seed, MIB));
+            assert_eq!(rig.store.take_body_bytes() / MIB, downloads);
+        }
+    }
+}
+
+#[tokio::test]
+async fn stalled_requests_hold_up_no_other() {
+    let rig = small_rig().await;
+    let mut stalled = Vec::new();
+    let longest = format!("content-length: {}", 32 * MIB);
+    let chunked = "transfer-encoding: chunked";
+    for (framing, sent) in [(&longest[..], MIB), (&longest[..], 0), (chunked, 0)] {
+        let mut stream = TcpStream::connect(rig.server.address).await.unwrap();
+        let head = format!(
+            "POST {DIRECTORY_PATH} HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\n{framing}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 100");
+        stream.write_all(&vec![b' '; sent]).await.unwrap();
+        stalled.push(stream);
+    }
+    let mut request = rig.request("ann", "/b/0/");
+    let file = request.files.remove(0);
+    for number in 0..300 {
+        request.files.push(file.clone());
+        request.files[number].path = format!("{:x<250}/{number:x<250}", "");
+    }
+    assert_eq!(rig.ask(&request).await.map(drop).map_err(|it| it.message), Ok(()));
+    assert_eq!(rig.models.stats().requests.iter().map(|it| it.1).sum::<u64>(), 1);
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ pub struct DirectoryRig {
     pub disk: Arc<DiskCache>,
     clock: Arc<ManualClock>,
     node: Server,
-    server: Server,
+    pub server: Server,
     directory: TempDir,
 }
 

@@ -40,6 +40,7 @@ pub struct Object {
     pub bytes: Bytes,
     pub etag: String,
     pub note: String,
+    pub hub_hash: Option<String>,
     pub tag_count: u64,
     pub is_encrypted: bool,
     pub modified: u64,
@@ -61,6 +62,8 @@ pub struct State {
     pub cut_after: Option<usize>,
     /// The next body pauses for good after this many chunks.
     pub stall_after: Option<usize>,
+    /// The next body of more than a byte has a wrong bit.
+    pub is_next_damaged: bool,
     /// These nodes accept requests, and never respond.
     pub frozen: BTreeSet<SocketAddr>,
     /// Each response of this node takes a second on this clock.
@@ -246,6 +249,9 @@ impl Store {
         }
         head = head.header("x-amz-meta-note", &object.note);
         head = head.header("x-amz-tagging-count", object.tag_count);
+        if let Some(hash) = &object.hub_hash {
+            head = head.header("x-amz-meta-hub-hash", hash);
+        }
         if object.is_encrypted {
             head = head.header("x-amz-server-side-encryption", "AES256");
         }
@@ -260,8 +266,11 @@ impl Store {
         head.body(self.stream(object.bytes.slice(range))).unwrap()
     }
 
-    fn stream(&self, bytes: Bytes) -> StreamedBody {
+    fn stream(&self, mut bytes: Bytes) -> StreamedBody {
         let mut state = self.state.lock();
+        if bytes.len() > 1 && std::mem::take(&mut state.is_next_damaged) {
+            bytes = [&[bytes[0] ^ 1], &bytes[1..]].concat().into();
+        }
         state.body_bytes += bytes.len();
         let cut_after = state.cut_after.take();
         let stall_after = state.stall_after.take();
