@@ -30,8 +30,9 @@ const REPOSITORY_KINDS: [&str; 3] = ["models", "datasets", "kernels"];
 /// How often [`HUB`] is written while other nodes change the bucket's settings.
 const MARK_ATTEMPTS: u32 = 5;
 
-/// Creates the view of a bucket that this process does not serve at `/_hub`.
-pub type ViewFactory = Box<dyn Fn(&str) -> Arc<dyn BucketView> + Send + Sync>;
+/// Creates the view of a bucket that this process does not serve at `/_hub`; `None` once the hub
+/// is dropped.
+pub type ViewFactory = Box<dyn Fn(&str) -> Option<Arc<dyn BucketView>> + Send + Sync>;
 
 /// The views that a process had at one moment.
 pub(crate) type KnownViews = Arc<[Arc<dyn BucketView>]>;
@@ -91,7 +92,7 @@ impl HubBuckets {
             return Some(view.clone());
         }
         let factory = self.factory.get().filter(|_| settings.get(HUB).is_some())?;
-        let view = factory(bucket);
+        let view = factory(bucket)?;
         *views = views.iter().cloned().chain([view.clone()]).collect();
         Some(view)
     }

@@ -5,11 +5,13 @@
 //! has named.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_engine_api::{
     StoreError,
-    api::{DeleteKey, ListObjects, ObjectPage},
+    api::{DeleteKey, GetObject, ListObjects, ObjectPage},
 };
 use holdfast_macros::dyn_async;
+use holdfast_types::OperationId;
 use http::HeaderMap;
 
 /// The view of one bucket.
@@ -42,16 +44,33 @@ pub trait BucketView: Send + Sync {
     /// Notes that an authorized client has read a key of the view, or listed such a prefix.
     fn note_read(&self, key: &str);
 
-    /// Fails if a client's write would change what the view shows.
+    /// Fails if a client's write would change what the view shows, or needs a part of the quota
+    /// that the view has promised to others.
     async fn check_write(&self, write: &ViewedWrite<'_>) -> Result<(), StoreError>;
 
-    /// For each key, the reason why it may not be deleted now, if there is one. `is_expiry` is set
-    /// for the deletions of lifecycle rules.
-    async fn refuse_deletes(
+    /// Whether the view may ever refuse a client's deletion of this key.
+    fn guards(&self, key: &str) -> bool;
+
+    /// Deletes the keys that the view does not need, and sees to it that it does not start to need
+    /// them meanwhile. Returns for each key the reason why it was left, if it was.
+    async fn delete_unneeded(
         &self,
-        keys: &[DeleteKey],
-        is_expiry: bool,
+        deletion: &ViewedDeletion<'_>,
     ) -> Result<Vec<Option<String>>, StoreError>;
+}
+
+/// Deletes the keys at these positions. Returns false if the outcome for one of them is unknown.
+pub type DeleteKeysAt<'a> =
+    dyn Fn(Vec<usize>) -> BoxFuture<'a, Result<bool, StoreError>> + Sync + 'a;
+
+/// An authorized deletion of some keys.
+pub struct ViewedDeletion<'a> {
+    /// The keys.
+    pub keys: &'a [DeleteKey],
+    /// The headers of the client's request; `None` for a lifecycle rule.
+    pub headers: Option<&'a HeaderMap>,
+    /// Carries it out. Each key is passed at most once.
+    pub delete: &'a DeleteKeysAt<'a>,
 }
 
 /// The sender of a read.
@@ -91,4 +110,18 @@ pub struct ViewedWrite<'a> {
     pub headers: &'a HeaderMap,
     /// Whether it copies the object onto itself, which keeps its bytes.
     pub is_self_copy: bool,
+    /// Whether this process has sent it on behalf of a client.
+    pub is_local: bool,
+    /// Where the size of the new object can be found; `None` if the request does not store it yet.
+    pub size: Option<WriteSize>,
+}
+
+/// The source of a new object's size.
+pub enum WriteSize {
+    /// The request has announced this many bytes.
+    Announced(u64),
+    /// It is that of the object that is copied.
+    OfSource(Box<GetObject>),
+    /// It is that of the upload that is completed.
+    OfUpload(OperationId),
 }

@@ -378,7 +378,7 @@ impl Process {
         });
         let engine = sources.engine.clone();
         let config = HubConfig {
-            view_cluster: Box::new(move || {
+            view_cluster: Arc::new(move || {
                 let engine = engine.clone();
                 Box::pin(async move { engine.overview.cluster().await })
             }),
@@ -386,7 +386,7 @@ impl Process {
             pull,
             node: sources.sizes.view().node,
             is_gateway: sources.drives.is_none(),
-            peers: Box::new(PeerS3Ports {
+            peers: Arc::new(PeerS3Ports {
                 peers: sources.peers.clone(),
                 certs: self.certs.clone(),
             }),

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::{FutureExt as _, future::join_all};
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{DeleteKey, KeyVersion, ListObjects, UploadInfo},
@@ -16,6 +16,7 @@ use holdfast_macros::dyn_async;
 use holdfast_notify::event::EventOrigin;
 use holdfast_services::events::Notifier;
 use holdfast_types::limits::PAGE_KEYS_MAX;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
@@ -26,7 +27,12 @@ use super::{
     scans::{FinishedScan, LifecycleScans, active_rules, read_rules, scan_basis},
     schedule::{EarliestDue, Schedule},
 };
-use crate::{activity::Activity, hub_bucket::HubBuckets, inventory::UploadPages};
+use crate::{
+    activity::Activity,
+    hub_bucket::HubBuckets,
+    inventory::UploadPages,
+    view::{BucketView, ViewedDeletion},
+};
 
 /// The job argument with the time at which the rules are evaluated. That time has passed the clock
 /// check in [`super::calendar`].
@@ -155,6 +161,9 @@ struct RuledBucket {
     is_versioned: bool,
 }
 
+/// A key, the number of its deletions that succeeded, and the error that stopped the rest.
+type KeyOutcome = (Bytes, u64, Option<StoreError>);
+
 impl ExpiryPass {
     async fn bucket(&self, name: &str, run: &mut JobRun) -> Result<(), StoreError> {
         let ExpiryWork { store, notifier, scans, day, .. } = &self.work;
@@ -231,32 +240,14 @@ impl ExpiryPass {
                 listed += page.versions.len() as u64;
                 page.versions.retain(|it| part.is_none_or(|part| part.has(&it.object.key)));
                 earliest.add(schedule, &page.versions);
-                let mut due = planner.plan(page.versions, page.next.is_none());
-                self.spare_viewed(name, &mut due).await?;
+                let due = planner.plan(page.versions, page.next.is_none());
                 self.delete_page(bucket, &due, run).await?;
             }
         }
         Ok(Some(earliest.micros))
     }
 
-    /// Drops the deletions of current versions that the bucket's view needs.
-    async fn spare_viewed(
-        &self,
-        bucket: &str,
-        due: &mut Vec<DueDeletion>,
-    ) -> Result<(), StoreError> {
-        let Some(hub_buckets) = &self.work.hub_buckets else { return Ok(()) };
-        let settings = self.work.store.known_settings(bucket).await?;
-        let Some(view) = hub_buckets.view(bucket, &settings) else { return Ok(()) };
-        let current = due.iter().filter(|it| it.version.is_none());
-        let keys: Vec<DeleteKey> =
-            current.map(|it| DeleteKey { key: it.key.clone(), ..DeleteKey::default() }).collect();
-        let mut refusals = view.refuse_deletes(&keys, true).await?.into_iter();
-        due.retain(|it| it.version.is_some() || refusals.next().flatten().is_none());
-        Ok(())
-    }
-
-    /// Carries out the deletions of a page in batches, each of which runs on the next runtime.
+    /// Carries out the deletions of a page, and counts them.
     async fn delete_page(
         &self,
         bucket: &Arc<RuledBucket>,
@@ -264,17 +255,76 @@ impl ExpiryPass {
         run: &mut JobRun,
     ) -> Result<(), StoreError> {
         let by_key: Vec<_> = due.chunk_by(|one, other| one.key == other.key).collect();
+        let mut view = None;
+        if let Some(hub_buckets) = &self.work.hub_buckets {
+            let settings = self.work.store.known_settings(&bucket.name).await?;
+            view = hub_buckets.view(&bucket.name, &settings);
+        }
+        let outcomes = match view {
+            Some(view) => self.delete_viewed(bucket, &*view, by_key).await?,
+            None => self.delete_keys(bucket, &by_key).await,
+        };
+        run.add(DELETED, outcomes.iter().map(|(_, deleted, _)| deleted).sum());
+        for (key, _, error) in outcomes {
+            error.map_or(Ok(()), |error| record_failure(run, &key, error))?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::delete_keys`], but leaves the current versions that the bucket's view needs.
+    async fn delete_viewed(
+        &self,
+        bucket: &Arc<RuledBucket>,
+        view: &dyn BucketView,
+        by_key: Vec<&[DueDeletion]>,
+    ) -> Result<Vec<KeyOutcome>, StoreError> {
+        let (current, old): (Vec<_>, Vec<_>) =
+            by_key.into_iter().partition(|due| due.iter().any(|it| it.version.is_none()));
+        let key_of =
+            |due: &&[DueDeletion]| DeleteKey { key: due[0].key.clone(), ..DeleteKey::default() };
+        let keys: Vec<_> = current.iter().map(key_of).collect();
+        let outcomes = Mutex::new(Vec::new());
+        let delete = |free: Vec<usize>| {
+            let free: Vec<_> = free.into_iter().map(|at| current[at]).collect();
+            let outcomes = &outcomes;
+            let deleting = async move {
+                let done = self.delete_keys(bucket, &free).await;
+                let is_known =
+                    !done.iter().any(|it| matches!(it.2, Some(StoreError::Unknown { .. })));
+                outcomes.lock().extend(done);
+                Ok(is_known)
+            };
+            deleting.boxed()
+        };
+        let refusals = view
+            .delete_unneeded(&ViewedDeletion { keys: &keys, headers: None, delete: &delete })
+            .await?;
+        let mut versions = old.concat();
+        for (due, _) in current.iter().zip(refusals).filter(|it| it.1.is_some()) {
+            versions.extend(due.iter().filter(|it| it.version.is_some()).cloned());
+        }
+        let by_key: Vec<_> = versions.chunk_by(|one, other| one.key == other.key).collect();
+        let mut all = self.delete_keys(bucket, &by_key).await;
+        all.append(&mut outcomes.lock());
+        Ok(all)
+    }
+
+    /// Carries out the deletions of some keys in batches, each of which runs on the next runtime.
+    async fn delete_keys(
+        &self,
+        bucket: &Arc<RuledBucket>,
+        by_key: &[&[DueDeletion]],
+    ) -> Vec<KeyOutcome> {
         let mut batches = Vec::new();
         for batch in by_key.chunks(BATCH_KEYS) {
             let batch = self.clone().delete_batch(bucket.clone(), batch.concat());
             batches.push(self.work.workers.runtimes.spread(batch));
         }
-        let outcomes: Vec<_> = join_all(batches).await.into_iter().flatten().collect();
-        run.add(DELETED, outcomes.iter().map(|(deleted, _)| deleted).sum());
-        for (due, (_, error)) in by_key.iter().zip(outcomes) {
-            error.map_or(Ok(()), |error| record_failure(run, &due[0].key, error))?;
-        }
-        Ok(())
+        let outcomes = join_all(batches).await.into_iter().flatten();
+        outcomes
+            .zip(by_key)
+            .map(|((deleted, error), due)| (due[0].key.clone(), deleted, error))
+            .collect()
     }
 
     /// Returns the result of [`Self::delete_all`] for each key.

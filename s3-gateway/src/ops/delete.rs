@@ -15,7 +15,7 @@ use crate::{
         Gateway,
         authorization_hook::PreauthorizedActions,
         leading_slash::{KeyResolver, without_slash},
-        object_lock, replica, viewed,
+        object_lock, replica, viewed, write_gate,
     },
 };
 
@@ -49,7 +49,11 @@ pub(crate) async fn one(
     let version = version(input.version_id.as_deref())?;
     let (gateway, bypass_governance) = object_lock::bypass(gateway, &request.headers).await?;
     let delete = api::DeleteKey { key: key.clone(), version, conditions, bypass_governance };
-    let deleted = gateway.store.delete_object(&input.bucket, delete).await.map_err(s3_error)?;
+    let deleted = match gateway.authority.view_of(&input.bucket) {
+        Some(view) => Box::pin(viewed::delete_one(&gateway, view, delete)).await,
+        None => gateway.store.delete_object(&input.bucket, delete).await,
+    };
+    let deleted = deleted.map_err(s3_error)?;
     let named = (&key[..], version.is_some());
     gateway.events.announce_deletion(&gateway.authority, &input.bucket, named, &deleted);
     // As in S3, the response has the requested version ID even if that version was already gone.
@@ -170,6 +174,10 @@ async fn each(
         true => Vec::new(),
         false => {
             let decided = PreauthorizedActions { settings: settings.id, allowed: allowed.concat() };
+            if gateway.authority.view_of(bucket).is_some() {
+                // A view stores locks, which a standby must not do.
+                write_gate::check(&gateway.authority, &decided.allowed, bucket, &settings)?;
+            }
             let gateway = gateway.decided(decided);
             match gateway.authority.view_of(bucket) {
                 Some(view) => Box::pin(viewed::delete_many(&gateway, view, keys)).await?,

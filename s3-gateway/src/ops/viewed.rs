@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use futures::{FutureExt as _, future::ready};
 use holdfast_engine_api::{
     StoreError,
     api::{DeleteKey, Deleted, GetObject},
-    settings::BucketSettings,
+    settings::{AuthorizationHook as _, BucketSettings},
 };
 use http::header;
+use parking_lot::Mutex;
 
 use crate::{
-    headers::minio_extensions::wants_attributes,
+    headers::minio_extensions::{is_forced, wants_attributes},
     identity::{RequestAuthorizer, asks},
-    ops::Gateway,
-    view::{BucketView, ViewReader, ViewedObject, ViewedWrite},
+    ops::{Gateway, write_gate},
+    query,
+    view::{BucketView, ViewReader, ViewedDeletion, ViewedObject, ViewedWrite, WriteSize},
 };
 
 /// How long a refused deletion waits before it is checked once more. A tool that deletes a whole
@@ -68,8 +71,8 @@ pub(super) fn reader_of(authority: &RequestAuthorizer) -> ViewReader {
     if is_tool && is_search { ViewReader::Writer } else { ViewReader::Client }
 }
 
-/// Fails if the request writes or deletes an object of the view. Replica writes have other actions,
-/// and pass: their source has made this check, and they arrive in any order.
+/// Fails if the request writes an object of the view, or deletes one by force. Replica writes have
+/// other actions, and pass: their source has made this check, and they arrive in any order.
 pub(super) async fn check_change(
     authority: &RequestAuthorizer,
     view: &dyn BucketView,
@@ -78,25 +81,57 @@ pub(super) async fn check_change(
         return Ok(());
     };
     let operation = authority.facts.routed_operation();
+    let headers = &authority.facts.headers;
     if asked.action == "s3:PutObject" && WRITES.contains(&operation) {
-        let headers = &authority.facts.headers;
         let source = asks::copied(headers).filter(|it| it.version.is_none());
         let is_self_copy =
             source.is_some_and(|it| it.bucket == asked.bucket && it.key == asked.key);
-        let write = ViewedWrite { key: &asked.key, operation, headers, is_self_copy };
+        let is_local = authority.facts.is_local;
+        let size = size_of_write(authority).await;
+        let key = &asked.key;
+        let write = ViewedWrite { key, operation, headers, is_self_copy, is_local, size };
         return view.check_write(&write).await;
     }
-    if operation != "DeleteObject" || asked.replicates() {
+    if operation != "DeleteObject" || asked.replicates() || !is_forced(headers) {
         return Ok(());
     }
-    let version = asked.version.as_deref().and_then(|version| version.parse().ok());
-    let keys = [DeleteKey { key: asked.key.clone().into(), version, ..DeleteKey::default() }];
-    if view.refuse_deletes(&keys, false).await?.iter().all(Option::is_none) {
-        return Ok(());
-    }
-    tokio::time::sleep(DELETE_GRACE).await;
-    let refusal = view.refuse_deletes(&keys, false).await?.pop().flatten();
+    // A forced deletion starts with the keys below its own, which must stay if that one does.
+    let keys = [DeleteKey { key: asked.key.clone().into(), ..DeleteKey::default() }];
+    let delete = &|_: Vec<usize>| ready(Ok(true)).boxed();
+    let deletion = ViewedDeletion { keys: &keys, headers: Some(headers), delete };
+    let refusal = view.delete_unneeded(&deletion).await?.pop().flatten();
     refusal.map_or(Ok(()), |message| Err(StoreError::InvalidBucketState { message }))
+}
+
+async fn size_of_write(authority: &RequestAuthorizer) -> Option<WriteSize> {
+    let facts = &authority.facts;
+    match facts.routed_operation() {
+        "PutObject" => {
+            let names = ["x-amz-decoded-content-length", "content-length"];
+            let length = names.into_iter().find_map(|name| facts.headers.get(name))?;
+            Some(WriteSize::Announced(length.to_str().ok()?.parse().ok()?))
+        }
+        "CopyObject" => {
+            let source = asks::copied(&facts.headers)?;
+            // A refusal names the size, which only a reader of the source may learn.
+            let settings = authority.authorizer.store.known_settings(&source.bucket).await.ok()?;
+            if !authority.explain(&source, &settings).await.ok()?.0.is_allowed() {
+                return None;
+            }
+            let resolved = authority.resolved_key.lock().clone();
+            Some(WriteSize::OfSource(Box::new(GetObject {
+                version: source.version.as_deref().and_then(|it| it.parse().ok()),
+                bucket: source.bucket,
+                key: resolved.unwrap_or(source.key).into(),
+                ..GetObject::default()
+            })))
+        }
+        "CompleteMultipartUpload" => {
+            let query = query::pairs(facts.uri.query()?);
+            Some(WriteSize::OfUpload(query::value(&query, "uploadId")?.parse().ok()?))
+        }
+        _ => None,
+    }
 }
 
 /// Stores the setting that a bucket of the hub needs before the request's object is written. A
@@ -117,36 +152,64 @@ pub(super) async fn mark_bucket(
     authorizer.hub_buckets.prepare_write(&*authorizer.store, bucket, &asked.key, settings).await
 }
 
-/// Deletes the keys that the view does not need, and then those that this has freed. Returns one
-/// result for each key, in the same order.
+/// Deletes a key unless the view needs it.
+pub(super) async fn delete_one(
+    gateway: &Gateway,
+    view: &dyn BucketView,
+    key: DeleteKey,
+) -> Result<Deleted, StoreError> {
+    let bucket = view.bucket();
+    if !view.guards(&String::from_utf8_lossy(&key.key)) {
+        return gateway.store.delete_object(bucket, key).await;
+    }
+    // The store enforces these too, but only after the view has made writers wait.
+    let authority = &gateway.authority;
+    let settings = gateway.store.newest_settings(bucket).await?;
+    authority.check(bucket, &settings).await?;
+    write_gate::check(authority, &[], bucket, &settings)?;
+    let mut results = delete_many(gateway, view, vec![key]).await?;
+    results.pop().expect("each key has a result")
+}
+
+/// Deletes the keys that the view does not need, and then those that others have freed meanwhile.
+/// Returns one result for each key, in the same order.
 pub(super) async fn delete_many(
     gateway: &Gateway,
     view: &dyn BucketView,
     keys: Vec<DeleteKey>,
 ) -> Result<Vec<Result<Deleted, StoreError>>, StoreError> {
-    let mut results = vec![Ok(Deleted::default()); keys.len()];
+    let results = Mutex::new(vec![Ok(Deleted::default()); keys.len()]);
+    let headers = &gateway.authority.facts.headers;
     let mut left: Vec<usize> = (0..keys.len()).collect();
-    let select = |at: &[usize]| at.iter().map(|at| keys[*at].clone()).collect::<Vec<_>>();
     for is_retry in [false, true] {
         if is_retry && !left.is_empty() {
             tokio::time::sleep(DELETE_GRACE).await;
         }
-        let refusals = view.refuse_deletes(&select(&left), false).await?;
-        let mut free = Vec::new();
-        for (at, refusal) in std::mem::take(&mut left).into_iter().zip(refusals) {
+        let tried = std::mem::take(&mut left);
+        let tried_keys: Vec<_> = tried.iter().map(|at| keys[*at].clone()).collect();
+        let delete = |free: Vec<usize>| {
+            let places: Vec<_> = free.iter().map(|at| tried[*at]).collect();
+            let free = places.iter().map(|at| keys[*at].clone()).collect();
+            let results = &results;
+            let deleting = async move {
+                let deleted = gateway.store.delete_objects(view.bucket(), free).await?;
+                let is_known =
+                    !deleted.iter().any(|it| matches!(it, Err(StoreError::Unknown { .. })));
+                for (at, result) in places.into_iter().zip(deleted) {
+                    results.lock()[at] = result;
+                }
+                Ok(is_known)
+            };
+            deleting.boxed()
+        };
+        let deletion =
+            ViewedDeletion { keys: &tried_keys, headers: Some(headers), delete: &delete };
+        for (at, refusal) in tried.iter().zip(view.delete_unneeded(&deletion).await?) {
             if let Some(message) = refusal {
-                results[at] = Err(StoreError::InvalidBucketState { message });
-                left.push(at);
-            } else {
-                free.push(at);
-            }
-        }
-        if !free.is_empty() {
-            let deleted = gateway.store.delete_objects(view.bucket(), select(&free)).await?;
-            for (at, result) in free.into_iter().zip(deleted) {
-                results[at] = result;
+                results.lock()[*at] = Err(StoreError::InvalidBucketState { message });
+                left.push(*at);
             }
         }
     }
-    Ok(results)
+    Ok(results.into_inner())
 }

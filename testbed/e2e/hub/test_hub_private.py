@@ -135,6 +135,16 @@ def test_a_gateway_without_the_setting_protects_the_hub(cluster, directory, star
     assert read(s3, "hub", f"{directory.replace('o/m', 'o/a')}config.json") == b"{}"
     assert error_of(s3.delete_object, Bucket="hub", Key=content_key("o/a", b"{}")) == "InvalidBucketState"
 
+    oldest, *_ = (push(cluster, cluster.dir, "loaded/m", {"w": b"%d" % it}) for it in range(3))
+
+    def planned():
+        read(s3, "hub", f"models/loaded/m/{oldest}/w")
+        return cluster.adminctl(
+            "hub", "prune", "loaded/m", "--keep", "1", "--older-than", "0s", "--dry-run", "--json"
+        ).stdout
+
+    until("a prune should keep the commit that is read there", lambda: oldest not in planned(), details=planned)
+
     def problems():
         return cluster.adminctl("status", "problems", check=False).stdout
 

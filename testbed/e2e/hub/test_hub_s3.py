@@ -1,9 +1,11 @@
 """Every commit is a complete directory for S3 clients, which cannot damage it."""
 
+import hashlib
 import json
 import os
 import random
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor, wait
 from datetime import UTC, datetime
 
 import pytest
@@ -324,9 +326,75 @@ def test_a_file_that_a_running_push_holds_is_kept(cluster, s3):
     hold = f".locks/{'a' * 40}.0"
     s3.put_object(Bucket="hub", Key=key, Body=WEIGHTS)
     put(cluster, "models/o/held", {hold: json.dumps([key.removeprefix("models/o/held/")]).encode()})
+    # The push may be older than the sweep, and then does not wait for it.
+    put(cluster, "models/o/held", {".locks/sweep.0": b""})
     assert error_of(s3.delete_object, Bucket="hub", Key=key) == REFUSED
-    s3.delete_object(Bucket="hub", Key=f"models/o/held/{hold}")
+    for lock in (".locks/sweep.0", hold):
+        s3.delete_object(Bucket="hub", Key=f"models/o/held/{lock}")
     s3.delete_object(Bucket="hub", Key=key)
+    assert entries(s3, "list_objects_v2", Prefix="models/o/held/") == []
+
+
+def test_a_push_that_reuses_a_file_during_its_deletion_is_whole(cluster, s3, folder):
+    push(cluster, folder, "o/raced", {"needed": b"needed"})
+    s3.put_object(Bucket="hub", Key=content_key("o/raced", b"unused"), Body=b"unused")
+    # Looking up the refused keys keeps the node busy between its check of the first key and its deletion.
+    keys = [{"Key": content_key("o/raced", it)} for it in [b"unused"] + [b"needed"] * 999]
+    hub = hub_client(cluster, write=True)
+    line = json.dumps({"key": "file", "value": {"path": "reused", "content": "unused"}})
+    with ThreadPoolExecutor() as pool:
+        deleting = pool.submit(s3.delete_objects, Bucket="hub", Delete={"Objects": keys})
+        wait([deleting], timeout=0.1)
+        assert hub.request("POST", "api/models/o/raced/commit/main", body=line).status == 200
+        assert len(deleting.result()["Errors"]) >= 999
+    assert hub.files("o/raced") == {"needed": b"needed", "reused": b"unused"}
+    assert entries(s3, "list_objects_v2", Prefix="models/o/raced/.locks/") == []
+
+
+def test_files_are_deleted_from_a_bucket_that_is_too_full_for_a_lock(cluster, s3):
+    put(cluster, "models/o/full/.files", {digit * 40: b"unused" for digit in "0123"})
+    first, *keys = entries(s3, "list_objects_v2", Prefix="models/o/full/")
+    cluster.adminctl("bucket", "quota", "set", "hub", cluster.ask("bucket", "usage")[0]["bytes"] - 10)
+    try:
+        s3.delete_object(Bucket="hub", Key=first)
+        assert "Errors" not in s3.delete_objects(Bucket="hub", Delete={"Objects": [{"Key": it} for it in keys]})
+    finally:
+        cluster.adminctl("bucket", "quota", "clear", "hub")
+    assert entries(s3, "list_objects_v2", Prefix="models/o/full/") == []
+
+
+def test_s3_writes_leave_the_quota_that_a_push_has_staged_data_in(cluster, s3, folder):
+    directory = f"models/o/staged/{push(cluster, folder, 'o/staged', {'w': WEIGHTS})}/"
+    hub = hub_client(cluster, write=True)
+    batch = {"operation": "upload", "objects": [{"oid": hashlib.sha256(bytes(MIB)).hexdigest(), "size": MIB}]}
+    reply = hub.request("POST", "o/staged.git/info/lfs/objects/batch", body=json.dumps(batch))
+    part_url = json.loads(reply.body)["objects"][0]["actions"]["upload"]["header"]["1"]
+    assert hub.request("PUT", part_url.removeprefix(hub.node), body=bytes(MIB)).status == 200
+    where = {"Bucket": "hub", "Key": "beside-a-push"}
+    upload = where | {"UploadId": s3.create_multipart_upload(**where)["UploadId"]}
+    parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=WEIGHTS)["ETag"]}]
+    exceeded = "XMinioAdminBucketQuotaExceeded"
+
+    cluster.adminctl("bucket", "quota", "set", "hub", cluster.ask("bucket", "usage")[0]["bytes"] + MIB // 2)
+    try:
+        # A node admits writes by a count that is up to a second old, and an earlier test may have caused one.
+        def is_refused():
+            try:
+                s3.put_object(**where, Body=WEIGHTS)
+            except ClientError as error:
+                return error.response["Error"]["Code"] == exceeded
+            s3.delete_object(**where)
+            return False
+
+        until("the write should be refused", is_refused)
+        assert error_of(s3.copy_object, **where, CopySource=f"hub/{directory}w") == exceeded
+        assert error_of(s3.complete_multipart_upload, **upload, MultipartUpload={"Parts": parts}) == exceeded
+        s3.put_object(**where, Body=b"fits")
+        for piece in s3.list_multipart_uploads(Bucket="hub", Prefix="models/o/staged/")["Uploads"]:
+            s3.abort_multipart_upload(Bucket="hub", Key=piece["Key"], UploadId=piece["UploadId"])
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    finally:
+        cluster.adminctl("bucket", "quota", "clear", "hub")
 
 
 def test_only_the_current_version_of_a_file_is_needed(upstream, folder):

@@ -54,7 +54,7 @@ pub use self::{
     conditional::{create_ref, delete_ref, move_ref},
     eviction::FetchedFiles,
     history::{HistoryEntry, read_history},
-    locks::{CommitHold, HOLD_SECONDS, SWEEP_SECONDS, is_full},
+    locks::{CommitHold, HOLD_SECONDS, SWEEP_HEADER, SWEEP_SECONDS, is_full, new_sweep_key},
     metadata::ModelMetadata,
     names::{
         FILES, RepoKind, Repository, RevisionTarget, TAG_RULE, is_commit, is_file_path,

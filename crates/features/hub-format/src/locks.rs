@@ -16,9 +16,10 @@ use bytes::Bytes;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
 use holdfast_types::ErrorCause;
+use http::Method;
 use tokio::time::{sleep, timeout};
 
-use crate::{CommitList, RepoStore};
+use crate::{CommitList, RepoStore, Repository};
 
 /// A hold that was not renewed for this long belongs to a killed writer.
 pub const HOLD_SECONDS: u64 = 86_400;
@@ -28,6 +29,10 @@ pub const HOLD_SECONDS: u64 = 86_400;
 pub const SWEEP_SECONDS: u64 = 120;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Marks a DELETE whose sender has a sweep's lock and has read the holds. The node then does
+/// neither, because the hold of a later writer, who waits for the sweep, must not make it fail.
+pub const SWEEP_HEADER: &str = "x-holdfast-hub-sweep";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SWEEP: &str = "sweep";
@@ -51,7 +56,7 @@ impl<'a> CommitHold<'a> {
         commit: &str,
         list: &CommitList,
     ) -> Result<Self, CallError> {
-        let key = new_key(repo, commit)?;
+        let key = new_key(repo.repository, commit)?;
         let hold = Self { repo, commit: commit.to_owned(), earlier_etags: BTreeMap::new(), key };
         let keys: BTreeSet<String> = list.keys(repo.repository, commit).collect();
         let prefix = repo.repository.prefix();
@@ -128,7 +133,7 @@ pub(crate) struct SweepLock<'a> {
 
 impl<'a> SweepLock<'a> {
     pub(crate) fn new(repo: RepoStore<'a>) -> Result<Self, CallError> {
-        Ok(Self { repo, key: new_key(repo, SWEEP)?, was_refused: AtomicBool::new(false) })
+        Ok(Self { repo, key: new_sweep_key(repo.repository)?, was_refused: AtomicBool::new(false) })
     }
 
     /// Runs `work` under the lock. The work stops if the lock cannot be renewed in time.
@@ -154,6 +159,12 @@ impl<'a> SweepLock<'a> {
             self.repo.delete(&self.key).await?;
         }
         result
+    }
+
+    /// Deletes a file that no list or hold has named since the lock was stored.
+    pub(crate) async fn delete_file(&self, key: &str) -> Result<(), CallError> {
+        let headers = [(SWEEP_HEADER, "1")];
+        self.repo.store.request(Method::DELETE, key, &headers, Bytes::new()).await.map(drop)
     }
 
     /// Writes the lock again if a full bucket had refused it. Returns true in that case, because a
@@ -231,8 +242,16 @@ pub(crate) async fn clear_locks(
     Ok(())
 }
 
-fn new_key(repo: RepoStore<'_>, owner: &str) -> Result<String, CallError> {
+/// The key for the lock of a new sweep.
+///
+/// # Errors
+/// When the system has no source of randomness.
+pub fn new_sweep_key(repository: &Repository) -> Result<String, CallError> {
+    new_key(repository, SWEEP)
+}
+
+fn new_key(repository: &Repository, owner: &str) -> Result<String, CallError> {
     let random = ring::rand::generate::<[u8; 8]>(&ring::rand::SystemRandom::new())
         .map_err(|_| CallError::Invalid("the system has no source of randomness".to_owned()))?;
-    Ok(repo.repository.lock_key(&format!("{owner}.{}", hex::encode(random.expose()))))
+    Ok(repository.lock_key(&format!("{owner}.{}", hex::encode(random.expose()))))
 }

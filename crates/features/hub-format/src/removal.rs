@@ -376,7 +376,7 @@ async fn delete_all(lock: &SweepLock<'_>, mut keys: Vec<String>) -> Result<(), C
             batch_size = 1;
         }
         let batch = keys.split_off(keys.len().saturating_sub(batch_size));
-        let deletes: Vec<_> = batch.iter().map(|key| repo.delete(key)).collect();
+        let deletes: Vec<_> = batch.iter().map(|key| lock.delete_file(key)).collect();
         join_all(deletes).await.into_iter().collect::<Result<(), _>>()?;
     }
     Ok(())

@@ -10,6 +10,7 @@ use holdfast_types::seam::Clock;
 use http::{Method, Request, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::{
@@ -47,6 +48,26 @@ pub struct Hub {
     node: Option<Arc<HubNode>>,
     cache: Arc<SnapshotCache>,
     push_memory: PushMemory,
+    /// The gateway refers to it weakly, because it holds the gateway.
+    _bystander: Arc<Bystander>,
+}
+
+/// A process's part in the hubs that only other nodes serve. It reports the uses of their commits.
+struct Bystander {
+    gateway: GatewayService,
+    clock: Arc<dyn Clock>,
+    config: HubConfig,
+    nodes: Mutex<Vec<Arc<HubNode>>>,
+}
+
+impl Bystander {
+    fn view(&self, bucket: &str) -> Arc<dyn BucketView> {
+        let gateway = self.gateway.clone();
+        let bucket = ServedBucket { gateway, name: bucket.to_owned(), clock: self.clock.clone() };
+        let node = owner::create_node(bucket, self.config.as_bystander());
+        self.nodes.lock().push(node.clone());
+        Arc::new(CommitView::new(&node, Arc::default()))
+    }
 }
 
 /// A request about a repository.
@@ -68,11 +89,14 @@ impl Hub {
     pub fn new(gateway: GatewayService, clock: Arc<dyn Clock>, config: HubConfig) -> Self {
         let push_memory = PushMemory::new(config.memory_bytes);
         let hub_buckets = gateway.hub_buckets();
-        let store = gateway.services().store.clone();
-        let view_clock = clock.clone();
-        let factory: ViewFactory = Box::new(move |bucket| {
-            Arc::new(CommitView::without_hub(store.clone(), bucket, view_clock.clone()))
+        let bystander = Arc::new(Bystander {
+            gateway: gateway.clone(),
+            clock: clock.clone(),
+            config: config.as_bystander(),
+            nodes: Mutex::default(),
         });
+        let weak = Arc::downgrade(&bystander);
+        let factory: ViewFactory = Box::new(move |bucket| Some(weak.upgrade()?.view(bucket)));
         let node = config.bucket.clone().map(|name| {
             let workers = gateway.services().workers.clone();
             let has_drives = !config.is_gateway;
@@ -91,7 +115,7 @@ impl Hub {
         let cache = Arc::<SnapshotCache>::default();
         let view = node.as_ref().map(|node| CommitView::new(node, cache.clone()));
         hub_buckets.install(view.map(|view| Arc::new(view) as Arc<dyn BucketView>), factory);
-        Self { node, cache, push_memory }
+        Self { node, cache, push_memory, _bystander: bystander }
     }
 
     /// The operations for the admin API; `None` if the hub is off.

@@ -58,7 +58,11 @@ impl PrivacyCheck<'_> {
         };
         let Some(marker) = marker else { return Ok(None) };
         if asked.key == marker && asked.changes_object() {
-            let may_write = self.may_write(&asked.bucket, &marker, settings).await?;
+            let write = RequiredAction::new("s3:PutObject", &asked.bucket, &marker);
+            // A refusal by `decide` waits for the newest users.
+            let may_write = self.may_write(&asked.bucket, &marker, settings).await?
+                || self.0.decide(&write, settings, None).await?.is_allowed()
+                || self.may_write(&asked.bucket, &marker, settings).await?;
             let why = "changing whether a repository is private also needs s3:PutObject";
             return Ok((!may_write).then_some(why));
         }

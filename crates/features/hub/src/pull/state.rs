@@ -74,7 +74,7 @@ pub(crate) const OFF: &str = "PullThroughOff";
 type CallHandler = fn(&Arc<HubNode>, OwnerCall, bool) -> BoxFuture<'_, HubResult<HubChunks>>;
 
 /// Asks all drives for their state.
-type ViewCluster = Box<dyn Fn() -> BoxFuture<'static, ClusterView> + Send + Sync>;
+type ViewCluster = Arc<dyn Fn() -> BoxFuture<'static, ClusterView> + Send + Sync>;
 
 /// What the hub needs to know about its process.
 pub struct HubConfig {
@@ -87,7 +87,7 @@ pub struct HubConfig {
     /// Whether this process is a gateway, which has no drives.
     pub is_gateway: bool,
     /// The storage nodes.
-    pub peers: Box<dyn HubPeers>,
+    pub peers: Arc<dyn HubPeers>,
     /// Returns a view of the cluster, from which fetches learn the drives' free space.
     pub view_cluster: ViewCluster,
     /// A secret of the whole cluster, which signs the calls between processes.
@@ -209,6 +209,22 @@ pub(super) struct StaleTag {
 }
 
 impl HubConfig {
+    /// The configuration for a bucket that only other nodes serve as the hub. This process then
+    /// calls them as a gateway does.
+    pub(crate) fn as_bystander(&self) -> Self {
+        Self {
+            bucket: None,
+            pull: None,
+            node: self.node.clone(),
+            is_gateway: true,
+            peers: self.peers.clone(),
+            view_cluster: self.view_cluster.clone(),
+            secret: self.secret.clone(),
+            counters: self.counters.clone(),
+            ..*self
+        }
+    }
+
     /// The memory for the parts of all fetches.
     pub(super) fn budget_kib(&self) -> usize {
         (self.memory_bytes >> 13).clamp(64 << 10, 8 << 20) as usize

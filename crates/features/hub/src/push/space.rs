@@ -122,7 +122,10 @@ pub(super) async fn check_quota(
 /// The size of a whole piece never changes, so a node asks for it once, even if the count is
 /// then cancelled.
 #[dyn_async]
-async fn count_staged(node: &HubNode, except: Option<&Repository>) -> Result<u64, StoreError> {
+pub(crate) async fn count_staged(
+    node: &HubNode,
+    except: Option<&Repository>,
+) -> Result<u64, StoreError> {
     let bucket = &node.bucket;
     let known = node.piece_sizes.lock().clone();
     let mut sizes = BTreeMap::new();

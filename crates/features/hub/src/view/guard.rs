@@ -4,23 +4,34 @@
 //! publish one. The hub's own commands delete lists before files, and so do S3 tools that delete a
 //! whole repository, because `.commits/` sorts first. This guards against mistakes only: a user who
 //! may delete a list can delete its commit.
+//!
+//! A deletion of files is a *sweep* like those of the hub's commands: it stores a lock before it
+//! reads the holds, so a writer whose hold it misses waits until the files are gone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use holdfast_engine_api::{StoreError, api::DeleteKey};
 use holdfast_hub_format::{
-    CommitFile, HASH_HEADER, HOLD_SECONDS, HubTag, Repository, SWEEP_SECONDS, is_commit, short_hash,
+    CommitFile, HASH_HEADER, HOLD_SECONDS, HubTag, Repository, SWEEP_HEADER, SWEEP_SECONDS,
+    is_commit, short_hash,
 };
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::view::ViewedWrite;
+use holdfast_s3_gateway::view::{ViewedDeletion, ViewedWrite};
 use holdfast_types::{fifo_cache::FifoCache, seam::Clock};
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use parking_lot::Mutex;
 
-use super::commits::{CommitPath, CommitReader, has_content, places_of, split_repository};
+use super::{
+    commits::{CommitPath, CommitReader, has_content, places_of, split_repository},
+    lock::DeletionLock,
+};
+
+/// A deletion does not renew its lock, so it must end well before that expires.
+const LOCKED_TIME_MAX: Duration = Duration::from_secs(SWEEP_SECONDS / 2);
 
 /// A prune deletes a repository's files one by one, and need not read all lists for each.
 const CACHE_BYTES: usize = 64 << 20;
@@ -57,6 +68,97 @@ struct NeededKeys {
 impl CommitGuard {
     pub(super) fn new(reader: CommitReader, clock: Arc<dyn Clock>) -> Self {
         Self { reader, clock, listed: Mutex::new(FifoCache::new(CACHE_BYTES)) }
+    }
+
+    /// Files go last, because the same request may delete the lists that name them.
+    pub(super) async fn delete_unneeded(
+        &self,
+        deletion: &ViewedDeletion<'_>,
+    ) -> Result<Vec<Option<String>>, StoreError> {
+        let mut refusals = vec![None; deletion.keys.len()];
+        let mut files: BTreeMap<String, (Repository, Vec<usize>)> = BTreeMap::new();
+        let mut others = Vec::new();
+        for (at, delete) in deletion.keys.iter().enumerate() {
+            let key = key_of(delete);
+            match split_repository(key) {
+                Some((repository, _)) if is_file(&repository, key) => {
+                    files.entry(repository.prefix()).or_insert((repository, Vec::new())).1.push(at);
+                    continue;
+                }
+                Some((repository, _)) if deletion.headers.is_none() => {
+                    refusals[at] = self.refuse_expiry(&repository, key).await?;
+                }
+                _ => {}
+            }
+            others.extend(refusals[at].is_none().then_some(at));
+        }
+        if !others.is_empty() {
+            (deletion.delete)(others).await?;
+        }
+        let is_sweep = deletion.headers.is_some_and(|it| it.contains_key(SWEEP_HEADER));
+        for (repository, places) in files.into_values() {
+            // Loading many lists takes long, so it is done before writers have to wait.
+            let listed = self.listed_files(&repository).await?;
+            if is_sweep {
+                let needed = NeededKeys { listed, held: BTreeMap::new() };
+                self.delete_files(&repository, &needed, deletion, &places, &mut refusals).await?;
+                continue;
+            }
+            let mut left = &places[..];
+            while !left.is_empty() {
+                let sweeping = self.sweep(&repository, deletion, left, &mut refusals);
+                let late = |_| StoreError::Unknown {
+                    message: format!("deleting files of {repository} took too long; retry"),
+                };
+                let count =
+                    tokio::time::timeout(LOCKED_TIME_MAX, sweeping).await.map_err(late)??;
+                left = &left[count..];
+            }
+        }
+        Ok(refusals)
+    }
+
+    /// Deals with the files at `places` under a lock, and returns their number. A full bucket
+    /// refuses the lock, and holds too. Any deletion may free enough space for a writer to start,
+    /// so only the first file is dealt with then.
+    async fn sweep(
+        &self,
+        repository: &Repository,
+        deletion: &ViewedDeletion<'_>,
+        places: &[usize],
+        refusals: &mut [Option<String>],
+    ) -> Result<usize, StoreError> {
+        let lock = DeletionLock::acquire(&self.reader, repository).await?;
+        let places = if lock.is_some() { places } else { &places[..1] };
+        let outcome = match self.needed_keys(repository).await {
+            Ok(needed) => self.delete_files(repository, &needed, deletion, places, refusals).await,
+            Err(error) => Err(error),
+        };
+        // While a deletion may still be in flight, the lock is left to expire.
+        if let Some(lock) = lock
+            && !matches!(outcome, Ok(false) | Err(StoreError::Unknown { .. }))
+        {
+            lock.release(&self.reader).await;
+        }
+        outcome.map(|_| places.len())
+    }
+
+    /// Returns false if the outcome of a deletion is unknown.
+    async fn delete_files(
+        &self,
+        repository: &Repository,
+        needed: &NeededKeys,
+        deletion: &ViewedDeletion<'_>,
+        places: &[usize],
+        refusals: &mut [Option<String>],
+    ) -> Result<bool, StoreError> {
+        let mut free = Vec::new();
+        for &at in places {
+            let delete = &deletion.keys[at];
+            refusals[at] = self.refuse_delete(repository, needed, key_of(delete), delete).await?;
+            free.extend(refusals[at].is_none().then_some(at));
+        }
+        if free.is_empty() { Ok(true) } else { (deletion.delete)(free).await }
     }
 }
 
@@ -98,35 +200,6 @@ impl CommitGuard {
         let is_awaited = snapshot.list.files.contains_key(at.path)
             && self.reader.find_file(&repository, &snapshot, at.path).await?.is_none();
         Ok((!is_awaited).then(|| unchangeable(&repository, at.commit)))
-    }
-
-    pub(super) async fn refuse_deletes(
-        &self,
-        keys: &[DeleteKey],
-        is_expiry: bool,
-    ) -> Result<Vec<Option<String>>, StoreError> {
-        let mut known: BTreeMap<String, NeededKeys> = BTreeMap::new();
-        let mut refusals = Vec::new();
-        for delete in keys {
-            let key = str::from_utf8(&delete.key).unwrap_or_default();
-            let Some((repository, _)) = split_repository(key) else {
-                refusals.push(None);
-                continue;
-            };
-            if !is_file(&repository, key) {
-                refusals.push(match is_expiry {
-                    true => self.refuse_expiry(&repository, key).await?,
-                    false => None,
-                });
-                continue;
-            }
-            let prefix = repository.prefix();
-            if !known.contains_key(&prefix) {
-                known.insert(prefix.clone(), self.needed_keys(&repository).await?);
-            }
-            refusals.push(self.refuse_delete(&repository, &known[&prefix], key, delete).await?);
-        }
-        Ok(refusals)
     }
 
     /// A rule knows the age of a commit, but not its last use, so only a prune deletes commits. A
@@ -181,16 +254,12 @@ impl CommitGuard {
     /// Holds are read before lists. A writer releases its hold only after it has stored its list,
     /// so one of these reads sees the writer's commit.
     async fn needed_keys(&self, repository: &Repository) -> Result<NeededKeys, StoreError> {
-        // Loading many lists takes long, and a hold that is taken meanwhile must be seen.
-        self.listed_files(repository).await?;
         let mut held = self.held_keys(repository).await?;
         let listed = self.listed_files(repository).await?;
         held.retain(|_, commit| !listed.commits.contains(commit));
         Ok(NeededKeys { listed, held })
     }
 
-    /// Empty during a sweep, which has read the holds itself. A later writer waits for the sweep,
-    /// and its hold must not make the sweep fail.
     async fn held_keys(
         &self,
         repository: &Repository,
@@ -200,9 +269,7 @@ impl CommitGuard {
         for (name, lock) in self.reader.list_all(&repository.lock_key("")).await? {
             let age_seconds = now.saturating_sub(lock.meta.modified_micros) / 1_000_000;
             let owner = name.split('.').next().unwrap_or_default().to_owned();
-            if !is_commit(&owner) && age_seconds < SWEEP_SECONDS {
-                return Ok(BTreeMap::new());
-            } else if is_commit(&owner) && age_seconds < HOLD_SECONDS {
+            if is_commit(&owner) && age_seconds < HOLD_SECONDS {
                 holds.push((owner, repository.lock_key(&name)));
             }
         }
@@ -259,8 +326,12 @@ impl CommitGuard {
     }
 }
 
+fn key_of(delete: &DeleteKey) -> &str {
+    str::from_utf8(&delete.key).unwrap_or_default()
+}
+
 /// Whether a key is among those in which a repository's commits have their files.
-fn is_file(repository: &Repository, key: &str) -> bool {
+pub(super) fn is_file(repository: &Repository, key: &str) -> bool {
     key.starts_with(&repository.content_key("")) || CommitPath::parse(key).is_some()
 }
 

@@ -8,24 +8,27 @@
 //! | `commits` | finding a commit's list and the objects of its files |
 //! | `pages` | listings of a commit's directory, and of a repository's commits |
 //! | `guard` | refusing the writes and deletions that would damage a commit |
+//! | `lock` | making writers wait while files are deleted |
+//! | `quota` | counting staged data against the quota of S3 writes |
 
 mod commits;
 mod guard;
+mod lock;
 mod pages;
+mod quota;
 
 use std::sync::{Arc, Weak};
 
-use holdfast_engine_api::{
-    ObjectStore, StoreError,
-    api::{DeleteKey, ListObjects},
-};
+use holdfast_engine_api::{StoreError, api::ListObjects};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::view::{BucketView, ViewReader, ViewedListing, ViewedObject, ViewedWrite};
-use holdfast_types::seam::Clock;
+use holdfast_s3_gateway::view::{
+    BucketView, ViewReader, ViewedDeletion, ViewedListing, ViewedObject, ViewedWrite,
+};
 
 use self::{
-    commits::{CommitPath, CommitReader, split_content},
-    guard::CommitGuard,
+    commits::{CommitPath, CommitReader, split_content, split_repository},
+    guard::{CommitGuard, is_file},
+    quota::StagedQuota,
 };
 use crate::{
     pull::{state::HubNode, uses},
@@ -35,6 +38,7 @@ use crate::{
 pub(crate) struct CommitView {
     reader: CommitReader,
     guard: CommitGuard,
+    quota: StagedQuota,
     /// Weak, because the node holds the gateway, which holds this view.
     node: Weak<HubNode>,
 }
@@ -45,18 +49,7 @@ impl CommitView {
         let reader =
             CommitReader { store: bucket.store().clone(), bucket: bucket.name.clone(), cache };
         let guard = CommitGuard::new(reader.clone(), bucket.clock.clone());
-        Self { reader, guard, node: Arc::downgrade(node) }
-    }
-
-    /// The view of a bucket that only other nodes serve as the hub. It records no uses.
-    pub(crate) fn without_hub(
-        store: Arc<dyn ObjectStore>,
-        bucket: &str,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        let reader = CommitReader { store, bucket: bucket.to_owned(), cache: Arc::default() };
-        let guard = CommitGuard::new(reader.clone(), clock);
-        Self { reader, guard, node: Weak::new() }
+        Self { reader, guard, quota: StagedQuota::default(), node: Arc::downgrade(node) }
     }
 }
 
@@ -129,15 +122,21 @@ impl BucketView for CommitView {
     }
 
     async fn check_write(&self, write: &ViewedWrite<'_>) -> Result<(), StoreError> {
-        let refusal = self.guard.refuse_write(write).await?;
-        refusal.map_or(Ok(()), |message| Err(StoreError::InvalidBucketState { message }))
+        if let Some(message) = self.guard.refuse_write(write).await? {
+            return Err(StoreError::InvalidBucketState { message });
+        }
+        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        self.quota.check(&node, write).await
     }
 
-    async fn refuse_deletes(
+    fn guards(&self, key: &str) -> bool {
+        split_repository(key).is_some_and(|(repository, _)| is_file(&repository, key))
+    }
+
+    async fn delete_unneeded(
         &self,
-        keys: &[DeleteKey],
-        is_expiry: bool,
+        deletion: &ViewedDeletion<'_>,
     ) -> Result<Vec<Option<String>>, StoreError> {
-        self.guard.refuse_deletes(keys, is_expiry).await
+        self.guard.delete_unneeded(deletion).await
     }
 }
