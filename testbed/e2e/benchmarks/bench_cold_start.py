@@ -1,7 +1,7 @@
 r"""Measures how several GPU nodes load one model at the same time with the Run:ai Model Streamer. Needs root.
 
     PYTHONPATH=testbed/e2e python -m benchmarks.bench_cold_start --python PATH \
-        [--holdfastd PATH] [--baseline PATH] [--minio PATH]
+        [--holdfastd PATH] [--baseline PATH] [--minio PATH] [--first-loads]
 
 `--python` is an interpreter that has `runai-model-streamer[s3]`, for which PyTorch needs no CUDA. Each store is 4 nodes
 with 4 drives and TLS. Each GPU node is a network namespace with a loader, and its own cache or gateway, which serves
@@ -246,6 +246,20 @@ def fill_disks(site: Site, mode: str, store: Store, link: str) -> Route:
     return site.start_fronts(*settings)
 
 
+def compare_first_loads(site: Site, store: Store, direct: dict[str, Route], options: argparse.Namespace) -> None:
+    """Loads over the narrow link through a new cache, and directly, in turn."""
+    for host in site.hosts:
+        limit_link(host, options.mbit)
+    loads: dict[str, list[Loaded]] = {}
+    for _ in range(options.rounds):
+        cache = site.start_fronts("cache", store, str(len(site.model.body) // 8), f"cache{next(PORTS)}-")
+        loads.setdefault("cache, first load", []).append(site.load(cache, then_kill=True))
+        for name, route in direct.items():
+            loads.setdefault(f"{name}, read directly", []).append(site.load(route))
+    for name, all_loads in loads.items():
+        report(f"{name}, {options.mbit} Mbit/s", all_loads)
+
+
 def measure(site: Site, options: argparse.Namespace) -> None:
     holdfast = site.start_store(options.holdfastd)
     direct = {"Holdfast": site.direct(holdfast)}
@@ -255,6 +269,9 @@ def measure(site: Site, options: argparse.Namespace) -> None:
         direct["MinIO"] = site.direct(site.start_store(options.minio, is_minio=True))
     print(f"The model has {len(site.model.body) / MIB:.0f} MiB in {len(site.model.digests)} tensors.\n")
     print(f"| {' | '.join(COLUMNS)} |\n{'|---' * len(COLUMNS)}|")
+    if options.first_loads:
+        compare_first_loads(site, holdfast, direct, options)
+        return
     compare(site, "read directly", direct, options.rounds)
     whole = str(2 * len(site.model.body))
     compare(site, "from memory", {mode: site.start_fronts(mode, holdfast, whole) for mode in MODES}, options.rounds)
@@ -277,6 +294,7 @@ def main() -> None:
     parser.add_argument("--mib", type=int, default=512, help="the model's size")
     parser.add_argument("--rounds", type=int, default=5, help="measured loads for each row that repeats")
     parser.add_argument("--mbit", type=int, default=200, help="Mbit/s of each GPU node's link in the last rows")
+    parser.add_argument("--first-loads", action="store_true", help="repeat only the loads that fill the narrow link")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
         measure(Site(stack, options), options)

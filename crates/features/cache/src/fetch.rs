@@ -23,6 +23,7 @@ use crate::{
     limits::{JOIN_DISTANCE_BYTES, SHARE_TIMEOUT},
     memory::CachedPiece,
     node::UpstreamBody,
+    pace::FetchPace,
     upstream::UpstreamNodes,
 };
 
@@ -48,7 +49,7 @@ pub(crate) struct SharedFetch {
     /// The offset that its first reader needs. A signed range may begin long before that.
     needed_from: u64,
     current: Mutex<ArrivingPiece>,
-    /// Set while it is silent for so long that its readers try to replace it.
+    /// Set while it is so silent or slow that its readers try to replace it.
     is_stalled: AtomicBool,
     /// Locked by the reader that waits for the upstream.
     source: tokio::sync::Mutex<FetchSource>,
@@ -64,6 +65,7 @@ struct FetchSource {
     body: UpstreamBody,
     /// Received bytes that follow those of the current piece.
     rest: Bytes,
+    pace: FetchPace,
 }
 
 impl SharedFetches {
@@ -130,9 +132,10 @@ impl SharedFetch {
         range: Range<u64>,
         needed_from: u64,
         body: UpstreamBody,
+        pace: FetchPace,
     ) -> Arc<Self> {
         let current = Mutex::new(ArrivingPiece::at(range.start));
-        let source = FetchSource { body, rest: Bytes::new() }.into();
+        let source = FetchSource { body, rest: Bytes::new(), pace }.into();
         let is_stalled = AtomicBool::new(false);
         Arc::new(Self { content, range, needed_from, current, is_stalled, source })
     }
@@ -181,6 +184,7 @@ impl SharedFetch {
             if source.rest.is_empty() {
                 check_stall()?;
                 let fail = |_: &String| *self.current.lock() = ArrivingPiece::at(self.range.end);
+                let began_micros = source.pace.now_micros();
                 let chunk = match impatient {
                     Some((nodes, stalls)) => nodes.unless_stalled(&mut source.body, stalls).await,
                     None => Some(source.body.next_chunk().await),
@@ -188,6 +192,12 @@ impl SharedFetch {
                 self.is_stalled.store(chunk.is_none(), Relaxed);
                 let Some(chunk) = chunk else { continue };
                 source.rest = chunk.inspect_err(fail)?;
+                let bytes = source.rest.len() as u64;
+                let left_bytes = (self.range.end - offset).saturating_sub(bytes);
+                let total_bytes = self.range.end - self.range.start;
+                if source.pace.is_crawling(began_micros, bytes, left_bytes, total_bytes) {
+                    self.is_stalled.store(true, Relaxed);
+                }
             }
             let added = self.append(blocks, &mut source.rest);
             if offset < added.range().end {

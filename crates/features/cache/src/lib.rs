@@ -23,6 +23,7 @@
 //! | `plan` | where the bytes of a response come from |
 //! | `reader` | the body of a cached response |
 //! | `fetch` | upstream bodies that several readers share |
+//! | `pace` | which of them crawl, and are worth replacing |
 //! | `spares` | responses that stay open for readers that fall behind |
 //! | `warming` | how the warmer and clients avoid fetching the same bytes |
 //! | `blocks`, `memory`, `disk` | where pieces are kept |
@@ -52,6 +53,7 @@ mod memory;
 mod models;
 mod node;
 mod own_key;
+mod pace;
 mod plan;
 mod ranking;
 mod reader;

@@ -8,6 +8,7 @@ use crate::{
     fetch::{SharedFetch, SharedFetches},
     limits::DROPPED_BODY_BYTES_MIN,
     node::UpstreamBody,
+    pace::LinkPace,
     spares::{ReaderGroups, SpareFetches},
     upstream::UpstreamNodes,
     warming::WarmedChunks,
@@ -17,6 +18,7 @@ use crate::{
 pub(crate) struct ReaderSources {
     pub(crate) blocks: PieceStore,
     pub(crate) fetches: SharedFetches,
+    pub(crate) pace: Arc<LinkPace>,
     pub(crate) groups: ReaderGroups,
     pub(crate) warming: WarmedChunks,
     pub(crate) upstream: UpstreamNodes,
@@ -63,7 +65,8 @@ impl ReaderSources {
             None => self.groups.start(content, range.clone()),
         };
         let group = spares.group.as_ref();
-        let own = SharedFetch::new(content, range.clone(), range.start, body);
+        let own =
+            SharedFetch::new(content, range.clone(), range.start, body, self.pace.watch(true));
         let others =
             group.filter(|_| is_long).and_then(|_| self.find_fetches(content, &range, group));
         let is_hit = others.is_some();

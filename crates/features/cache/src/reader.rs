@@ -220,7 +220,8 @@ impl ResponseReader {
             Some((content, range))
                 if content == self.read.content && range.start <= start && end <= range.end =>
             {
-                let fetch = SharedFetch::new(content, range, start, body);
+                let pace = self.sources.pace.watch(false);
+                let fetch = SharedFetch::new(content, range, start, body, pace);
                 self.sources.fetches.share(&fetch, self.read.spares.group.as_ref());
                 self.fetch = Some(fetch);
                 // The reader has a response of its own again.

@@ -4,10 +4,11 @@ use std::fs;
 
 use futures::future::join_all;
 use http::Method;
+use http_body_util::BodyExt as _;
 
 use crate::{
     rig::{MIB, Reply, Rig, noise, signed, until},
-    store::{FLAVORS, Flavor},
+    store::{CHUNK_BYTES, FLAVORS, Flavor},
 };
 
 #[tokio::test]
@@ -107,6 +108,38 @@ async fn a_fetch_that_stalls_on_a_healthy_node_is_started_again() {
     let reading = Reply::read(rig.cache.open(signed("ann", "/b/k", &[])).await);
     let reply = tokio::time::timeout(std::time::Duration::from_secs(30), reading).await;
     assert!(reply.unwrap().unwrap().body == model);
+}
+
+#[tokio::test]
+async fn a_fetch_that_crawls_at_the_end_of_a_load_is_started_again() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(4, 2 * MIB);
+    // The first chunks of each body take `seconds`. Returns how many bodies were fetched again.
+    let load = async |name: &str, files: usize, seconds: u64| {
+        rig.store.flows.send_replace(false);
+        let mut begun = Vec::new();
+        for number in 0..files {
+            let path = format!("/b/{name}{number}");
+            rig.store.put(&path, &model);
+            let mut response = rig.cache.open(signed("ann", &path, &[])).await;
+            let mut length = 0;
+            while length < CHUNK_BYTES {
+                length += response.body.frame().await.unwrap().unwrap().into_data().unwrap().len();
+            }
+            begun.push(response);
+        }
+        rig.cache.clock.advance_micros(seconds * 1_000_000);
+        rig.store.flows.send_replace(true);
+        for reply in join_all(begun.into_iter().map(Reply::read)).await {
+            assert!(reply.unwrap().body == model[CHUNK_BYTES..]);
+        }
+        let requests = std::mem::take(&mut rig.store.state.lock().requests);
+        requests.iter().filter(|(_, it)| it.headers.contains_key("range")).count()
+    };
+    assert_eq!(load("alone", 1, 1).await, 0);
+    assert_eq!(load("fast", 4, 0).await, 0);
+    assert_eq!(load("last", 1, 1).await, 1);
+    assert_eq!(load("all-slow", 4, 1).await, 0);
 }
 
 /// A response never continues with the bytes of another version.

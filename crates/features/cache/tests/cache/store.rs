@@ -25,7 +25,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 
-const CHUNK_BYTES: usize = 50_000;
+pub const CHUNK_BYTES: usize = 50_000;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Flavor {
