@@ -15,7 +15,7 @@ from harness import run, shared, until
 from huggingface_hub import HfApi, errors
 from support.balancer import balancer
 from support.hub_models import push
-from support.hub_pushes import MIB, metered_link, object_sizes, open_uploads, part_sizes, watching_space
+from support.hub_pushes import MIB, metered_link, object_sizes, open_uploads, watching_space
 from support.metrics import samples, scrape
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 
@@ -203,7 +203,7 @@ def test_the_chunks_of_one_repository_are_unknown_in_another(s3, link, upload):
 def test_a_push_continues_after_ctrl_c(s3, link, upload, folder):
     files = {f"model-{it}.bin": os.urandom(8 * MIB) for it in range(3)}
     link.interrupt_upload(folder / "home", 24 * MIB * 9 // 10, "o/resumed", write_files(folder / "in", files))
-    until("the node should notice", lambda: any(10 in part_sizes(s3, it) for it in open_uploads(s3, "o/resumed")))
+    until("the node should notice", lambda: any(it["Key"].endswith("/broken") for it in open_uploads(s3, "o/resumed")))
     assert upload("o/resumed", files) < 0.2
     assert open_uploads(s3, "o/resumed") == []
 
@@ -219,6 +219,27 @@ def test_pushes_at_once_that_share_chunks_all_succeed(s3, api, link, folder):
     with ThreadPoolExecutor(len(files)) as pool:
         list(pool.map(push_one, files))
     assert link.hub.files("o/siblings") == files and open_uploads(s3, "o/siblings") == []
+
+
+def test_a_push_that_is_overtaken_before_its_shard_keeps_its_pieces(cluster, s3, api, link):
+    """The overtaking push took the silent one for interrupted, and freed its pieces."""
+    api.create_repo("o/overtaken")
+    base = os.urandom(2 * MIB)
+    files = {name: base + os.urandom(MIB) for name in ("slow.bin", "fast.bin")}
+
+    def push_one(client, path):
+        client.upload_file(repo_id="o/overtaken", path_in_repo=path, path_or_fileobj=files[path])
+
+    with metered_link(hub_client(cluster, write=True)) as slow:
+
+        def overtake(request):
+            if request.startswith(b"POST ") and b"/shards " in request[:300]:
+                slow.before_sending = lambda _: None
+                push_one(api, "fast.bin")
+
+        slow.before_sending = overtake
+        push_one(HfApi(slow.hub.endpoint, slow.hub.token), "slow.bin")
+    assert link.hub.files("o/overtaken") == files and open_uploads(s3, "o/overtaken") == []
 
 
 def test_a_xet_url_is_too_short_lived_to_be_reused_and_rusts_client_gets_xet(link, api):

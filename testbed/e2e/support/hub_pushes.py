@@ -6,7 +6,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -31,6 +31,7 @@ class MeteredLink:
         self.limit = float("inf")
         self.is_full = threading.Event()
         self.lock = threading.Lock()
+        self.before_sending: Callable[[bytes], None] = lambda _: None
 
     def accept(self) -> None:
         with suppress(OSError):
@@ -48,6 +49,8 @@ class MeteredLink:
         is_cut = False
         with suppress(OSError):
             while data := source.recv(MIB // 4):
+                if is_request:
+                    self.before_sending(data)
                 with self.lock:
                     is_cut |= is_request and self.sent >= self.limit
                     self.sent += len(data) * (is_request and not is_cut)

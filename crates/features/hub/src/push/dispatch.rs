@@ -138,7 +138,11 @@ async fn end_if_refused(push: &RepoPush, session: &str, outcome: PushResult) -> 
         outcome => return outcome,
     };
     sessions::release(push, &FinishedWork::of_session(session)).await;
-    sessions::release_later(push, session, push.node.day() / REFUSAL_PAUSES_PER_DAY);
+    sessions::release_later(
+        push,
+        FinishedWork::of_session(session),
+        push.node.day() / REFUSAL_PAUSES_PER_DAY,
+    );
     // Xet's client shows only the status line.
     let reason = ReasonPhrase::try_from(error.to_string());
     let mut response = error.into_response();

@@ -15,7 +15,7 @@ use super::{
     memory::MemoryLease,
     request::{PushResult, RepoPush},
     space::{self, CountedPushes},
-    staging::{StagedWriter, json_of},
+    staging::{BROKEN, StagedWriter, json_of},
 };
 use crate::response::{HubError, HubResult};
 
@@ -53,14 +53,18 @@ pub(super) async fn receive(
             space::check_quota(&push, announced, CountedPushes::All).await?;
             store(&mut writer, piece.format, frames, memory).await
         };
-        match storing.await {
-            Ok(None) => Ok(()),
-            Ok(Some(broken)) => Err(broken.into()),
+        let error = match storing.await {
+            Ok(None) => return Ok(()),
+            Ok(Some(broken)) => broken.into(),
             Err(error) => {
                 writer.abort().await;
-                Err(error)
+                error
             }
+        };
+        if piece.format == PieceFormat::Xorb {
+            let _ = StagedWriter::create(&push, &piece.session, BROKEN).await;
         }
+        Err(error)
     });
     while let Ok(slot) = sender.reserve().await {
         let frame = next_bytes(body).await;

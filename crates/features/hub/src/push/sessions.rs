@@ -7,6 +7,9 @@
 //! A session has *finished* once it has a recipe or an end marker. A new session writes its start
 //! marker, and then takes no offer from a group with a finished session. A finished session then
 //! frees nothing while one of its group is still sending. At least one sees the other.
+//!
+//! A session has a *shard marker* while its recipes are written, and gets a *broken marker* when a
+//! request breaks off. Only that marker or a long silence shows that its client was interrupted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,16 +21,15 @@ use holdfast_macros::dyn_async;
 use super::{
     request::{PushResult, RepoPush},
     staging::{
-        CHUNKS_PART, END, START_SUFFIX, SourceRange, StagedKind, StagedUpload, StagedUploads,
-        StagedWriter,
+        END, START_SUFFIX, SourceRange, StagedKind, StagedUpload, StagedUploads, StagedWriter,
     },
 };
 
 /// Clients start 8 files at once, and a repeated push starts with the same ones.
 const START_MARKERS_MAX: usize = 16;
 
-/// After this time, an unfinished piece counts as one whose node has stopped.
-const SENDING_MICROS_MAX: u64 = 600_000_000;
+/// After this time without a new upload, a session's client or node counts as stopped.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// The uploads of each session of a group.
 type SessionGroup<'a> = BTreeMap<&'a str, Vec<&'a StagedUpload>>;
@@ -94,7 +96,7 @@ pub(super) async fn find_unneeded(
         }
         let group = group_of(staged, session);
         visited.extend(group.keys().copied());
-        if is_sending(staged, &group, work).await? {
+        if is_sending(staged, &group, work) {
             continue;
         }
         let uploads: Vec<&StagedUpload> = group.into_values().flatten().collect();
@@ -113,7 +115,8 @@ pub(super) async fn find_unneeded(
             let is_needed = match upload.kind() {
                 StagedKind::Piece => needed.contains(&id),
                 StagedKind::Recipe => true,
-                StagedKind::Start | StagedKind::End => has_recipes,
+                StagedKind::Start | StagedKind::Broken | StagedKind::End => has_recipes,
+                StagedKind::Shard => false,
             };
             unneeded.extend((!is_needed).then_some(id));
         }
@@ -125,25 +128,31 @@ pub(super) async fn find_unneeded(
 /// expires.
 #[dyn_async]
 pub(super) async fn release(push: &RepoPush, work: &FinishedWork) {
-    if !work.sessions.is_empty()
-        && let Err(error) = try_release(push, work).await
-    {
-        tracing::debug!(error = %error.0, "cannot release the staged files of a push");
+    if !work.sessions.is_empty() && !release_once(push, work).await {
+        release_later(push, work.clone(), SILENCE_MAX);
     }
 }
 
-/// Releases a session after a pause, in which its other requests end.
-pub(super) fn release_later(push: &RepoPush, session: &str, pause: Duration) {
+/// Releases `work` after a pause, in which other requests end.
+pub(super) fn release_later(push: &RepoPush, work: FinishedWork, pause: Duration) {
     let push = push.clone();
-    let work = FinishedWork::of_session(session);
     tokio::spawn(async move {
         tokio::time::sleep(pause).await;
-        release(&push, &work).await;
+        release_once(&push, &work).await;
     });
 }
 
+/// Returns whether nothing is left to do.
+#[dyn_async]
+async fn release_once(push: &RepoPush, work: &FinishedWork) -> bool {
+    try_release(push, work).await.unwrap_or_else(|error| {
+        tracing::debug!(error = %error.0, "cannot release the staged files of a push");
+        false
+    })
+}
+
 /// Of two sessions of a group that finish at once, the later listing shows that both have.
-async fn try_release(push: &RepoPush, work: &FinishedWork) -> PushResult<()> {
+async fn try_release(push: &RepoPush, work: &FinishedWork) -> PushResult<bool> {
     let staged = StagedUploads::list(push, "").await?;
     let mut shared = BTreeSet::new();
     for upload in staged.all() {
@@ -163,7 +172,7 @@ async fn try_release(push: &RepoPush, work: &FinishedWork) -> PushResult<()> {
     let staged = StagedUploads::list(push, "").await?;
     let unneeded = find_unneeded(&staged, work).await?;
     staged.abort(Vec::from_iter(unneeded)).await;
-    Ok(())
+    Ok(!work.sessions.iter().any(|it| is_sending(&staged, &group_of(&staged, it), work)))
 }
 
 fn group_of<'a>(staged: &'a StagedUploads<'_>, session: &str) -> SessionGroup<'a> {
@@ -188,35 +197,26 @@ fn has_finished(uploads: &[&StagedUpload]) -> bool {
     uploads.iter().any(|it| matches!(it.kind(), StagedKind::Recipe | StagedKind::End))
 }
 
-/// Whether a session of the group is still at work. One that has sent nothing during the whole
-/// transfer of a finished one counts as interrupted. If it was not, its commit may ask for another
-/// push.
-async fn is_sending(
-    staged: &StagedUploads<'_>,
-    group: &SessionGroup<'_>,
-    work: &FinishedWork,
-) -> PushResult<bool> {
+/// Whether a session of the group is still at work. An interrupted one has also sent nothing during
+/// the whole transfer of a finished one.
+fn is_sending(staged: &StagedUploads<'_>, group: &SessionGroup<'_>, work: &FinishedWork) -> bool {
+    let now_micros = staged.bucket.clock.wall_micros();
+    let is_recent = |it: &StagedUpload| {
+        Duration::from_micros(now_micros.saturating_sub(it.created_micros)) < SILENCE_MAX
+    };
     let mut began_micros = 0;
     let mut newest = Vec::new();
     for (session, uploads) in group {
+        if uploads.iter().any(|it| it.kind() == StagedKind::Shard && is_recent(it)) {
+            return true;
+        }
         if work.sessions.contains(*session) || has_finished(uploads) {
             began_micros = uploads.last().map_or(0, |it| it.created_micros).max(began_micros);
         } else {
             newest.extend(uploads.first().copied());
         }
     }
-    let bucket = staged.bucket;
-    let recent_micros = bucket.clock.wall_micros().saturating_sub(SENDING_MICROS_MAX);
-    for upload in newest {
-        if upload.created_micros > began_micros {
-            return Ok(true);
-        }
-        if upload.kind() == StagedKind::Piece && upload.created_micros > recent_micros {
-            let parts = bucket.parts_of(&upload.key, upload.id).await?;
-            if parts.last().is_none_or(|it| it.part.number != u32::from(CHUNKS_PART)) {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
+    newest.into_iter().any(|it| {
+        it.created_micros > began_micros || (is_recent(it) && it.kind() != StagedKind::Broken)
+    })
 }

@@ -8,7 +8,7 @@
 //! |---|---|---|---|
 //! | a xorb's hash or `SHA256.NUMBER`, a *piece* | where its chunks end | its bytes | its chunks |
 //! | `SHA256.file`, a *recipe* | the ranges that make up a file | none | the file's chunks |
-//! | `CHUNK.start` and `end`, the *markers* of `sessions` | none | none | none |
+//! | `CHUNK.start`, `shard`, `broken` and `end`, the *markers* of `sessions` | none | none | none |
 //!
 //! Part 1 is written last, so an upload that has it is whole. A repeated request makes a second
 //! upload under the same key. Nothing here is trusted before the commit has checked the SHA-256.
@@ -46,13 +46,15 @@ use crate::{
 
 pub(super) const STAGING: &str = ".uploads";
 pub(super) const START_SUFFIX: &str = ".start";
+pub(super) const SHARD: &str = "shard";
+pub(super) const BROKEN: &str = "broken";
 pub(super) const END: &str = "end";
 const RECIPE_SUFFIX: &str = ".file";
 
 const PART_BYTES: u64 = 8 << 20;
 const DOCUMENT_PART: u16 = 1;
 const FIRST_DATA_PART: u16 = 2;
-pub(super) const CHUNKS_PART: u16 = 10;
+const CHUNKS_PART: u16 = 10;
 const ABORTS_AT_ONCE: usize = 8;
 
 /// Where some bytes of a file are.
@@ -79,6 +81,8 @@ pub(super) enum StagedKind {
     Piece,
     Recipe,
     Start,
+    Shard,
+    Broken,
     End,
 }
 
@@ -229,6 +233,8 @@ impl SourceRange {
 impl StagedKind {
     pub(super) fn of(key: &str) -> Self {
         match key.rsplit('/').next().unwrap_or_default() {
+            SHARD => Self::Shard,
+            BROKEN => Self::Broken,
             END => Self::End,
             name if name.ends_with(START_SUFFIX) => Self::Start,
             name if name.ends_with(RECIPE_SUFFIX) => Self::Recipe,

@@ -23,7 +23,9 @@ use super::{
     request::{BranchHead, PushResult, RepoPush, check_name},
     route::SESSION_DIGITS,
     sessions::{self, FinishedWork},
-    staging::{self, RangeSource, RepoObject, SourceRange, StagedKind, StagedUploads},
+    staging::{
+        self, RangeSource, RepoObject, SHARD, SourceRange, StagedKind, StagedUploads, StagedWriter,
+    },
 };
 use crate::{
     response::{HubBody, HubError, json_response, set_header},
@@ -158,6 +160,31 @@ pub(super) async fn stage_shard(
     let is_small = bytes.len() < SOLE_SHARD_BYTES_MAX;
     let XetShard { files, xorbs } = shard::parse(&bytes).map_err(invalid_shard)?;
     drop(bytes);
+    let marker = StagedWriter::create(push, session, SHARD).await?;
+    let staged = stage_files(push, session, &files).await;
+    marker.abort().await;
+    let staged = staged?;
+    let mut pieces = staged.of_session(session);
+    pieces.retain(|it| it.kind() == StagedKind::Piece);
+    // Early clients, which do not name themselves, send each 256 files in a transfer of its own.
+    // The next one may use the pieces of this one.
+    let agent = push.client.user_agent();
+    let is_last = files.len() < 128 || agent.contains("hf_hub/") || agent.contains("hf-hub/");
+    let work = FinishedWork::of_session(session);
+    if is_small && is_last && pieces.iter().all(|it| xorbs.contains(it.name())) {
+        sessions::release(push, &work).await;
+    } else {
+        sessions::release_later(push, work, push.node.day() / SHARD_PAUSES_PER_DAY);
+    }
+    Ok(json_response(r#"{"result":1}"#.to_owned()))
+}
+
+/// Returns what was staged before.
+async fn stage_files<'a>(
+    push: &'a RepoPush,
+    session: &str,
+    files: &[XetFile],
+) -> PushResult<StagedUploads<'a>> {
     let staged = StagedUploads::list(push, "").await?;
     let head = match branch_of(session) {
         Some(branch) => push.head(&branch).await,
@@ -170,21 +197,10 @@ pub(super) async fn stage_shard(
     };
     let known = BTreeMap::new();
     let mut finder = XorbFinder { push, session, staged: &staged, known, loaded_chunks: 0 };
-    for file in &files {
+    for file in files {
         stage_file(&mut finder, file, stored.get(&file.sha256)).await?;
     }
-    let mut pieces = staged.of_session(session);
-    pieces.retain(|it| it.kind() == StagedKind::Piece);
-    // Early clients, which do not name themselves, send each 256 files in a transfer of its own.
-    // The next one may use the pieces of this one.
-    let agent = push.client.user_agent();
-    let is_last = files.len() < 128 || agent.contains("hf_hub/") || agent.contains("hf-hub/");
-    if is_small && is_last && pieces.iter().all(|it| xorbs.contains(it.name())) {
-        sessions::release(push, &FinishedWork::of_session(session)).await;
-    } else {
-        sessions::release_later(push, session, push.node.day() / SHARD_PAUSES_PER_DAY);
-    }
-    Ok(json_response(r#"{"result":1}"#.to_owned()))
+    Ok(staged)
 }
 
 /// A file with a xorb that is gone gets no recipe. Its commit then asks for another push, unless
