@@ -3,7 +3,9 @@
 
 use std::{ops::Range, time::Duration};
 
+use bytes::Bytes;
 use holdfast_disk_cache::CachedBody;
+use holdfast_peers::{BlockSink, PeerBytes, SHARED_BYTES_MIN, SharedContent};
 use holdfast_remote::s3::CONTENT_ID_HEADER;
 use holdfast_types::{Geometry, OperationId, geometry::CHECKSUM_BYTES};
 use http::{HeaderMap, StatusCode, header};
@@ -36,6 +38,45 @@ pub(crate) struct NamedContent {
     pub(crate) size: u64,
     /// Whether the upstream stores it encrypted.
     pub(crate) is_encrypted: bool,
+}
+
+/// Cuts the body of a response for whole blocks into these blocks.
+pub(crate) struct BlockCutter {
+    /// The bytes that are not passed on yet.
+    range: Range<u64>,
+    block: Vec<u8>,
+}
+
+/// What caches call the bytes that have this content ID in the store, and no `Content-Encoding`.
+#[must_use]
+pub fn shared_content(content_id: &[u8], size: u64) -> SharedContent {
+    SharedContent { id: PeerBytes(digest(&[content_id, b""])), size }
+}
+
+impl BlockCutter {
+    pub(crate) const fn new(range: Range<u64>) -> Self {
+        Self { range, block: Vec::new() }
+    }
+
+    /// The bytes that have not arrived.
+    pub(crate) const fn rest(&self) -> Range<u64> {
+        self.range.start + self.block.len() as u64..self.range.end
+    }
+
+    pub(crate) fn push(&mut self, mut chunk: &[u8], sink: &BlockSink<'_>) {
+        while !chunk.is_empty() && !self.range.is_empty() {
+            let end = piece_at(self.range.start, &self.range).end;
+            let missing = (end - self.rest().start) as usize;
+            let (first, others) = chunk.split_at(missing.min(chunk.len()));
+            self.block.reserve_exact(missing);
+            self.block.extend_from_slice(first);
+            chunk = others;
+            if first.len() == missing {
+                self.range.start = end;
+                sink(Bytes::from(std::mem::take(&mut self.block)));
+            }
+        }
+    }
 }
 
 impl NamedContent {
@@ -87,6 +128,11 @@ impl NamedContent {
     /// The bytes that the disk cache's encryption adds to a block.
     pub(crate) fn tag_bytes(&self) -> u64 {
         if self.is_encrypted { AES_256_GCM.tag_len() as u64 } else { 0 }
+    }
+
+    /// Whether it may come from peers, and go to them.
+    pub(crate) const fn is_shared(&self) -> bool {
+        !self.is_encrypted && self.size >= SHARED_BYTES_MIN
     }
 
     pub(crate) fn is_block(&self, piece: &Range<u64>) -> bool {

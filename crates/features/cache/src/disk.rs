@@ -7,7 +7,7 @@
 //! An object that the upstream encrypts is encrypted here too, with AES-256-GCM and a secret that
 //! only this process has in its memory. A restarted cache therefore fetches such objects again.
 
-use std::{ops::Range, sync::Arc};
+use std::{cmp::Reverse, collections::HashMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_disk_cache::{CachedBody, DiskCache, StripeBlocks};
@@ -28,6 +28,9 @@ const FRAGMENT_BYTES_MIN: u64 = 4 << 10;
 /// The memory of a block's list of fragments, without the ranges.
 const FRAGMENT_LIST_BYTES: usize = 256;
 
+/// A content that is not complete this long after the warmer has last touched it is forgotten.
+const WARMING_MICROS_MAX: u64 = 3_600_000_000;
+
 pub(crate) struct DiskBlocks {
     pub(crate) cache: Arc<DiskCache>,
     /// The objects that are plain files instead.
@@ -35,13 +38,34 @@ pub(crate) struct DiskBlocks {
     secret: [u8; 32],
     /// The fragments that were offered to the disk, by content and start of their block.
     fragments: Mutex<FifoCache<(NamedContent, u64), Vec<Range<u64>>>>,
+    /// The contents that the warmer has fetched or found, each with the wall time of that.
+    warmed: Mutex<HashMap<NamedContent, u64>>,
 }
 
 impl DiskBlocks {
     /// `memory_bytes` limits the lists of fragments.
     pub(crate) fn new(cache: Arc<DiskCache>, secret: [u8; 32], memory_bytes: usize) -> Self {
         let files = ModelFiles::new(cache.clone(), secret);
-        Self { cache, files, secret, fragments: Mutex::new(FifoCache::new(memory_bytes)) }
+        let fragments = Mutex::new(FifoCache::new(memory_bytes));
+        Self { cache, files, secret, fragments, warmed: Mutex::default() }
+    }
+
+    /// Makes [`Self::whole`] know a content. The disk's index has only hashes of names.
+    pub(crate) fn note_warmed(&self, content: NamedContent) {
+        self.warmed.lock().insert(content, self.cache.wall_micros());
+    }
+
+    /// The plain files and the warmed contents that are complete, the most recently used first.
+    pub(crate) fn whole(&self) -> Vec<NamedContent> {
+        let now = self.cache.wall_micros();
+        let mut whole = self.files.intact();
+        self.warmed.lock().retain(|content, at| {
+            let is_whole = self.cache.has_body(self.body(*content, &(0..content.size)));
+            whole.extend(is_whole.then_some((*content, *at)));
+            is_whole || now.abs_diff(*at) < WARMING_MICROS_MAX
+        });
+        whole.sort_by_key(|(_, at)| Reverse(*at));
+        whole.into_iter().map(|(content, _)| content).collect()
     }
 
     /// Whether [`Self::read`] would probably succeed.

@@ -3,7 +3,8 @@
 //! The store behind the cache is the *upstream*. The cache checks no signature. It forwards every
 //! request with the client's own signature, and serves cached bytes only after the upstream has
 //! accepted that request and named those bytes (INV-CACHE-4). Its own key, if it has one, is only
-//! for warming and repairs. It connects only to the upstream's nodes, and never follows a redirect.
+//! for warming, repairs and finding peers. It connects only to the upstream's nodes and to the peers
+//! that they name, and never follows a redirect.
 //!
 //! ```text
 //! request --> not a plain GET of an object -------------------------------> passes through
@@ -32,6 +33,7 @@
 //! | `known` | what a conditional request asks, and the response that a 304 stands for |
 //! | `content` | what names an object's bytes |
 //! | `own_key` | [`KeyedClient`]: listing and fetching for the warmer |
+//! | `fill`, `peers` | fetching from other caches, and what they are offered |
 //! | `upload` | requests with a long body |
 //! | `upstream` | the choice of a node, and failover |
 //! | `node`, `ranking` | which nodes are down, and which fail requests or are slow |
@@ -46,6 +48,7 @@ mod content;
 mod disk;
 mod error;
 mod fetch;
+mod fill;
 mod handout;
 mod known;
 mod limits;
@@ -54,6 +57,7 @@ mod models;
 mod node;
 mod own_key;
 mod pace;
+mod peers;
 mod plan;
 mod ranking;
 mod reader;
@@ -64,9 +68,11 @@ mod upload;
 mod upstream;
 mod warming;
 
+pub use content::shared_content;
 pub use handout::{ModelDirectories, ModelDirectoryStats, is_valid_directory_request};
 pub use limits::ProxyMemory;
 pub use memory::MemoryCacheStats;
 pub use own_key::{KeyedCallError, KeyedClient, UpstreamObject};
+pub use peers::share_with_peers;
 pub use request::VIA_HEADER;
 pub use service::{CacheProxy, ProxyStats};

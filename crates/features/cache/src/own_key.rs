@@ -3,12 +3,17 @@
 //! They never serve a client. They name an object's bytes as a client's GET does, so a client finds
 //! the warmed blocks, whatever its ranges are.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use holdfast_disk_cache::CachedBody;
 use holdfast_hub_format::{HubToken, TokenScope};
 use holdfast_macros::dyn_async;
+use holdfast_peers::{BlockSink, FillOrigin, PeerStats};
 use holdfast_remote::s3::{CONTENT_ID_HEADER, ErrorDocument, S3Endpoint, expect_root};
 use holdfast_sigv4::{
     sign::{Credentials, escape_path, sha256_hex},
@@ -21,8 +26,9 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    content::{NOTHING_CACHED, NamedContent},
+    content::{BlockCutter, NOTHING_CACHED, NamedContent},
     disk::DiskBlocks,
+    fill::{ContentFill, request_ticket},
     known::KnownObject,
     limits::{BLOCK_BYTES, OWN_BODY_BYTES_MAX, OWN_REQUEST_TIMEOUT},
     memory::CachedPiece,
@@ -34,10 +40,10 @@ use crate::{
 
 /// Sends requests to the upstream with the cache's own key.
 pub struct KeyedClient {
-    proxy: Arc<CacheProxy>,
+    pub(crate) proxy: Arc<CacheProxy>,
     /// Its region changes if the upstream expects another one.
     signer: Mutex<S3Endpoint>,
-    clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 /// Why a request with the cache's key has failed.
@@ -64,6 +70,13 @@ pub struct UpstreamObject {
     content: NamedContent,
     /// Where its blocks belong in the disk cache.
     pub body: CachedBody,
+    /// Begins with the first fetch.
+    fill: OnceLock<ContentFill>,
+}
+
+struct KeyedOrigin<'a> {
+    client: &'a KeyedClient,
+    object: &'a UpstreamObject,
 }
 
 #[dyn_async]
@@ -74,6 +87,18 @@ impl KeyedClient {
         // This is the `Host` that clients send. It names no server.
         let signer = S3Endpoint::new("http://localhost", credentials, clock.clone());
         Self { proxy, signer: Mutex::new(signer.expect("the URL is valid")), clock }
+    }
+
+    /// See [`CacheProxy::peer_stats`].
+    #[must_use]
+    pub fn peer_stats(&self) -> Option<PeerStats> {
+        self.proxy.peer_stats()
+    }
+
+    /// See [`CacheProxy::upstream_bytes`].
+    #[must_use]
+    pub fn upstream_bytes(&self) -> u64 {
+        self.proxy.upstream_bytes()
     }
 
     /// The body of a successful response.
@@ -158,7 +183,10 @@ impl KeyedClient {
             }
         };
         let body = self.disk()?.body(content, &(0..content.size));
-        Ok(Some(UpstreamObject { path, content, body }))
+        if self.proxy.peers.get().is_some() && content.is_shared() {
+            self.disk()?.note_warmed(content);
+        }
+        Ok(Some(UpstreamObject { path, content, body, fill: OnceLock::new() }))
     }
 
     /// These blocks of an object, as the disk stores them. Blocks that clients have just fetched
@@ -203,25 +231,12 @@ impl KeyedClient {
         object: &UpstreamObject,
         range: Range<u64>,
     ) -> Result<Vec<Bytes>, KeyedCallError> {
-        let UpstreamObject { path, content, .. } = object;
-        let (head, mut body) = self.get(path, &range, NOTHING_CACHED).await?.into_parts();
-        let expected = Some((*content, range.clone()));
-        if NamedContent::of_response(path, head.status, &head.headers) != expected {
-            return Err(failed("it has changed meanwhile"));
-        }
+        let content = &object.content;
+        let fill = object.fill.get_or_init(|| ContentFill::begin(&self.proxy, *content));
+        let blocks = fill.fetch(range.clone(), &KeyedOrigin { client: self, object }).await?;
         let mut payloads = Vec::new();
-        let mut rest = Bytes::new();
-        for start in range.step_by(BLOCK_BYTES as usize) {
-            let length = (content.block_at(start).end - start) as usize;
-            let mut bytes = Vec::with_capacity(length);
-            while bytes.len() < length {
-                if rest.is_empty() {
-                    let chunk = timeout(OWN_REQUEST_TIMEOUT, body.next_chunk()).await;
-                    rest = chunk.map_err(|_| timed_out())?.map_err(failed)?;
-                }
-                bytes.extend_from_slice(&rest.split_to(rest.len().min(length - bytes.len())));
-            }
-            let block = CachedPiece { start, bytes: bytes.into() };
+        for (start, bytes) in range.step_by(BLOCK_BYTES as usize).zip(blocks) {
+            let block = CachedPiece { start, bytes };
             payloads.push(self.disk()?.payload(*content, &block));
             if self.has_clients() {
                 self.proxy.sources.blocks.memory.lock().insert(*content, block);
@@ -303,6 +318,30 @@ impl KeyedClient {
                 None => return Err(KeyedCallError::Refused { status, code, message }),
             }
         }
+    }
+}
+
+#[dyn_async]
+impl FillOrigin for KeyedOrigin<'_> {
+    type Error = KeyedCallError;
+
+    async fn ticket(&self) -> Option<String> {
+        request_ticket(&self.client.proxy, self.client.signed_get(&self.object.path)?).await
+    }
+
+    async fn fetch(&self, range: Range<u64>, sink: &BlockSink<'_>) -> Result<(), KeyedCallError> {
+        let UpstreamObject { path, content, .. } = self.object;
+        let (head, mut body) = self.client.get(path, &range, NOTHING_CACHED).await?.into_parts();
+        let expected = Some((*content, range.clone()));
+        if NamedContent::of_response(path, head.status, &head.headers) != expected {
+            return Err(failed("it has changed meanwhile"));
+        }
+        let mut cutter = BlockCutter::new(range);
+        while !cutter.rest().is_empty() {
+            let chunk = timeout(OWN_REQUEST_TIMEOUT, body.next_chunk()).await;
+            cutter.push(&chunk.map_err(|_| timed_out())?.map_err(failed)?, sink);
+        }
+        Ok(())
     }
 }
 

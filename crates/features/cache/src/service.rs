@@ -4,7 +4,7 @@ use std::{
     io,
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream};
 use holdfast_disk_cache::DiskCache;
+use holdfast_peers::{PeerMachine, PeerStats};
 use holdfast_remote::{Connector, StreamFailure, StreamedBody, s3::CONTENT_ID_HEADER};
 use holdfast_types::{fifo_cache::FifoCache, seam::Clock};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
@@ -55,6 +56,8 @@ pub struct CacheProxy {
     pub(crate) sources: Arc<ReaderSources>,
     /// By [`CacheableGet::variant`].
     pub(crate) known: Mutex<FifoCache<String, Arc<KnownObject>>>,
+    /// Set if the cache shares with others.
+    pub(crate) peers: OnceLock<Arc<PeerMachine>>,
     uploads: UploadPool,
     misrouting: LastMisrouting,
     slots: Arc<Semaphore>,
@@ -134,12 +137,25 @@ impl CacheProxy {
         Ok(Self {
             sources: Arc::new(sources),
             known: Mutex::new(FifoCache::new(headers_bytes)),
+            peers: OnceLock::new(),
             uploads: UploadPool::new(clock.clone()),
             misrouting: LastMisrouting::new(clock),
             slots: Arc::new(Semaphore::new(memory.requests)),
             slots_max: memory.requests,
             results: Default::default(),
         })
+    }
+
+    /// `None` unless the cache shares with others.
+    #[must_use]
+    pub fn peer_stats(&self) -> Option<PeerStats> {
+        self.peers.get().map(|machine| machine.stats())
+    }
+
+    /// The bytes of all bodies that the store has sent.
+    #[must_use]
+    pub fn upstream_bytes(&self) -> u64 {
+        self.stats().upstreams.iter().map(|(_, _, bytes)| bytes).sum()
     }
 
     /// Responds to a request from `client`. `is_tls` says whether its connection uses TLS.

@@ -5,6 +5,8 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_cache_api::{DirectoryFailure, FailureKind};
 use holdfast_hub_format::HASH_HEADER;
+use holdfast_macros::dyn_async;
+use holdfast_peers::{BlockSink, FillOrigin};
 use holdfast_remote::s3::{CONTENT_ID_HEADER, ErrorDocument};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
@@ -12,7 +14,8 @@ use tokio::time::{sleep, timeout};
 
 use super::failure;
 use crate::{
-    content::{NOTHING_CACHED, NamedContent, content_range},
+    content::{BlockCutter, NOTHING_CACHED, NamedContent, content_range},
+    fill::request_ticket,
     known::KnownObject,
     limits::{OWN_REQUEST_TIMEOUT, STALLS_MAX},
     models::ExpectedHash,
@@ -35,6 +38,12 @@ pub(super) struct RequestedSource {
     pub(super) get: CacheableGet,
     /// Signs each request again, for a repair without a caller.
     pub(super) own_key: Option<Arc<KeyedClient>>,
+}
+
+/// Exactly this content of a file.
+pub(super) struct FileOrigin {
+    pub(super) source: Arc<RequestedSource>,
+    pub(super) content: NamedContent,
 }
 
 /// The store's word on a file that the caller may read.
@@ -116,45 +125,6 @@ impl RequestedSource {
         Ok(())
     }
 
-    /// These bytes of exactly this content. A response that breaks or stalls is resumed.
-    pub(super) async fn fetch(
-        &self,
-        content: NamedContent,
-        range: Range<u64>,
-    ) -> Result<Bytes, DirectoryFailure> {
-        let upstream = &self.proxy.sources.upstream;
-        let length = (range.end - range.start) as usize;
-        let mut bytes = Vec::with_capacity(length);
-        let mut pauses = RETRY_PAUSES_MS.iter();
-        let mut breaks = 0;
-        loop {
-            let rest = range.start + bytes.len() as u64..range.end;
-            let (head, mut body) =
-                self.send(&self.request(Some(rest.clone()))?).await?.into_parts();
-            match NamedContent::of_response(&self.get.name, head.status, &head.headers) {
-                Some((found, sent)) if found == content && sent == rest => {}
-                Some((found, _)) if found == content => return Err(self.unusable(head.status)),
-                _ => return Err(self.changed()),
-            }
-            let before = bytes.len();
-            let why = loop {
-                match upstream.unless_stalled(&mut body, STALLS_MAX.min(breaks)).await {
-                    Some(Ok(chunk)) => bytes.extend_from_slice(&chunk),
-                    Some(Err(why)) => break why,
-                    None => break stalled(),
-                }
-                if bytes.len() == length {
-                    return Ok(bytes.into());
-                }
-            };
-            breaks += 1;
-            if bytes.len() == before {
-                let pause = pauses.next().ok_or_else(|| self.unavailable(&why))?;
-                sleep(Duration::from_millis(*pause)).await;
-            }
-        }
-    }
-
     pub(super) fn changed(&self) -> DirectoryFailure {
         failure(FailureKind::Changed, format!("{} has changed meanwhile; retry", self.name))
     }
@@ -225,6 +195,49 @@ impl RequestedSource {
             _ => FailureKind::Invalid,
         };
         failure(kind, format!("cannot read {}: the store returned {code}: {message}", self.name))
+    }
+}
+
+#[dyn_async]
+impl FillOrigin for FileOrigin {
+    type Error = DirectoryFailure;
+
+    async fn ticket(&self) -> Option<String> {
+        request_ticket(&self.source.proxy, self.source.request(None).ok()?).await
+    }
+
+    /// A response that breaks or stalls is resumed.
+    async fn fetch(&self, range: Range<u64>, sink: &BlockSink<'_>) -> Result<(), DirectoryFailure> {
+        let Self { source, content } = self;
+        let upstream = &source.proxy.sources.upstream;
+        let mut cutter = BlockCutter::new(range);
+        let mut pauses = RETRY_PAUSES_MS.iter();
+        let mut breaks = 0;
+        loop {
+            let rest = cutter.rest();
+            let (head, mut body) =
+                source.send(&source.request(Some(rest.clone()))?).await?.into_parts();
+            match NamedContent::of_response(&source.get.name, head.status, &head.headers) {
+                Some((found, sent)) if found == *content && sent == rest => {}
+                Some((found, _)) if found == *content => return Err(source.unusable(head.status)),
+                _ => return Err(source.changed()),
+            }
+            let why = loop {
+                match upstream.unless_stalled(&mut body, STALLS_MAX.min(breaks)).await {
+                    Some(Ok(chunk)) => cutter.push(&chunk, sink),
+                    Some(Err(why)) => break why,
+                    None => break stalled(),
+                }
+                if cutter.rest().is_empty() {
+                    return Ok(());
+                }
+            };
+            breaks += 1;
+            if cutter.rest() == rest {
+                let pause = pauses.next().ok_or_else(|| source.unavailable(&why))?;
+                sleep(Duration::from_millis(*pause)).await;
+            }
+        }
     }
 }
 

@@ -13,9 +13,12 @@ use bytes::Bytes;
 use holdfast_cache_api::DirectoryFailure;
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::{on_disk, source::RequestedSource};
+use super::{
+    on_disk,
+    source::{FileOrigin, RequestedSource},
+};
 use crate::{
-    content::NamedContent,
+    fill::ContentFill,
     limits::BLOCK_BYTES,
     models::{ExpectedHash, FileClaim, FilePatch, FileState, ModelStore},
 };
@@ -67,7 +70,7 @@ impl FileTransfers {
     async fn repair(
         &self,
         claim: &Arc<FileClaim>,
-        source: &RequestedSource,
+        source: &Arc<RequestedSource>,
     ) -> Result<(), DirectoryFailure> {
         let checked = claim.clone();
         let Some((patch, ranges)) = on_disk(move || checked.begin_repair(RANGE_BYTES)).await?
@@ -76,9 +79,10 @@ impl FileTransfers {
         };
         let patch: Arc<FilePatch> = Arc::new(patch);
         let was_corrupt = !ranges.is_empty();
+        let origin = FileOrigin { source: source.clone(), content: claim.content };
         for range in ranges {
             let offset = range.start;
-            let bytes = source.fetch(claim.content, range).await?;
+            let bytes = ContentFill::ALONE.fetch(range, &origin).await?.concat();
             let patch = patch.clone();
             on_disk(move || patch.write(offset, &bytes)).await?;
         }
@@ -126,21 +130,26 @@ async fn download_verified(
     ))
 }
 
+/// Only the first attempt uses cached blocks and peers.
 async fn download(
     claim: &Arc<FileClaim>,
     source: &Arc<RequestedSource>,
     hash: Option<ExpectedHash>,
-    may_use_blocks: bool,
+    is_first: bool,
 ) -> Result<(), DirectoryFailure> {
     let content = claim.content;
     let resumed = claim.clone();
     let mut offset = on_disk(move || resumed.resume(hash.as_ref())).await?;
     let mut starts = (offset..content.size).step_by(RANGE_BYTES as usize);
+    let fill =
+        if is_first { ContentFill::begin(&source.proxy, content) } else { ContentFill::ALONE };
+    let fill = Arc::new(fill);
     // Each range has a task, so that it arrives during the writes. A set aborts it when dropped.
     let start_fetch = |start: u64| {
         let range = start..content.size.min(start + RANGE_BYTES);
         let mut task = JoinSet::new();
-        task.spawn(read_range(source.clone(), content, range, may_use_blocks));
+        let origin = FileOrigin { source: source.clone(), content };
+        task.spawn(read_range(origin, fill.clone(), range, is_first));
         task
     };
     let mut ahead: VecDeque<_> = starts.by_ref().take(RANGES_AT_ONCE).map(start_fetch).collect();
@@ -148,39 +157,36 @@ async fn download(
         let Some(Ok(fetched)) = task.join_next().await else {
             return Err(source.unavailable("its task has failed"));
         };
-        let bytes = fetched?;
+        let blocks = fetched?;
         ahead.extend(starts.next().map(start_fetch));
         let at = offset;
-        offset += bytes.len() as u64;
+        offset = content.size.min(offset + RANGE_BYTES);
         let claim = claim.clone();
-        on_disk(move || claim.append(at, &bytes)).await?;
+        on_disk(move || claim.append(at, &blocks)).await?;
     }
     Ok(())
 }
 
 /// Takes the range's first blocks from the disk cache, as far as it has them.
 async fn read_range(
-    source: Arc<RequestedSource>,
-    content: NamedContent,
+    origin: FileOrigin,
+    fill: Arc<ContentFill>,
     range: Range<u64>,
     may_use_blocks: bool,
-) -> Result<Bytes, DirectoryFailure> {
-    let mut bytes = Vec::new();
+) -> Result<Vec<Bytes>, DirectoryFailure> {
+    let FileOrigin { source, content } = &origin;
+    let mut blocks = Vec::new();
     let mut offset = range.start;
     if let Some(disk) = source.proxy.sources.blocks.disk.as_ref().filter(|_| may_use_blocks) {
         while offset < range.end
-            && let Some(block) = disk.read(content, &content.block_at(offset)).await
+            && let Some(block) = disk.read(*content, &content.block_at(offset)).await
         {
-            bytes.reserve_exact((range.end - offset) as usize);
-            bytes.extend_from_slice(&block.bytes);
             offset = block.range().end;
+            blocks.push(block.bytes);
         }
     }
-    if offset == range.start {
-        return source.fetch(content, range).await;
-    }
     if offset < range.end {
-        bytes.extend_from_slice(&source.fetch(content, offset..range.end).await?);
+        blocks.extend(fill.fetch(offset..range.end, &origin).await?);
     }
-    Ok(bytes.into())
+    Ok(blocks)
 }

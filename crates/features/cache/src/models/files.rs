@@ -2,9 +2,10 @@
 
 use std::{
     collections::HashMap,
-    fs, io,
+    fs::{self, File},
+    io,
     ops::Range,
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::PathBuf,
     sync::{
         Arc, Weak,
@@ -68,6 +69,8 @@ pub(crate) struct FileClaim {
     pub(crate) writer: tokio::sync::Mutex<()>,
     partial: Mutex<Option<PartialFile>>,
     partial_bytes: AtomicU64,
+    /// The partial file and its length, for peers. Unlike `partial`, it is not locked during I/O.
+    readable: Mutex<Option<(Arc<File>, u64)>>,
     files: Arc<ModelFiles>,
 }
 
@@ -114,6 +117,30 @@ impl ModelFiles {
             holdfast_blocking::spawn(read).await.ok()?
         };
         timeout(READ_TIMEOUT, reading).await.inspect_err(|_| self.disk.record_slow_read()).ok()?
+    }
+
+    /// A block of a file that is being fetched. It is not verified, because a peer does that.
+    pub(crate) async fn read_partial(
+        &self,
+        content: NamedContent,
+        block: Range<u64>,
+    ) -> Option<Bytes> {
+        let claim = self.claims.lock().get(&content)?.upgrade()?;
+        let (file, _) = claim.readable.lock().clone().filter(|(_, length)| block.end <= *length)?;
+        let permit = self.reads.clone().acquire_owned().await.ok()?;
+        let read = move || {
+            let _permit = permit;
+            let mut bytes = vec![0; (block.end - block.start) as usize];
+            file.read_exact_at(&mut bytes, block.start).ok().map(|()| bytes.into())
+        };
+        timeout(READ_TIMEOUT, holdfast_blocking::spawn(read)).await.ok()?.ok()?
+    }
+
+    /// The intact files, each with the time of its last use.
+    pub(crate) fn intact(&self) -> Vec<(NamedContent, u64)> {
+        let table = self.table.lock();
+        let intact = table.iter().filter(|(_, file)| !file.is_suspect);
+        intact.map(|(content, file)| (*content, file.used_at)).collect()
     }
 
     /// A corrupt block makes its file suspect.
@@ -197,6 +224,7 @@ impl ModelFiles {
                 writer: tokio::sync::Mutex::default(),
                 partial: Mutex::default(),
                 partial_bytes: AtomicU64::new(0),
+                readable: Mutex::default(),
                 files: self.clone(),
             });
             claims.insert(content, Arc::downgrade(&claim));
@@ -259,15 +287,23 @@ impl FileClaim {
         }
         let number = self.files.partial_count.fetch_add(1, Relaxed);
         let path = self.files.root.join("partial").join(number.to_string());
-        *partial = Some(PartialFile::create(path, hash.map(|it| it.start(self.content.size)))?);
+        let created =
+            PartialFile::create(path.clone(), hash.map(|it| it.start(self.content.size)))?;
+        *self.readable.lock() = Some((Arc::new(File::open(path)?), 0));
+        *partial = Some(created);
         Ok(0)
     }
 
-    pub(crate) fn append(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&self, offset: u64, blocks: &[Bytes]) -> io::Result<()> {
         let mut partial = self.partial.lock();
         let partial = partial.as_mut().filter(|it| it.length == offset).ok_or_else(overtaken)?;
-        partial.append(self.content, bytes)?;
-        self.account(partial.length);
+        for block in blocks {
+            partial.append(self.content, block)?;
+            self.account(partial.length);
+        }
+        if let Some((_, length)) = &mut *self.readable.lock() {
+            *length = partial.length;
+        }
         Ok(())
     }
 
@@ -279,6 +315,7 @@ impl FileClaim {
     pub(crate) fn discard(&self) {
         let mut partial = self.partial.lock();
         *partial = None;
+        *self.readable.lock() = None;
         self.account(0);
     }
 
@@ -289,7 +326,9 @@ impl FileClaim {
         let outcome =
             complete.commit(&self.files.place(self.content), self.files.disk.wall_micros());
         self.account(0);
-        outcome.map(|()| self.files.set_intact(self.content))
+        let outcome = outcome.map(|()| self.files.set_intact(self.content));
+        *self.readable.lock() = None;
+        outcome
     }
 
     /// Reads a suspect file, and returns its corrupt ranges, each of at most `range_bytes`. `None`

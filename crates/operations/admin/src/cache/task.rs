@@ -34,7 +34,8 @@ use super::{
 pub(super) const WORKER: &str = "cache-warming";
 
 /// All warming requests together have at most this many chunks in flight, so that they leave
-/// capacity for clients.
+/// capacity for clients. An object keeps its share until it is complete, because peers wait for its
+/// chunks, and two machines could otherwise wait for each other.
 const CHUNKS_AT_ONCE: usize = 4;
 
 /// A chunk has as many whole stripes as fit into this many bytes, and at least one.
@@ -324,6 +325,9 @@ impl WarmTask {
     }
 
     async fn fill_object(&self, key: &str, bodies: &[CachedBody]) -> Result<(), String> {
+        let counts = bodies.iter().map(|it| it.geometry.stripe_count().div_ceil(chunk_stripes(it)));
+        let at_once = counts.max().unwrap_or(1).clamp(1, CHUNKS_AT_ONCE as u64);
+        let _permits = self.context.chunks.acquire_many(at_once as u32).await;
         self.context.cache.wait_until_open().await?;
         let object = self.context.source.open(&self.request.target.bucket, key).await;
         let object = object.map_err(|error| describe(key, &error))?;
@@ -333,7 +337,7 @@ impl WarmTask {
         }
         for body in bodies.iter().copied().filter(|body| !self.has(*body)).collect::<Vec<_>>() {
             let count = body.geometry.stripe_count();
-            let step = (CHUNK_BYTES / body.geometry.stripe_bytes()).max(1);
+            let step = chunk_stripes(&body);
             let firsts = (0..count).step_by(step as usize);
             let chunks =
                 firsts.map(|it| self.fill_chunk(key, &*object, body, it..count.min(it + step)));
@@ -352,8 +356,7 @@ impl WarmTask {
         body: CachedBody,
         stripes: Range<u64>,
     ) -> Result<(), String> {
-        let WarmContext { cache, chunks, .. } = &*self.context;
-        let _permit = chunks.acquire().await;
+        let cache = &self.context.cache;
         let mut first = stripes.start;
         while first < stripes.end && cache.verify(&body.whole_stripe(first)).await? {
             first += 1;
@@ -369,6 +372,10 @@ impl WarmTask {
         self.progress.lock().cached_bytes += bytes;
         Ok(())
     }
+}
+
+fn chunk_stripes(body: &CachedBody) -> u64 {
+    (CHUNK_BYTES / body.geometry.stripe_bytes()).max(1)
 }
 
 async fn lookup(

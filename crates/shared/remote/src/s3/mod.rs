@@ -36,3 +36,7 @@ pub use self::{
 /// Holdfast's name for the bytes of an object. A GET of `holdfastd cache` has the name of the
 /// cached bytes, or `none`, and its response has that of the object.
 pub const CONTENT_ID_HEADER: &str = "x-holdfast-content-id";
+
+/// With this header and a content ID, a GET asks for a ticket to read the object from other caches.
+/// The response has the ticket in the same header, unless the object is not shared.
+pub const TICKET_HEADER: &str = "x-holdfast-ticket";
