@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from http.client import HTTPException
+from itertools import compress
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
@@ -86,10 +87,13 @@ class Repository:
 
     def run_round(self, kills_node):
         kinds = [self.push_directory, self.push_as_client, self.move_tag, self.delete_files]
-        steps = [kind() for kind in self.random.choices(kinds, k=4)]
+        chosen = self.random.choices(kinds, k=4)
+        steps = [kind() for kind in chosen]
+        is_deletion = [kind == self.delete_files for kind in chosen]
         prune = self.command("prune", NAME, "--keep", str(self.random.randrange(2)), "--older-than", "0s", "--yes")
         if self.random.random() < 0.6:
             steps.insert(0, prune)
+            is_deletion.insert(0, True)
 
         def attempt(step, delay):
             time.sleep(delay)
@@ -102,8 +106,9 @@ class Repository:
                 time.sleep(self.random.uniform(0, 0.2))
                 self.cluster.fault("kill-node", 1)
                 self.cluster.start(1)
-            running[0].result()
-            # The prune has ended. If it was killed, writers would wait two minutes for its lock.
+            for step in compress(running, is_deletion):
+                step.result()
+            # The deletions have ended. If one was killed, writers would wait two minutes for its lock.
             for name in self.names(".locks/sweep"):
                 self.s3.delete_object(Bucket="hub", Key=f"{PREFIX}.locks/sweep{name}")
             for step in running:
