@@ -4,6 +4,7 @@
 //! drives only after the layout is known and this node's drives are open.
 
 pub mod cache;
+mod cache_peers;
 pub mod csi;
 mod disk_cache;
 mod gateway;
@@ -26,10 +27,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::{
-    CacheAgent, EngineAdmin, SeenAdminRequests,
-    reports::{cluster::ReportSource as _, links::LinkSurvey},
-};
+use holdfast_admin::{CacheAgent, EngineAdmin, SeenAdminRequests, reports::links::LinkSurvey};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -357,7 +355,7 @@ impl Process {
         let admin = engine_admin(&engine, &reconciler, links);
         let seats = Some(drives.clone());
         let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
-        startup.report_by(Box::new(move |query| reports.answer(query)));
+        startup.report_by(Box::new(move |query| reports.answer_peer(query)));
         Ok(Running {
             router,
             listener,

@@ -53,11 +53,13 @@ pub(super) fn parse(text: &str) -> Result<Listen, FatalError> {
     let form = || wrong("it is not HOST:PORT");
     let (host, port) = text.rsplit_once(':').ok_or_else(form)?;
     let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(form)?;
-    let ip = match text.parse::<SocketAddr>() {
-        Ok(address) => Some(address.ip()).filter(|ip| !ip.is_unspecified()),
-        Err(_) if host.is_empty() => None,
-        Err(_) if host.contains(':') => return Err(form()),
-        Err(_) => Some(address_of(host).map_err(|why| wrong(&why))?),
+    // IPv4 may have brackets too, so that one template fits both families.
+    let bracketed = || host.strip_prefix('[')?.strip_suffix(']')?.parse::<IpAddr>().ok();
+    let ip = match text.parse::<SocketAddr>().map(|address| address.ip()).ok().or_else(bracketed) {
+        Some(ip) => Some(ip).filter(|ip| !ip.is_unspecified()),
+        None if host.is_empty() => None,
+        None if host.contains(':') => return Err(form()),
+        None => Some(address_of(host).map_err(|why| wrong(&why))?),
     };
     Ok(Listen { ip, port })
 }
@@ -85,6 +87,7 @@ mod tests {
             ("0.0.0.0:9001", None),
             ("[::]:9001", None),
             ("10.0.0.1:9001", ip("10.0.0.1")),
+            ("[10.0.0.1]:9001", ip("10.0.0.1")),
             ("[fd00::1]:9001", ip("fd00::1")),
             ("localhost:9001", ip("127.0.0.1")),
         ] {

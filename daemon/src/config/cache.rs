@@ -18,6 +18,7 @@ use http::Uri;
 
 use super::{
     address::{self, Listen},
+    cache_peers::{self, PEER_ADDRESS, PeerPortConfig},
     cli::CacheArgs,
     disk_cache,
     numbers::{parse_memory, parse_plain_http, parse_read_cache, parse_runtimes},
@@ -48,6 +49,8 @@ pub struct CacheSettings {
     pub(crate) key: Option<CacheKey>,
     /// The bucket and the prefix of each local pin.
     pub(crate) pins: Vec<(String, String)>,
+    /// `None` if it does not share with other caches.
+    pub(crate) peers: Option<PeerPortConfig>,
     /// Whether directories may have objects that the store encrypts.
     pub(crate) allows_plaintext: bool,
     certs_dir: Option<PathBuf>,
@@ -95,9 +98,14 @@ impl CacheSettings {
         let key = read_key(env)?;
         let disk_cache = disk_cache::read(env, base)?;
         let pins = parse_pins(env("HOLDFAST_CACHE_PINS").unwrap_or_default())?;
-        if !pins.is_empty() && (key.is_none() || disk_cache.is_none()) {
+        let listen = address::parse(address.unwrap_or(DEFAULT_ADDRESS))?;
+        let peers = cache_peers::read(env, listen)?;
+        let pinning = (!pins.is_empty()).then_some("HOLDFAST_CACHE_PINS");
+        if let Some(name) = pinning.or(peers.map(|_| PEER_ADDRESS))
+            && (key.is_none() || disk_cache.is_none())
+        {
             return Err(FatalError::new(
-                "invalid settings: HOLDFAST_CACHE_PINS needs a key and a disk",
+                format!("invalid settings: {name} needs a key and a disk"),
                 format!(
                     "set {ACCESS_KEY}, {SECRET_KEY}, HOLDFAST_CACHE_DIR and HOLDFAST_CACHE_SIZE"
                 ),
@@ -105,7 +113,7 @@ impl CacheSettings {
         }
         Ok(Self {
             upstreams: upstreams(args, env("HOLDFAST_UPSTREAM"))?,
-            listen: address::parse(address.unwrap_or(DEFAULT_ADDRESS))?,
+            listen,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
             runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
             warnings: secrets.map(warn).collect(),
@@ -114,6 +122,7 @@ impl CacheSettings {
             name: env("HOLDFAST_CACHE_NAME").map(str::to_owned),
             key,
             pins,
+            peers,
             allows_plaintext: env("HOLDFAST_CACHE_PLAINTEXT").map_or(Ok(false), parse_plaintext)?,
             cache_free_percent: disk_cache::read_free_percent(env)?,
             allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
@@ -297,6 +306,38 @@ mod tests {
         assert!(read(&env[..4]).expect_err("no key").cause.contains("needs a key"));
         for wrong in ["acme/model", "s3:///a", "s3://models/a,s3://models/b"] {
             assert!(parse_pins(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn peers_need_a_key_a_disk_and_a_port_of_their_own() {
+        const UPLOAD: &str = "HOLDFAST_CACHE_PEER_UPLOAD";
+        let base = [
+            ("HOLDFAST_UPSTREAM", "http://n1"),
+            (PEER_ADDRESS, ":9002"),
+            ("HOLDFAST_CACHE_DIR", "/cache"),
+            ("HOLDFAST_CACHE_SIZE", "1GiB"),
+            (ACCESS_KEY, "cache"),
+            (SECRET_KEY, "sesame"),
+        ];
+        let with = |changes: &[(&str, &str)]| read(&[&base, changes].concat()).map(|it| it.peers);
+        let shown = |changes| {
+            let peers = with(changes).expect("valid")?;
+            Some((peers.listen.to_string(), peers.upload_bytes_per_second))
+        };
+        assert_eq!(shown(&[]), Some((":9002".into(), 3 << 30)));
+        assert_eq!(shown(&[(PEER_ADDRESS, "")]), None);
+        let chosen = [(PEER_ADDRESS, "10.0.0.1:9000"), (UPLOAD, "1MiB")];
+        assert_eq!(shown(&chosen), Some(("10.0.0.1:9000".into(), 1 << 20)));
+        for (changes, why) in [
+            (&[(ACCESS_KEY, ""), (SECRET_KEY, "")][..], "PEER_ADDRESS needs a key and a disk"),
+            (&[("HOLDFAST_CACHE_DIR", ""), ("HOLDFAST_CACHE_SIZE", "")], "PEER_ADDRESS needs a"),
+            (&[(PEER_ADDRESS, "9002")], "PEER_ADDRESS has an invalid address 9002"),
+            (&[(PEER_ADDRESS, ":9000")], "the clients' port"),
+            (&[(UPLOAD, "3")], "PEER_UPLOAD is 3"),
+        ] {
+            let failure = with(changes).expect_err(why);
+            assert!(failure.cause.contains(why), "{failure}");
         }
     }
 

@@ -6,6 +6,7 @@ mod arguments;
 pub mod audit;
 pub mod bitnami;
 pub mod cache;
+pub(crate) mod cache_peers;
 mod certificates;
 pub mod cli;
 pub mod console;

@@ -2,11 +2,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Whether an address belongs to this machine. If it does, a UDP socket that is connected to the
-/// address also has that address as its source. No packet is sent. Binding to the address would
-/// prove nothing if `net.ipv4.ip_nonlocal_bind` is set.
+/// Whether an address belongs to this machine. If it does, it is the source for itself. Binding to
+/// the address would prove nothing if `net.ipv4.ip_nonlocal_bind` is set.
 #[must_use]
 pub fn is_own(address: IpAddr) -> bool {
+    // If an interface has several addresses in one network, Linux uses the first as the source for
+    // all of them, so check the routes too.
+    source_for(address) == Some(address) || routes().is_ok_and(|routes| is_local(&routes, address))
+}
+
+/// This machine's address on the route to `address`. No packet is sent.
+pub(crate) fn source_for(address: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = match address {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -16,10 +22,7 @@ pub fn is_own(address: IpAddr) -> bool {
         socket.connect((address, 9))?;
         socket.local_addr()
     });
-    let is_source = source.as_ref().map(SocketAddr::ip).is_ok_and(|source| source == address);
-    // If an interface has several addresses in one network, Linux uses the first as the source for
-    // all of them, so check the routes too.
-    is_source || routes().is_ok_and(|routes| is_local(&routes, address))
+    source.as_ref().map(SocketAddr::ip).ok()
 }
 
 /// The kernel's IPv4 routing table.

@@ -1,9 +1,10 @@
 //! The metrics of `holdfastd cache`. Those of its memory, disk and process are a gateway's.
 
 use holdfast_admin::CacheAgent;
-use holdfast_cache::{MemoryCacheStats, ModelDirectoryStats, ProxyStats};
+use holdfast_cache::{CacheProxy, MemoryCacheStats, ModelDirectoryStats};
 use holdfast_disk_cache::DiskCacheStats;
 use holdfast_engine::ReadCacheStats;
+use holdfast_peers::PeerStats;
 
 use super::{
     disk_cache,
@@ -14,13 +15,14 @@ use super::{
 
 /// The whole page.
 pub(crate) fn text(
-    stats: &ProxyStats,
+    proxy: &CacheProxy,
     models: &ModelDirectoryStats,
     disk: Option<DiskCacheStats>,
     agent: Option<&CacheAgent>,
     began_at_micros: u64,
     memory_bytes: u64,
 ) -> String {
+    let stats = proxy.stats();
     let results = stats.requests.iter().map(|(name, count)| (labels([("result", name)]), *count));
     let nodes =
         || stats.upstreams.iter().map(|(url, up, bytes)| (labels([("upstream", url)]), up, bytes));
@@ -43,6 +45,7 @@ pub(crate) fn text(
     let memory =
         ReadCacheStats { capacity_bytes, used_bytes, hit_bytes, miss_bytes, evicted_bytes };
     all.extend(of_models(models));
+    all.extend(proxy.peer_stats().iter().flat_map(of_peers));
     all.extend(read_cache::families(memory));
     all.extend(disk_cache::families(disk));
     all.extend(disk_cache::of_warming(agent));
@@ -52,6 +55,21 @@ pub(crate) fn text(
         family.name = "holdfast_cache_build_info".into();
     }
     exposition::text(&all)
+}
+
+fn of_peers(stats: &PeerStats) -> [MetricFamily; 4] {
+    let gauge = MetricFamily::gauge;
+    let counter = MetricFamily::counter;
+    [
+        counter("holdfast_cache_peer_received_bytes_total", "Verified bytes from other caches.")
+            .alone(stats.received_bytes),
+        counter("holdfast_cache_peer_sent_bytes_total", "Bytes to other caches.")
+            .alone(stats.sent_bytes),
+        gauge("holdfast_cache_peers_passed_over", "Caches that are not read from after a fault.")
+            .alone(stats.passed_over.len()),
+        gauge("holdfast_cache_peer_discovery_failed", "1 if the last announcement has failed.")
+            .alone(stats.problem.is_some()),
+    ]
 }
 
 fn of_models(stats: &ModelDirectoryStats) -> [MetricFamily; 6] {

@@ -16,7 +16,7 @@ use holdfast_types::amount::show_bytes;
 use tokio::{runtime::Handle, sync::watch};
 use tokio_rustls::TlsAcceptor;
 
-use super::{StopSignal, disk_cache, sizes};
+use super::{StopSignal, cache_peers, disk_cache, sizes};
 use crate::{
     config::cache::CacheSettings,
     metrics::MetricSources,
@@ -56,6 +56,7 @@ pub async fn run(
     let proxy = proxy.map(Arc::new).map_err(|error| {
         FatalError::new(format!("cannot start the cache: {error}"), "allow that system call")
     })?;
+    cache_peers::start(&settings, &proxy, clock.clone(), &workers).await?;
     let models = start_models(platform, &settings, &proxy, &workers);
     let agent = start_agent(platform, &settings, &proxy, disk.clone(), &workers).await;
     let scheme = if certs.is_some() { Scheme::Https } else { Scheme::Http };

@@ -71,11 +71,10 @@ impl CacheRoutes {
             },
             "/_metrics" => {
                 let disk = self.disk.as_ref().map(|disk| disk.stats());
-                let stats = self.proxy.stats();
                 let agent = self.agent.as_deref();
                 let models = self.models.stats();
                 let text = metrics::cache::text(
-                    &stats,
+                    &self.proxy,
                     &models,
                     disk,
                     agent,

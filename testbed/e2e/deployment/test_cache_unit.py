@@ -16,6 +16,7 @@ HOLDFAST_CACHE_DIR=/var/cache/holdfast
 HOLDFAST_CACHE_SIZE=64MiB
 HOLDFAST_CACHE_ACCESS_KEY=someuser
 HOLDFAST_CACHE_SECRET_KEY=somepassword
+HOLDFAST_CACHE_PEER_ADDRESS=:9002
 END
 s3() {
     curl --silent --show-error --aws-sigv4 aws:amz:us-east-1:s3 --user someuser:somepassword \
@@ -32,6 +33,7 @@ export HOLDFAST_ROOT_USER=someuser HOLDFAST_ROOT_PASSWORD=somepassword HOLDFAST_
 mkdir /var/tmp/drive
 setsid holdfastd server --address 127.0.0.1:9100 --allow-root-disk /var/tmp/drive > /root/store.log 2>&1 &
 eventually is_listed
+adminctl cache status | grep 127.0.0.1:9002
 head --bytes 3M /dev/urandom > /root/model
 s3 --fail --request PUT localhost:9000/models
 s3 --fail --upload-file /root/model localhost:9000/models/model

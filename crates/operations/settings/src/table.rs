@@ -570,6 +570,17 @@ const MEMORY: SettingGroup = SettingGroup {
              in front of MinIO",
         ),
         Setting::new(
+            "HOLDFAST_CACHE_PEER_ADDRESS",
+            NONE,
+            "`IP:PORT` or `:PORT`, at which a cache [shares with other \
+             caches](serving-models.md#share-between-caches)",
+        ),
+        Setting::new(
+            "HOLDFAST_CACHE_PEER_UPLOAD",
+            "`3GiB`",
+            "The most that it sends them in a second, at least `1MiB`",
+        ),
+        Setting::new(
             "HOLDFAST_CACHE_PLAINTEXT",
             "`off`",
             "`on` lets a cache write encrypted objects into model directories",
