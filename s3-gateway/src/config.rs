@@ -10,6 +10,7 @@ use crate::{
     activity::Activity,
     identity::{LdapDirectory, rules::IgnoredAcls},
     proxies::TrustedProxies,
+    ticket::TicketSeal,
 };
 
 /// The default region, which is also the one that clients assume unless they are configured.
@@ -126,6 +127,8 @@ pub struct GatewayConfig {
     pub activity: Arc<Activity>,
     /// The length of a day in lifecycle rules. Tests shorten it.
     pub lifecycle_day: Duration,
+    /// Seals the tickets of caches. Without it, no GET gets one.
+    pub tickets: Option<Arc<TicketSeal>>,
 }
 
 impl GatewayConfig {
@@ -158,6 +161,7 @@ impl GatewayConfig {
             public_host: None,
             is_for_minio: false,
             lifecycle_day: DAY,
+            tickets: None,
         }
     }
 }

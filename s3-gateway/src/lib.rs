@@ -30,6 +30,7 @@
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
 //! | `sse` | the headers and defaults of server-side encryption |
 //! | [`sts`] | temporary credentials (STS) |
+//! | [`ticket`] | content IDs, and the tickets with which caches read from each other |
 //! | `ops` | the handlers of S3 operations |
 //! | `response` | request IDs, error bodies and corrections to responses |
 //! | `inventory` | listing a bucket's multipart uploads for background jobs |
@@ -72,6 +73,7 @@ mod response;
 mod service;
 mod sse;
 pub mod sts;
+pub mod ticket;
 pub mod view;
 pub mod website;
 mod xml;

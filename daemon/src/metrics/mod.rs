@@ -37,7 +37,7 @@ mod workers;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_admin::{Admin, CacheAgent, find_problems};
+use holdfast_admin::{Admin, CacheAgent, CacheSharing, find_problems};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatMetrics};
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
@@ -96,6 +96,8 @@ pub struct MetricSources {
     pub(crate) destinations: Arc<DestinationMonitor>,
     /// The counters of its model hub.
     pub(crate) hub: Arc<holdfast_hub::PullCounters>,
+    /// Its part in the sharing between caches.
+    pub(crate) sharing: Arc<CacheSharing>,
     /// The shared state and the workers.
     pub(crate) services: Arc<Services>,
 }
@@ -270,6 +272,9 @@ impl Metrics {
         all.extend(events::families(&sources.events));
         all.extend(replication::families(sources));
         all.extend(hub::families(&sources.hub));
+        let help = "Bytes of objects that were hashed for caches that fill each other.";
+        let hashed = MetricFamily::counter("holdfast_peer_hashed_bytes_total", help);
+        all.push(hashed.alone(sources.sharing.hashed_bytes()));
         all.extend(workers::families(&sources.services.workers.views()));
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));

@@ -99,6 +99,14 @@ impl ReportSource for LocalReports {
 }
 
 impl LocalReports {
+    /// Answers another node's query or call; `None` if it is unknown.
+    pub(crate) fn answer_peer(&self, json: &str) -> Option<Result<ReportStream, String>> {
+        match serde_json::from_str(json) {
+            Ok(query) => Some(self.answer(&query)),
+            Err(_) => self.parts.sources.sharing.clone().serve_peer(json).map(Ok),
+        }
+    }
+
     /// Ends a live report at shutdown.
     fn until_end(&self, report: ReportStream) -> ReportStream {
         report.take_until(self.ending.clone().cancelled_owned()).boxed()

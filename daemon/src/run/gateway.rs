@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_admin::{
-    Admin, AdminConfig, AdminView,
+    Admin, AdminConfig, AdminView, CacheSharing, SegmentHasher,
     reports::{cluster::ClusterReports, documents::Secrets, first_documents},
 };
 use holdfast_console::ConsoleConfig;
@@ -17,9 +17,13 @@ use holdfast_node::{
     cluster::{level::LevelKeeper, worker_peers::FabricWorkerPeers},
     node_sizes::NodeSizes,
     pools::{PoolManager, upkeep},
-    system::{open_files, sizing::Sizes},
+    system::{
+        open_files,
+        sizing::{MachineResources, Sizes},
+    },
 };
 use holdfast_notify::event::EventSite;
+use holdfast_peers::TICKET_SECONDS;
 use holdfast_placement::endpoint::authority_of;
 use holdfast_providers::{
     ldap::{self, LdapClient},
@@ -35,6 +39,7 @@ use holdfast_s3_gateway::{
     config::EncryptionConfig,
     lifecycle::{self, AbandonedCounter, BucketAssignment},
     service,
+    ticket::TicketSeal,
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
 
@@ -165,6 +170,24 @@ impl Process {
         EncryptionConfig { keys: Some(engine.keys.clone()), default: self.config.kms.mode }
     }
 
+    /// Makes the gateway issue tickets, and returns what serves the caches that bring them back.
+    fn start_sharing(
+        &self,
+        config: &mut GatewayConfig,
+        engine: &Engine,
+        sizes: &NodeSizes,
+        pools: &PoolManager,
+    ) -> Arc<CacheSharing> {
+        let (secret, clock) = (self.secret_or_random(), self.clock.clone());
+        let tickets =
+            TicketSeal::new(&secret, &config.deployment_id, clock.clone(), TICKET_SECONDS);
+        let tickets = config.tickets.insert(Arc::new(tickets)).clone();
+        let MachineResources { processors, memory_bytes, .. } = sizes.current().machine;
+        let hasher = SegmentHasher::new(engine.store.clone(), processors, memory_bytes);
+        let node = pools.nodes.me().map(|_| sizes.view().node);
+        Arc::new(CacheSharing::new(node, pools.nodes.others.clone(), tickets, clock, hasher))
+    }
+
     /// Starts this node's lifecycle jobs, and lets it take over the jobs of other nodes.
     fn start_jobs(
         &self,
@@ -270,6 +293,7 @@ impl Process {
             pools: Some(pools.clone()),
             reports: Some(reports.clone()),
             feed: Some(here.parts.sources.engine.feed.clone()),
+            sharing: Some(here.parts.sources.sharing.clone()),
             sizes: Arc::new(move || sizes.view()),
             other_nodes: Arc::new(move || peers.hosts()),
             seen_admin_requests: self.orders.clone(),
@@ -308,6 +332,7 @@ impl Process {
             OpenIdProviders::open(&self.config.openid, &self.config.connector(), &self.clock);
         let mut config = self.gateway_config(engine, &sizes.current(), &openid);
         config.encryption = self.start_encryption(engine);
+        let sharing = self.start_sharing(&mut config, engine, sizes, pools);
         let store: Arc<dyn ObjectStore> = engine.store.clone();
         let node = sizes.view().node;
         config.activity = Activity::new(self.clock.clone(), node.clone());
@@ -330,6 +355,7 @@ impl Process {
             abandoned: AbandonedCounter::new(store, self.clock.clone(), config.lifecycle_day),
             events: EventMonitor::start(&services, &engine.feed, self.clock.clone()),
             hub: Arc::default(),
+            sharing,
             services,
         });
         speed::drives::clean(sizes, self.platform.storage());

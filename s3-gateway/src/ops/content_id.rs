@@ -7,14 +7,21 @@
 //!
 //! The ID is that of the stored object, so all keys of a view that stand for one object share it.
 
+use bytes::Bytes;
 use holdfast_engine_api::{
     StoreError,
     api::{GetObject, ObjectInfo, ObjectRead},
 };
 use http::HeaderValue;
-use sha2::{Digest as _, Sha256};
 
-use crate::ops::Gateway;
+use crate::{ops::Gateway, ticket::content_id};
+
+/// The stored object that a cache's GET has found.
+pub(crate) struct FoundContent {
+    pub(crate) id: HeaderValue,
+    bucket: String,
+    key: Bytes,
+}
 
 /// Reads an object. If a cache has sent the request with the ID `cached`, this also returns the ID
 /// of the object's bytes, and reads only the metadata if the two are equal. An encrypted object is
@@ -23,26 +30,28 @@ pub(crate) async fn read(
     gateway: &Gateway,
     get: GetObject,
     cached: Option<&HeaderValue>,
-) -> Result<(ObjectRead, Option<HeaderValue>), StoreError> {
+) -> Result<(ObjectRead, Option<FoundContent>), StoreError> {
     let name = cached.map(|_| (get.bucket.clone(), get.key.clone()));
-    let id = |object: &ObjectInfo| name.as_ref().map(|(bucket, key)| id_of(bucket, key, object));
+    let find = |object: &ObjectInfo| {
+        let (bucket, key) = name.clone()?;
+        let id = content_id(&bucket, &key, object).try_into();
+        Some(FoundContent { id: id.expect("hex digits are a valid value"), bucket, key })
+    };
     if cached.is_some_and(|id| id != "none") {
         let head = gateway.store.head_object(get.clone()).await?;
-        let id = id(&head.info);
-        if head.info.meta.encryption.is_none() && id.as_ref() == cached {
-            return Ok((head, id));
+        let found = find(&head.info);
+        if head.info.meta.encryption.is_none() && found.as_ref().map(|it| &it.id) == cached {
+            return Ok((head, found));
         }
     }
     let read = gateway.store.get_object(get).await?;
-    let id = id(&read.info);
-    Ok((read, id))
+    let found = find(&read.info);
+    Ok((read, found))
 }
 
-/// An ID that changes with the object's bytes, and with its type, which a 304 does not repeat.
-fn id_of(bucket: &str, key: &[u8], object: &ObjectInfo) -> HeaderValue {
-    let ObjectInfo { version, meta } = object;
-    let fields = format!("{version} {} {} {}", meta.modified_micros, meta.size, meta.etag);
-    let name = Sha256::digest([bucket.as_bytes(), b"/", key].concat());
-    let hash = Sha256::new_with_prefix(name).chain_update(fields).finalize();
-    hex::encode(hash).try_into().expect("hex digits are a valid value")
+impl FoundContent {
+    /// The ticket for the whole object, if it is shared. The GET must have passed all its checks.
+    pub(crate) fn ticket(&self, gateway: &Gateway, object: &ObjectInfo) -> Option<HeaderValue> {
+        gateway.names.tickets.as_ref()?.issue(&self.bucket, &self.key, object)
+    }
 }

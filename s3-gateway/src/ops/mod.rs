@@ -73,6 +73,7 @@ use crate::{
         authorization_hook::{PreauthorizedActions, RequestAuthorizationHook},
         events::RequestEvents,
     },
+    ticket::TicketSeal,
 };
 
 /// The context of a handler for one request.
@@ -98,6 +99,7 @@ pub(crate) struct GatewayEnvironment {
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
     pub(crate) destinations: Arc<DestinationRegistry>,
+    tickets: Option<Arc<TicketSeal>>,
 }
 
 impl Gateway {
@@ -245,6 +247,7 @@ impl Operations {
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
             destinations: services.destinations.clone(),
+            tickets: config.tickets.clone(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
         Self {

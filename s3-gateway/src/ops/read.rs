@@ -12,7 +12,7 @@ use holdfast_engine_api::{
     attributes::encode_tags,
     meta::{Checksum, ObjectMeta, REDIRECT},
 };
-use holdfast_remote::s3::CONTENT_ID_HEADER;
+use holdfast_remote::s3::{CONTENT_ID_HEADER, TICKET_HEADER};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Frame, SizeHint};
 use parking_lot::Mutex;
@@ -81,10 +81,10 @@ pub(crate) async fn get(
     let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
     let get = asked!(input, conditions, key_access);
     let cached = request.headers.get(CONTENT_ID_HEADER);
-    let last_id = &Mutex::new(None);
+    let last_found = &Mutex::new(None);
     let read = |get| async move {
-        let (read, id) = content_id::read(gateway, get, cached).await?;
-        *last_id.lock() = id;
+        let (read, found) = content_id::read(gateway, get, cached).await?;
+        *last_found.lock() = found;
         Ok(read)
     };
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
@@ -102,10 +102,16 @@ pub(crate) async fn get(
     output.version_id = gateway.read_version(read.info.version).await;
     described!(output, read, wanted, input.checksum_mode.is_some());
     let mut response = S3Response::with_headers(output, headers);
-    let id = last_id.lock().take();
-    if let Some(id) = id {
-        response.headers.insert(CONTENT_ID_HEADER, id.clone());
-        if cached == Some(&id) {
+    let found = last_found.lock().take();
+    if let Some(found) = found {
+        if request.headers.contains_key(TICKET_HEADER)
+            && !matches!(wanted, Wanted::Part(_))
+            && let Some(ticket) = found.ticket(gateway, &read.info)
+        {
+            response.headers.insert(TICKET_HEADER, ticket);
+        }
+        response.headers.insert(CONTENT_ID_HEADER, found.id.clone());
+        if cached == Some(&found.id) {
             response.extensions.insert(StatusCode::NOT_MODIFIED);
             return Ok(response);
         }

@@ -13,7 +13,7 @@ const ENGINE_LAYERS: &str = "engine offline space_worker overview moves repair o
 const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle inventory \
     cached_count sse config sts identity cors website xml convert extra_checksums body \
     post_form headers error idle_timeout context hub_bucket view local proxies query dates \
-    activity";
+    ticket activity";
 
 /// The top-level modules of `holdfast-node`.
 const NODE_LAYERS: &str = "node_admin pools reconciler cluster node_sizes drives system failure";

@@ -7,7 +7,7 @@ use std::{ops::Range, sync::Arc};
 
 use futures::TryStreamExt as _;
 use holdfast_hub_format::{CommitFile, is_commit};
-use holdfast_remote::s3::{CONTENT_ID_HEADER, CallError, ServerRole};
+use holdfast_remote::s3::{CONTENT_ID_HEADER, CallError, ServerRole, TICKET_HEADER};
 use holdfast_sigv4::sign::escape_path;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::StreamBody;
@@ -28,13 +28,14 @@ const PLAIN_BYTES_MAX: u64 = 50_000_000_000;
 
 /// The headers of the S3 response that are passed on to the client. All others are dropped. A
 /// stored `Content-Encoding` would make clients change the bytes.
-const PASSED: [&str; 6] = [
+const PASSED: [&str; 7] = [
     "accept-ranges",
     "content-length",
     "content-range",
     "x-amz-request-id",
     "x-amz-server-side-encryption",
     CONTENT_ID_HEADER,
+    TICKET_HEADER,
 ];
 
 pub(crate) async fn serve(
@@ -181,6 +182,8 @@ async fn read_object(
     let mut headers = vec![("if-match", etag)];
     headers.extend(range.map(|range| ("range", range)));
     headers.extend(cached_id.map(|id| (CONTENT_ID_HEADER, id)));
+    let wants_ticket = client.request.headers.contains_key(TICKET_HEADER);
+    headers.extend(wants_ticket.then_some((TICKET_HEADER, "1")));
     headers.extend(has_file(client, file).then_some(("if-none-match", etag)));
     let object = client.send(client.request.method.clone(), key, &[], &headers).await?;
     let (head, body) = object.into_parts();

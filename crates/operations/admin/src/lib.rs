@@ -73,6 +73,8 @@ pub use cache::{
     agent::{AgentHost, CacheAgent},
     in_cache::UpstreamSource,
     in_gateway::EngineSource,
+    segment_hashes::SegmentHasher,
+    sharing::CacheSharing,
 };
 pub use cluster::{AdminAction, AdminView, EngineAdmin};
 pub use import::import_marks;

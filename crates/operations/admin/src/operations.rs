@@ -29,7 +29,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    cache::documents::CacheDocuments,
+    cache::{documents::CacheDocuments, sharing::CacheSharing},
     cluster::AdminView,
     health::ClusterHealth,
     replay_guard::{NodeHosts, ReplayGuard, ReplayPeer, SeenAdminRequests},
@@ -71,6 +71,8 @@ pub struct AdminConfig {
     pub feed: Option<Arc<Feed>>,
     /// The model hub, unless it is off.
     pub hub: Option<Arc<HubNode>>,
+    /// The tracker and the hashes. Without them, caches cannot fill each other.
+    pub sharing: Option<Arc<CacheSharing>>,
     /// The limits and sizes of this node.
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. The replay guard rejects a request that is signed for
@@ -101,6 +103,7 @@ impl AdminConfig {
             reports: None,
             feed: None,
             hub: None,
+            sharing: None,
             keys: gateway.encryption.keys.clone(),
             sizes: Arc::new(SizesView::default),
             other_nodes: Arc::new(Vec::new),
@@ -129,6 +132,7 @@ pub struct Admin {
     pub(crate) hub: Option<Arc<HubNode>>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) jobs: Arc<Jobs>,
+    pub(crate) sharing: Option<Arc<CacheSharing>>,
     pub(crate) caches: CacheDocuments,
     pub(crate) sizes: SizesSource,
     pub(crate) settings_editor: SettingsEditor,
@@ -178,6 +182,7 @@ impl Admin {
             keys: config.keys,
             feed: config.feed,
             hub: config.hub,
+            sharing: config.sharing,
             notifier: services.notifier.clone(),
             jobs: services.jobs.clone(),
             sizes: config.sizes,

@@ -268,6 +268,12 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "replication/waits", Action("admin:ServerInfo"), Repeatable =>
         json(&replication::waits::list(admin).await?);
 
+    [QueryWithBody]
+    POST "cache/peers", Action("admin:DistJobStatus"), Repeatable =>
+        cache::sharing::announce(admin, request, parsed(body, "InvalidArgument")?).await?;
+    POST "cache/hashes", Action("admin:DistJobStatus"), Repeatable =>
+        cache::sharing::hashes(admin, parsed(body, "InvalidArgument")?).await?;
+
     [Body]
     POST "cache/report", Action("admin:DistJobStatus"), Repeatable =>
         json(&cache::remote::report(admin, request, parsed(body, "InvalidArgument")?).await?);
@@ -504,8 +510,8 @@ mod tests {
         });
         let paths: Vec<_> = unguarded.map(|route| route.paths.join(" ")).collect();
         // The messages of a cache and of the other site are not an operator's commands.
-        let expected = "import/check decision cache/report site/link background-heal/status \
-                        service?* replication/diff kms/v1/status kms/status";
+        let expected = "import/check decision cache/peers cache/hashes cache/report site/link \
+                        background-heal/status service?* replication/diff kms/v1/status kms/status";
         assert_eq!(paths.join(" "), expected);
     }
 }

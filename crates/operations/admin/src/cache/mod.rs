@@ -14,6 +14,7 @@
 //! |---|---|
 //! | this one | the operator's routes |
 //! | `remote` | the routes that caches call |
+//! | `sharing`, `segment_hashes` | the tracker and the hashes, for caches that fill each other |
 //! | `documents` | the plan and the gateways' reports |
 //! | `target` | the keys of a prefix, or of a revision in the hub |
 //! | `agent` | a machine's worker, which follows the plan and reports |
@@ -25,6 +26,8 @@ pub(crate) mod documents;
 pub(crate) mod in_cache;
 pub(crate) mod in_gateway;
 pub(crate) mod remote;
+pub(crate) mod segment_hashes;
+pub(crate) mod sharing;
 mod source;
 mod target;
 mod task;
@@ -33,7 +36,9 @@ use std::collections::BTreeSet;
 
 use glob::Pattern;
 use holdfast_admin_api::{AcceptedWarm, matches_machine};
-use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmRequestView, WarmState};
+use holdfast_diagnosis::{
+    CacheView, GatewayCacheView, PeerSharingView, WarmRequestView, WarmState,
+};
 use holdfast_engine_api::StoreError;
 use holdfast_hub_format::{FilePatterns, Repository, is_revision};
 use holdfast_s3_gateway::admin::{
@@ -71,6 +76,7 @@ fn view_of(plan: &CachePlan, reports: Vec<GatewayReport>, now: u64) -> CacheView
     for GatewayReport { written_seconds, view: mut gateway, .. } in reports {
         let age = now.abs_diff(written_seconds);
         gateway.silent_seconds = (age >= SILENT_SECONDS).then_some(age);
+        gateway.peers.iter_mut().for_each(PeerSharingView::explain);
         let mut by_id = std::mem::take(&mut gateway.requests);
         for request in plan.requests_for(&gateway.name, now) {
             let mut progress = by_id.remove(&request.id).unwrap_or_default();

@@ -63,8 +63,9 @@ const REFUSAL_LINGER: Duration = Duration::from_secs(2);
 /// The time limit for the survey of one node.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the JSON documents of one of this node's reports, or why there are none.
-pub type ReportHandler = Box<dyn Fn(&NodeQuery) -> Result<ReportParts, String> + Send + Sync>;
+/// Returns the documents of one of this node's reports, or why there are none. `None` if the query,
+/// which is JSON, is unknown.
+pub type ReportHandler = Box<dyn Fn(&str) -> Option<Result<ReportParts, String>> + Send + Sync>;
 
 type ReportParts = BoxStream<'static, Result<Bytes, String>>;
 
@@ -229,9 +230,8 @@ impl Startup for LocalStartup {
         let failed = |class, message| DriveError::failed(DriveId::NIL, class, message);
         let starting = || failed(ErrorClass::Unavailable, "the node is starting".to_owned());
         let reports = self.reports.get().ok_or_else(starting)?;
-        let unknown = |_| failed(ErrorClass::Invalid, "this release has no such report".to_owned());
-        let query = serde_json::from_str(query).map_err(unknown)?;
-        reports(&query).map_err(|message| failed(ErrorClass::Internal, message))
+        let unknown = || failed(ErrorClass::Invalid, "this release has no such report".to_owned());
+        reports(query).ok_or_else(unknown)?.map_err(|message| failed(ErrorClass::Internal, message))
     }
 }
 
