@@ -288,5 +288,22 @@ fn status(view: &CacheView) -> String {
         if view.gateways.is_empty() { "no machines".into() } else { gateways.to_string() };
     let requests =
         if view.requests.is_empty() { "no requests".into() } else { requests.to_string() };
-    format!("{gateways}\n{requests}")
+    format!("{gateways}\n{}{requests}", sharing(view))
+}
+
+/// Empty if no machine is set to share.
+fn sharing(view: &CacheView) -> String {
+    let mut rows = table(&["MACHINE", "PEER ADDRESS", "FROM PEERS", "FROM STORE", "TO PEERS"]);
+    let mut notes = String::new();
+    for GatewayCacheView { name, peers, .. } in &view.gateways {
+        let Some(it) = peers else { continue };
+        let amounts =
+            [it.received_bytes, it.store_bytes, it.sent_bytes].map(|it| number(bytes(it)));
+        rows.add_row([name, &it.address].map(Cell::new).into_iter().chain(amounts));
+        for note in &it.notes {
+            notes += &printable(&format!("note: {name} {note}"));
+            notes.push('\n');
+        }
+    }
+    if rows.is_empty() { String::new() } else { format!("{rows}\n{notes}") }
 }

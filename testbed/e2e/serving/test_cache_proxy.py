@@ -553,6 +553,47 @@ def test_after_a_new_readme_hub_and_s3_clients_hit_the_weights_that_were_warmed(
     assert get(s3, new, "hub")[1][0] == 409
 
 
+def send_report(cache, keys, view):
+    body = json.dumps({"instance": "1", "is_new": True, "view": view}).encode()
+    request = AWSRequest("POST", f"{cache.url}/minio/admin/holdfast/v1/cache/report", data=body)
+    S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
+    sent = urllib.request.Request(request.url, body, dict(request.headers))
+    return urllib.request.urlopen(sent, timeout=TIMEOUT).read().decode()
+
+
+def test_the_status_shows_sharing_and_limits_what_a_cache_reports_of_it(holdfast, nodes, cache_of, folder):
+    key = add_cache_key(holdfast, folder)
+    cache = cache_of(holdfast, **key)
+    [machine] = until("the cache should be listed", lambda: nodes.ask("cache", "status")["gateways"])
+    assert "peers" not in machine and "PEER" not in nodes.adminctl("cache", "status").stdout
+
+    slow = [{"address": f"192.0.2.{number}:9002", "reason": "is slow"} for number in range(10, 99)]
+    liar = {"address": "192.0.2.2:9002\x1b", "reason": "has sent wrong bytes"}
+    peers = {"address": "192.0.2.1:9002", "received_bytes": 3 * MIB, "store_bytes": 2 * MIB, "sent_bytes": MIB}
+    peers |= {"passed_over": [*slow, liar], "problem": "no\x1b tracker", "problem_seconds": 60, "notes": ["forged"]}
+    send_report(cache, key.values(), {"name": "sharer", "has_cache": True, "peers": peers})
+    text = nodes.adminctl("cache", "status").stdout
+    assert re.search(r"FROM PEERS\W+FROM STORE\W+TO PEERS", text), text
+    assert re.search(r"sharer\W+192.0.2.1:9002\W+3\S* MiB\W+2\S* MiB\W+1\S* MiB", text), text
+    notes = re.findall(r"^note: sharer (.*)", text, re.MULTILINE)
+    assert len(notes) == 9 and "forged" not in text
+    assert notes[0].startswith("cannot find peers (no tracker): its key needs")
+    assert re.match("passes over 192.0.2.2:9002 .* has sent wrong bytes: check", notes[1])
+    problems = nodes.adminctl("status", "problems", check=False).stdout
+    assert re.findall(r"\[cache-peers-failing\] machine sharer: (.*?): ", problems) == [
+        "cannot find peers (no tracker)",
+        "the peer 192.0.2.2:9002 has sent wrong bytes",
+    ], problems
+
+
+def test_a_cache_that_is_set_to_share_starts_while_the_stores_name_does_not_resolve(start, folder):
+    key = {"HOLDFAST_CACHE_ACCESS_KEY": "cache", "HOLDFAST_CACHE_SECRET_KEY": "password"}
+    # A name that is too long fails without a DNS query.
+    store = f"http://{'a' * 64}:9000"
+    cache = Cache(start, folder, "--upstream", store, HOLDFAST_CACHE_PEER_ADDRESS=f":{free_port()}", **key)
+    until("the log should say why", lambda: "does not share until the store's name" in cache.daemon.output())
+
+
 def test_a_caches_key_changes_only_its_own_reports_and_learns_only_what_it_may_read(holdfast, nodes, cache_of, folder):
     holdfast.s3.create_bucket(Bucket="private")
     for bucket in ("models", "private"):
@@ -566,11 +607,7 @@ def test_a_caches_key_changes_only_its_own_reports_and_learns_only_what_it_may_r
     assert "needs s3:ListBucket and s3:GetObject for private/plans/*" in done.stdout + done.stderr
 
     def report(keys, name):
-        body = json.dumps({"instance": "1", "is_new": True, "view": {"name": name, "fault": "\x1b[2J" * 999}}).encode()
-        request = AWSRequest("POST", f"{cache.url}/minio/admin/holdfast/v1/cache/report", data=body)
-        S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
-        sent = urllib.request.Request(request.url, body, dict(request.headers))
-        return urllib.request.urlopen(sent, timeout=TIMEOUT).read().decode()
+        return send_report(cache, keys, {"name": name, "fault": "\x1b[2J" * 999})
 
     assigned = report(other_key.values(), f"a1:{cache.port}")
     assert [request["target"]["bucket"] for request in json.loads(assigned)] == ["models"]
@@ -597,8 +634,15 @@ def test_the_charts_example_user_can_report_and_the_metrics_are_documented(holdf
     users = "users: [{accessKey: cache, secretKey: password, policy: cache}]"
     (folder / "provision.yaml").write_text(example[0] + users)
     nodes.adminctl("apply", folder / "provision.yaml")
-    cache = cache_of(holdfast, HOLDFAST_CACHE_ACCESS_KEY="cache", HOLDFAST_CACHE_SECRET_KEY="password")
-    until("the cache should be listed", lambda: nodes.ask("cache", "status")["gateways"], details=cache.daemon.output)
+    key = {"HOLDFAST_CACHE_ACCESS_KEY": "cache", "HOLDFAST_CACHE_SECRET_KEY": "password"}
+    port = free_port()
+    cache = cache_of(holdfast, HOLDFAST_CACHE_PEER_ADDRESS=f":{port}", **key)
+
+    def sharing():
+        found = [it.get("peers", {}) for it in nodes.ask("cache", "status")["gateways"]]
+        return [(it.get("address"), it.get("problem")) for it in found]
+
+    until("the cache should share", lambda: sharing() == [(f"127.0.0.1:{port}", "")], details=cache.daemon.output)
     text = urllib.request.urlopen(f"{cache.url}/_metrics", timeout=TIMEOUT).read().decode()
     assert sorted(re.findall(r"^# TYPE (holdfast_cache_\w+)", text, re.MULTILINE)) == sorted(
         documented("holdfast_cache_")

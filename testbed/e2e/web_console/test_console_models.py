@@ -9,6 +9,7 @@ import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from harness import shared
 from huggingface_hub import HfApi, errors
+from support import minio_admin
 from support.hub_models import content_key, damage, put
 from support.hub_upstream import pull_upstream
 from support.model_hub import HubClient, hub_client, write_files
@@ -252,6 +253,28 @@ def test_an_action_on_a_page_that_is_out_of_date_is_refused(tab, cluster, push, 
     refused(tab, confirm, "has changed since this page was loaded")
     assert names(cluster, name) == before
     tab.sees(newest[:8])
+
+
+def test_the_caches_page_shows_what_each_machine_has_shared(tab, cluster):
+    def report(view):
+        body = json.dumps({"instance": "1", "is_new": False, "view": view}).encode()
+        minio_admin.call(cluster, "POST", "holdfast/v1/cache/report", body)
+
+    machine = {"name": "sharer", "has_cache": True}
+    peers = {"address": "192.0.2.1:9002", "received_bytes": 3 << 30, "store_bytes": 2 << 20, "sent_bytes": 5 << 10}
+    peers |= {"passed_over": [{"address": "192.0.2.2:9002", "reason": "is unreachable"}], "problem": "no tracker"}
+    try:
+        report(machine)
+        tab.open("caches")
+        tab.sees("sharer")
+        expect(row(tab, "From peers")).to_have_count(0)
+        report(machine | {"peers": peers})
+        shown = row(tab, "192.0.2.1:9002")
+        expect(shown).to_contain_text(re.compile(r"3\S*\sGiB\s*2\S*\sMiB\s*5\S*\sKiB"))
+        expect(shown).to_contain_text("Cannot find peers (no tracker)")
+        expect(shown).to_contain_text(re.compile("Passes over 192.0.2.2:9002 .* is unreachable: .* open its port"))
+    finally:
+        report(None)
 
 
 def test_what_caches_pin_is_marked_and_not_removed(tab, cluster, push):

@@ -6,7 +6,8 @@ use holdfast_types::amount::show_bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    codes::{CACHE_FAILING, PIN_INCOMPLETE},
+    cache_peers::{FIND_FIX, PassedOverPeer, PeerSharingView, REACH_FIX, WRONG_FIX},
+    codes::{CACHE_FAILING, CACHE_PEERS_FAILING, PIN_INCOMPLETE},
     fix::Fix,
     problem::{Problem, problem},
 };
@@ -66,6 +67,9 @@ pub struct GatewayCacheView {
     pub fault_seconds: u64,
     /// The progress of each request that is for this gateway, by its target.
     pub requests: BTreeMap<String, WarmProgress>,
+    /// `None` unless it is a cache that is set to share with others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peers: Option<PeerSharingView>,
 }
 
 /// The state of a request at one gateway.
@@ -112,7 +116,44 @@ pub(crate) fn find(view: &CacheView) -> Vec<Problem> {
         problem(CACHE_FAILING, what, Fix::hardware("meanwhile, it reads from the nodes"))
     });
     let pins = view.requests.iter().filter(|request| request.pinned);
-    faults.chain(pins.filter_map(|pin| incomplete_pin(view, &pin.target))).collect()
+    let pins = pins.filter_map(|pin| incomplete_pin(view, &pin.target));
+    faults.chain(pins).chain(sharing_problems(view)).collect()
+}
+
+/// One problem of each kind, however many machines have it. A slow peer is none, and neither is an
+/// unreachable one that has stopped reporting, because machines come and go.
+fn sharing_problems(view: &CacheView) -> Vec<Problem> {
+    let reachable = view.gateways.iter().filter(|it| it.silent_seconds.is_none());
+    let sharing = Vec::from_iter(reachable.filter_map(|it| Some((&it.name, it.peers.as_ref()?))));
+    let names = BTreeMap::from_iter(sharing.iter().map(|(name, it)| (&it.address, *name)));
+    let describe = |peer: &PassedOverPeer| {
+        let name = names.get(&peer.address).map_or_else(String::new, |name| format!("{name} at "));
+        format!("the peer {name}{} {}", peer.address, peer.reason)
+    };
+    let one = |fix, cause_of: &dyn Fn(&PeerSharingView) -> Option<String>| {
+        let mut found = sharing.iter().filter_map(|(name, it)| Some((name, cause_of(it)?)));
+        let (name, cause) = found.next()?;
+        let what = format!("machine {name}{}: {cause}", and_more(1 + found.count()));
+        Some(problem(CACHE_PEERS_FAILING, what, fix))
+    };
+    let is_cut_off = |peer: &&PassedOverPeer| {
+        !peer.has_sent_wrong_bytes() && !peer.is_slow() && names.contains_key(&peer.address)
+    };
+    let problems = [
+        one(Fix::external(FIND_FIX), &|it| {
+            it.has_lasting_problem().then(|| format!("cannot find peers ({})", it.problem))
+        }),
+        one(Fix::hardware(WRONG_FIX), &|it| {
+            it.passed_over.iter().find(|peer| peer.has_sent_wrong_bytes()).map(describe)
+        }),
+        one(Fix::external(REACH_FIX), &|it| it.passed_over.iter().find(is_cut_off).map(describe)),
+    ];
+    problems.into_iter().flatten().collect()
+}
+
+/// What follows the name of the first of `count` machines.
+fn and_more(count: usize) -> String {
+    if count > 1 { format!(" and {} more", count - 1) } else { String::new() }
 }
 
 /// One problem for a pin, however many gateways lack it. An unreachable gateway does not count,
@@ -125,7 +166,7 @@ fn incomplete_pin(view: &CacheView, target: &str) -> Option<Problem> {
     });
     let count = lacking.clone().count();
     let (gateway, progress) = lacking.min_by_key(|(_, it)| it.state != WarmState::Failed)?;
-    let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+    let others = and_more(count);
     let (why, fix) = if progress.state != WarmState::Failed {
         let [cached, total] = [progress.cached_bytes, progress.total_bytes].map(show_bytes);
         let why = format!("{cached} of {total} after {} minutes", progress.incomplete_seconds / 60);
@@ -158,6 +199,42 @@ mod tests {
         assert!(slow.len() == 1 && slow[0].what.contains("and 2 more"), "{slow:?}");
         let failed = found(true, WarmState::Failed, 0);
         assert_eq!(failed[0].remedy.command, ["adminctl", "cache", "forget", "s3://b/"]);
+    }
+
+    #[test]
+    fn sharing_is_a_problem_only_if_an_operator_can_end_it() {
+        let found = |problem_seconds, (address, reason): (&str, &str)| {
+            let machine = |number: u8| {
+                let peer = PassedOverPeer { address: address.into(), reason: reason.into() };
+                let peers = PeerSharingView {
+                    address: format!("10.0.0.{number}:9002"),
+                    passed_over: Vec::from_iter((number < 3).then_some(peer)),
+                    problem: "denied".into(),
+                    problem_seconds,
+                    ..PeerSharingView::default()
+                };
+                GatewayCacheView {
+                    name: format!("gpu{number}"),
+                    silent_seconds: (number == 4).then_some(60),
+                    peers: Some(peers),
+                    ..GatewayCacheView::default()
+                }
+            };
+            let view = CacheView { gateways: (1..=4).map(machine).collect(), ..Default::default() };
+            Vec::from_iter(find(&view).into_iter().map(|it| it.what)).join("\n")
+        };
+        let slow = ("10.0.0.3:9002", "is slow");
+        assert_eq!(found(59, slow), "");
+        assert_eq!(found(60, slow), "machine gpu1 and 2 more: cannot find peers (denied)");
+        assert_eq!(found(0, ("10.0.0.4:9002", "is unreachable")), "");
+        assert_eq!(
+            found(0, ("10.0.0.3:9002", "does not respond")),
+            "machine gpu1 and 1 more: the peer gpu3 at 10.0.0.3:9002 does not respond"
+        );
+        assert_eq!(
+            found(0, ("10.0.0.9:9002", "has sent wrong bytes")),
+            "machine gpu1 and 1 more: the peer 10.0.0.9:9002 has sent wrong bytes"
+        );
     }
 
     #[test]

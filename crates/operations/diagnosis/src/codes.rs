@@ -59,6 +59,7 @@ codes! {
     REVOCATION_UNCONFIRMED = "revocation-unconfirmed" in Replication;
 
     CACHE_FAILING = "cache-failing" in Caches;
+    CACHE_PEERS_FAILING = "cache-peers-failing" in Caches;
     PIN_INCOMPLETE = "pin-incomplete" in Caches;
     HUB_TAG_STALE = "hub-tag-stale" in Other;
     HUB_FULL = "hub-full" in Other;

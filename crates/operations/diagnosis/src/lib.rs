@@ -14,6 +14,7 @@
 mod background;
 mod backup;
 mod cache;
+mod cache_peers;
 mod cluster;
 mod codes;
 mod drives;
@@ -39,6 +40,7 @@ pub use crate::{
     background::BackgroundReports,
     backup::find_backup,
     cache::{CacheView, GatewayCacheView, WarmProgress, WarmRequestView, WarmState},
+    cache_peers::{PassedOverPeer, PeerSharingView},
     cluster::{fullest, has_outage},
     outage::headline,
     problem::{Problem, text, to_json},

@@ -90,7 +90,12 @@ impl CacheAgent {
             has_report_failed: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
-        workers.start(CacheWorker { agent: agent.clone(), reported: None, healthy_seconds: None });
+        workers.start(CacheWorker {
+            agent: agent.clone(),
+            reported: None,
+            healthy_seconds: None,
+            sharing_seconds: None,
+        });
         agent
     }
 
@@ -195,6 +200,7 @@ impl CacheAgent {
             miss_bytes: stats.miss_bytes,
             fault: context.cache.problem().unwrap_or_default(),
             requests,
+            peers: self.source.sharing(),
             ..GatewayCacheView::default()
         }
     }
@@ -206,6 +212,8 @@ struct CacheWorker {
     reported: Option<(GatewayCacheView, u64)>,
     /// When the cache last had no fault.
     healthy_seconds: Option<u64>,
+    /// When the cache could last find peers.
+    sharing_seconds: Option<u64>,
 }
 
 #[dyn_async]
@@ -229,6 +237,11 @@ impl Worker for CacheWorker {
         let healthy = self.healthy_seconds.filter(|_| !view.fault.is_empty()).unwrap_or(now);
         self.healthy_seconds = Some(healthy);
         view.fault_seconds = now.saturating_sub(healthy);
+        if let Some(peers) = &mut view.peers {
+            let sharing = self.sharing_seconds.filter(|_| !peers.problem.is_empty()).unwrap_or(now);
+            self.sharing_seconds = Some(sharing);
+            peers.problem_seconds = now.saturating_sub(sharing);
+        }
         // A past repair is shown, but does not count as a failing disk.
         if let Some(context) = agent.context.as_ref().filter(|_| view.fault.is_empty()) {
             view.fault = context.cache.last_repair().unwrap_or_default();

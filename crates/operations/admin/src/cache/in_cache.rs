@@ -5,6 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_cache::{KeyedCallError, KeyedClient, UpstreamObject};
+use holdfast_diagnosis::{PassedOverPeer, PeerSharingView};
 use holdfast_disk_cache::CachedBody;
 use holdfast_jobs::WorkerError;
 use holdfast_macros::dyn_async;
@@ -110,6 +111,25 @@ impl WarmSource for UpstreamSource {
             }
             Err(error) => self.handle_refusal(&error),
         }
+    }
+
+    fn sharing(&self) -> Option<PeerSharingView> {
+        let stats = self.client.peer_stats()?;
+        let passed_over = stats.passed_over.iter().map(|(address, reason)| PassedOverPeer {
+            address: address.to_string(),
+            reason: (*reason).to_owned(),
+        });
+        let mut view = PeerSharingView {
+            address: stats.address.to_string(),
+            received_bytes: stats.received_bytes,
+            store_bytes: self.client.upstream_bytes(),
+            sent_bytes: stats.sent_bytes,
+            passed_over: passed_over.collect(),
+            problem: stats.problem.unwrap_or_default(),
+            ..PeerSharingView::default()
+        };
+        view.limit_peers();
+        Some(view)
     }
 
     /// Each pass costs the store a request and an audit entry for each object.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_diagnosis::{WarmProgress, WarmState};
+use holdfast_diagnosis::{PeerSharingView, WarmProgress, WarmState};
 use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -39,6 +39,7 @@ pub(crate) async fn report(
             return Err(invalid(TOO_MANY_CACHES, why));
         }
         [&mut view.name, &mut view.fault].into_iter().for_each(sanitize);
+        view.peers.iter_mut().for_each(sanitize_sharing);
         let mut reported = std::mem::take(&mut view.requests);
         let mut kept = BTreeMap::new();
         let all = Vec::from_iter(plan.requests_for(&view.name, admin.caches.now_seconds()));
@@ -96,6 +97,13 @@ fn for_cache(request: &WarmRequest) -> WarmRequest {
     }
     let machines = Vec::from_iter((!hidden.is_empty()).then_some(hash));
     WarmRequest { target, machines, ..request.clone() }
+}
+
+fn sanitize_sharing(view: &mut PeerSharingView) {
+    view.notes.clear();
+    view.limit_peers();
+    let peers = view.passed_over.iter_mut().flat_map(|it| [&mut it.address, &mut it.reason]);
+    peers.chain([&mut view.address, &mut view.problem]).for_each(sanitize);
 }
 
 /// Makes a text safe to store, and to print on an operator's terminal.

@@ -3,6 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
+use holdfast_diagnosis::PeerSharingView;
 use holdfast_disk_cache::CachedBody;
 use holdfast_jobs::WorkerError;
 use holdfast_macros::dyn_async;
@@ -20,6 +21,11 @@ pub(super) trait WarmSource: Send + Sync {
 
     /// Lists the machine with this report, or removes it from the list.
     async fn report(&self, report: MachineReport) -> Result<(), WorkerError>;
+
+    /// `None` unless the machine shares with others.
+    fn sharing(&self) -> Option<PeerSharingView> {
+        None
+    }
 
     /// The shortest pause between two passes over a request's objects.
     fn pause_min(&self) -> Duration;

@@ -25,9 +25,11 @@ import { CACHE, warm, withdraw } from "../warming.js";
  * Defined in crates/operations/diagnosis.
  * @typedef {{state: "warming" | "ready" | "failed", total_bytes: number, cached_bytes: number,
  *   small_objects: number, error: string, notes?: string[]}} WarmProgress
+ * @typedef {{address: string, received_bytes: number, store_bytes: number, sent_bytes: number,
+ *   notes?: string[]}} Sharing
  * @typedef {{name: string, silent_seconds: number | null, has_cache: boolean, fault: string,
  *   capacity_bytes: number, used_bytes: number, pinned_bytes: number, hit_bytes: number,
- *   miss_bytes: number, requests: Record<string, WarmProgress>}} Gateway
+ *   miss_bytes: number, requests: Record<string, WarmProgress>, peers?: Sharing}} Gateway
  * @typedef {{target: string, pinned: boolean}} WarmRequest
  */
 
@@ -41,6 +43,15 @@ const COLUMNS = [
   ["Hit rate", "end wide"],
 ];
 
+/** @type {import("../dom.js").Column[]} */
+const SHARING_COLUMNS = [
+  ["Machine", "grow"],
+  ["Peer address", "wide"],
+  ["From peers", "end"],
+  ["From the store", "end"],
+  ["To peers", "end wide"],
+];
+
 /** @param {Page} page */
 export default async function render(page) {
   const allowed = await may({ warm: ["admin:StartBatchJob"], forget: ["admin:CancelBatchJob"] });
@@ -51,18 +62,23 @@ export default async function render(page) {
     /** @type {{gateways: Gateway[], requests: WarmRequest[]}} */
     const { gateways, requests } = await getJson(CACHE, { signal: page.signal });
     const hint = "Start one on each GPU node, and warm it with the models that it serves.";
+    const sharing = gateways.flatMap(({ name, peers }) => (peers ? [sharingRow(name, peers)] : []));
     refill(
       content,
       gateways.length
         ? section("Machines", null, table(COLUMNS, gateways.map(gatewayRow)))
         : emptyState("drive", "No caches or gateways", hint),
+      sharing.length > 0 && section("Sharing", null, table(SHARING_COLUMNS, sharing)),
       requests.map((request) => requestSection(request, gateways, allowed)),
     );
   });
 }
 
-/** @param {string} name @param {string} note */
-const named = (name, note) => [mono(name), note && h("p", {}, muted(sentence(note)))];
+/** @param {string} name @param {string[]} notes */
+const named = (name, ...notes) => [
+  mono(name),
+  notes.map((note) => note && h("p", {}, muted(sentence(note)))),
+];
 
 /** @param {Gateway} gateway */
 function gatewayState({ silent_seconds, has_cache, fault }) {
@@ -80,6 +96,12 @@ function gatewayRow(gateway) {
     ...[gateway.capacity_bytes, gateway.used_bytes, gateway.pinned_bytes].map((it) => bytes(it)),
     read > 0 && `${Math.floor((100 * gateway.hit_bytes) / read)}%`,
   ];
+}
+
+/** @param {string} name @param {Sharing} peers */
+function sharingRow(name, { address, received_bytes, store_bytes, sent_bytes, notes = [] }) {
+  const amounts = [received_bytes, store_bytes, sent_bytes].map((it) => bytes(it));
+  return [named(name, ...notes), mono(address), ...amounts];
 }
 
 /**
