@@ -116,7 +116,7 @@ cache:
   plainHttp: false
   # If the nodes' certificate is from a private CA, a Secret with only ca.crt.
   caSecret: ""
-  # For `adminctl cache warm`, a Secret with only the accessKey and secretKey of a read-only user.
+  # For warming and `peers`, a Secret with only the accessKey and secretKey of a read-only user.
   keySecret: ""
   # Without a disk, only the memory is used.
   disk:
@@ -126,6 +126,13 @@ cache:
     volume: {}
     # The most space that it takes: 2Ti
     size: ""
+  # Let the caches fill each other, so that a model leaves the store once. It needs `keySecret` and
+  # a disk.
+  peers:
+    enabled: false
+    port: 9002
+    # The most that a cache sends to others in a second: 500MiB. Empty means 3GiB.
+    upload: ""
   # Let pods mount models as volumes. It needs `disk.hostPath`, and adds a privileged container.
   csi:
     enabled: false

@@ -85,6 +85,7 @@ FULL = MINIO_VALUES | {
 }
 CACHE = {"enabled": True, "nodeSelector": {"gpu": "yes"}}
 CSI = CACHE | {"disk": {"hostPath": "/mnt/nvme", "size": "2Ti"}, "csi": {"enabled": True}}
+PEERS = CACHE | {"disk": CSI["disk"], "keySecret": "cache-key", "peers": {"enabled": True}}
 # A slip each, and the word by which it is found.
 SLIPS = [
     ({"existingSecret": ""}, "existingSecret is required"),
@@ -100,6 +101,10 @@ SLIPS = [
     ({"cache": {"csi": {"enabled": True}}}, "needs cache.enabled"),
     ({"cache": CSI | {"disk": {"volume": {"emptyDir": {}}, "size": "1Ti"}}}, "needs cache.disk.hostPath"),
     ({"cache": CSI | {"csi": {"enabled": True, "kubeletDir": "kubelet"}}}, "kubeletDir"),
+    ({"cache": {"peers": {"enabled": True}}}, "cache.peers needs cache.enabled"),
+    ({"cache": PEERS | {"keySecret": ""}}, "cache.peers needs cache.keySecret"),
+    ({"cache": PEERS | {"disk": {}}}, "and cache.disk"),
+    ({"cache": PEERS | {"peers": {"enabled": True, "port": 9001}}}, "cache.peers.port"),
     ({"cache": CACHE, "tlsSecret": "tls"}, "cache.plainHttp"),
     ({"cache": CACHE | {"plainHttp": True, "caSecret": "tls"}, "tlsSecret": "tls"}, "must not be tlsSecret"),
     ({"importFrom": {"existingClaim": "minio"}}, "nodes: 1"),
@@ -551,6 +556,25 @@ def test_caches_get_their_own_key_and_their_machines_name_and_are_updated_in_pla
         "HOLDFAST_CACHE_ACCESS_KEY": {"secretKeyRef": {"name": "cache-key", "key": "accessKey"}},
         "HOLDFAST_CACHE_SECRET_KEY": {"secretKeyRef": {"name": "cache-key", "key": "secretKey"}},
     }
+
+
+@pytest.mark.parametrize("own", [{}, {"port": 7000, "upload": "500MiB"}])
+def test_caches_share_at_their_pods_address_and_only_with_each_other(helm, own):
+    port = own.get("port", 9002)
+    cache = PEERS | {"peers": PEERS["peers"] | own}
+    parts = render(helm, PLAIN | {"cache": cache, "networkPolicy": {"enabled": True}})
+    caches, policy = parts["DaemonSet", "store-cache"], parts["NetworkPolicy", "store"]
+    assert (find_fault(caches), find_fault(policy)) == (None, None)
+    [container] = caches["spec"]["template"]["spec"]["containers"]
+    env = {variable["name"]: variable.get("value") or variable["valueFrom"] for variable in container["env"]}
+    assert env["POD_IP"] == {"fieldRef": {"fieldPath": "status.podIP"}}
+    assert env["HOLDFAST_CACHE_PEER_ADDRESS"] == f"[$(POD_IP)]:{port}"
+    # Kubernetes expands only the variables that come earlier.
+    assert [*env].index("POD_IP") < [*env].index("HOLDFAST_CACHE_PEER_ADDRESS")
+    assert env.get("HOLDFAST_CACHE_PEER_UPLOAD") == own.get("upload")
+    assert {"name": "peers", "containerPort": port} in container["ports"]
+    [admitted] = [rule["from"] for rule in policy["spec"]["ingress"] if rule["ports"] == [{"port": port}]]
+    assert admitted == [{"podSelector": caches["spec"]["selector"]}]
 
 
 @pytest.mark.parametrize("own", [{}, {"driverName": "models.example", "kubeletDir": "/var/lib/k0s/kubelet"}])

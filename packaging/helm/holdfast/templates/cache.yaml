@@ -1,6 +1,9 @@
 {{- if and ((.Values.cache).csi).enabled (not (.Values.cache).enabled) }}
 {{- fail "cache.csi needs cache.enabled" }}
 {{- end }}
+{{- if and ((.Values.cache).peers).enabled (not (.Values.cache).enabled) }}
+{{- fail "cache.peers needs cache.enabled" }}
+{{- end }}
 {{- if (.Values.cache).enabled }}
 {{- $cache := .Values.cache }}
 {{- $disk := $cache.disk | default dict }}
@@ -22,6 +25,14 @@
 {{- $kubelet := $csi.kubeletDir | default "/var/lib/kubelet" }}
 {{- if and $csi.enabled (not $disk.hostPath) }}
 {{- fail "cache.csi needs cache.disk.hostPath, because the mounted models must outlast a cache's pod" }}
+{{- end }}
+{{- $peers := $cache.peers | default dict }}
+{{- $peerPort := $peers.port | default 9002 | int }}
+{{- if and $peers.enabled (not (and $cache.keySecret $volume)) }}
+{{- fail "cache.peers needs cache.keySecret and cache.disk" }}
+{{- end }}
+{{- if and $peers.enabled (has $peerPort (list 9000 9001)) }}
+{{- fail "choose another cache.peers.port: 9000 is for S3, and 9001 for the console" }}
 {{- end }}
 {{- if and .Values.tlsSecret (not $cache.plainHttp) }}
 {{- fail "set cache.plainHttp to true: with tlsSecret, pods reach their cache without TLS" }}
@@ -89,10 +100,25 @@ spec:
             - name: HOLDFAST_CACHE_SIZE
               value: {{ required "set cache.disk.size" $disk.size | quote }}
             {{- end }}
+            {{- if $peers.enabled }}
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            # IPv6 needs the brackets, and IPv4 may have them.
+            - name: HOLDFAST_CACHE_PEER_ADDRESS
+              value: "[$(POD_IP)]:{{ $peerPort }}"
+            {{- with $peers.upload }}
+            - name: HOLDFAST_CACHE_PEER_UPLOAD
+              value: {{ . | quote }}
+            {{- end }}
+            {{- end }}
             {{- include "holdfast.userEnv" (list ($cache.env | default dict) list) | nindent 12 }}
           ports:
             - name: s3
               containerPort: 9000
+            {{- if $peers.enabled }}
+            - name: peers
+              containerPort: {{ $peerPort }}
+            {{- end }}
           livenessProbe:
             httpGet: { path: /_health/live, port: s3 }
             timeoutSeconds: 10

@@ -17,6 +17,12 @@ spec:
       from:
         - podSelector: {{- toYaml $own | nindent 12 }}
         {{- .Values.networkPolicy.from | default $namespace | toYaml | nindent 8 }}
+    {{- if ((.Values.cache).peers).enabled }}
+    - ports: [{ port: {{ .Values.cache.peers.port | default 9002 | int }} }]
+      from:
+        - podSelector:
+            matchLabels: {{- dict "app.kubernetes.io/name" (print $name "-cache") "app.kubernetes.io/instance" .Release.Name | toYaml | nindent 14 }}
+    {{- end }}
     {{- if .Values.console.enabled }}
     - ports: [{ port: 9001 }]
       from: {{- .Values.networkPolicy.consoleFrom | default $namespace | toYaml | nindent 8 }}
