@@ -36,6 +36,9 @@ pub(crate) const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most machines of a tracker, which is also the most caches of a cluster.
 pub(crate) const MACHINES_MAX: usize = 2_000;
 
+/// The longest name of a machine, which includes its access key.
+pub(crate) const INSTANCE_BYTES_MAX: usize = 1_024;
+
 /// The most contents that one machine offers.
 pub const HELD_CONTENTS_MAX: usize = 2_048;
 

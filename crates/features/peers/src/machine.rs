@@ -67,6 +67,8 @@ struct TrackerContact {
     replied: Option<(u64, u64)>,
     /// The list that the tracker has.
     held: Option<Vec<HeldContent>>,
+    /// Whether the last call has timed out. Fills then leave it to announcements to try again.
+    is_silent: bool,
     problem: Option<String>,
 }
 
@@ -136,11 +138,16 @@ impl PeerMachine {
         held: Option<Vec<HeldContent>>,
         join: Option<ChainJoin>,
     ) -> Result<TrackerReply, String> {
+        const SILENT: &str = "the store does not respond";
+        if join.is_some() && self.tracker.lock().is_silent {
+            return Err(SILENT.into());
+        }
         let instance = self.instance.clone();
         let address = self.settings.address;
         let announcement = PeerAnnouncement { instance, address, secret: self.secret, held, join };
-        let calling = timeout(TRACKER_TIMEOUT, self.host.announce(announcement));
-        let reply = calling.await.map_err(|_| "the store does not respond")??;
+        let outcome = timeout(TRACKER_TIMEOUT, self.host.announce(announcement)).await;
+        self.tracker.lock().is_silent = outcome.is_err();
+        let reply = outcome.map_err(|_| SILENT)??;
         self.tracker.lock().replied = Some((reply.now_seconds, self.boot_seconds()));
         Ok(reply)
     }
@@ -154,7 +161,9 @@ impl PeerMachine {
     /// Goes by the tracker's time, so this machine's may be wrong.
     pub(crate) fn has_expired(&self, expires_at: u64) -> bool {
         let replied = self.tracker.lock().replied;
-        replied.is_none_or(|(then, at)| then + self.boot_seconds().saturating_sub(at) >= expires_at)
+        replied.is_none_or(|(then, at)| {
+            self.boot_seconds().saturating_sub(at) >= expires_at.saturating_sub(then)
+        })
     }
 
     pub(crate) fn peer(&self, address: SocketAddr) -> Arc<RemotePeer> {

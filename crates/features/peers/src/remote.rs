@@ -83,9 +83,9 @@ pub(crate) struct PeerTrial<'a> {
 
 impl RemotePeer {
     pub(crate) fn new(address: SocketAddr, clock: Arc<dyn Clock>) -> Self {
-        let peer = Self { address, clock, state: Mutex::default(), passed_over: Notify::new() };
-        peer.state.lock().used_at = peer.now();
-        peer
+        let now = Duration::from_micros(clock.monotonic_micros());
+        let state = RemoteState { used_at: now, trial_ended_at: now, ..RemoteState::default() };
+        Self { address, clock, state: state.into(), passed_over: Notify::new() }
     }
 
     fn now(&self) -> Duration {

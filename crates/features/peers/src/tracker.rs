@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    limits::{HELD_CONTENTS_MAX, MACHINE_SECONDS, MACHINES_MAX, PLACES_MAX},
+    limits::{HELD_CONTENTS_MAX, INSTANCE_BYTES_MAX, MACHINE_SECONDS, MACHINES_MAX, PLACES_MAX},
     messages::{
         ChainPlace, HeldContent, OfferedPeer, PeerAnnouncement, PeerBytes, SharedContent,
         TrackerReply,
@@ -63,7 +63,7 @@ impl PeerTracker {
     /// Records an announcement. `ticket` is that of its join.
     ///
     /// # Errors
-    /// If the address is not one of a machine, or there are too many machines.
+    /// If the address is not one of a machine, or a limit is exceeded.
     pub fn announce(
         &mut self,
         announcement: &PeerAnnouncement,
@@ -75,6 +75,9 @@ impl PeerTracker {
         self.forget_silent(now_seconds);
         if !is_machine(*address) {
             return Err(format!("{address} is not an address that other machines can use"));
+        }
+        if instance.len() > INSTANCE_BYTES_MAX {
+            return Err(format!("a cache's instance has at most {INSTANCE_BYTES_MAX} bytes"));
         }
         if self.machines.len() >= MACHINES_MAX && !self.machines.contains_key(instance.as_str()) {
             return Err(format!("{MACHINES_MAX} caches are sharing already"));
