@@ -35,7 +35,7 @@ pub trait PeerHost: Send + Sync {
     async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn PeerStream>>;
 }
 
-/// The store's copy of one content, with the credentials of whoever wants it.
+/// The store's copy of one content, with the credentials of the user who wants it.
 #[dyn_async]
 pub trait FillOrigin: Send + Sync {
     /// Why the store has not sent a range.

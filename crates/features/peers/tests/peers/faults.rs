@@ -19,8 +19,12 @@ const SEEDS: [u64; 5] = [3, 5, 14, 21, 32];
 /// One machine alone takes four seconds.
 const LINK: u64 = 16 * MIB;
 const SLOW: u64 = LINK / 16;
-const SECONDS_MAX: f64 = 60.0;
-const COPIES_MAX: f64 = 4.0;
+
+/// A machine that stayed with a slow peer would take 64 seconds.
+const SECONDS_MAX: f64 = 45.0;
+
+/// Each trouble can cut the chain in two, and an outage loses the ranges that were on their way.
+const COPIES_MAX: f64 = 5.0;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Trouble {
