@@ -9,6 +9,7 @@ mod identity;
 mod input;
 mod minio_drives;
 mod node;
+mod peers;
 mod remote;
 mod s3;
 mod s3_request;
@@ -66,6 +67,9 @@ pub const REMOTE: Target = Target { parse: remote::parse, seeds: remote::seeds, 
 
 /// Messages between nodes.
 pub const FABRIC: Target = Target { parse: fabric::parse, seeds: fabric::seeds, memory_mib: 2 };
+
+/// Messages between caches, and to their tracker.
+pub const PEERS: Target = Target { parse: peers::parse, seeds: peers::seeds, memory_mib: 2 };
 
 /// The small parsers of the hub, the console, notifications, providers, tracing and the import.
 pub const SERVICES: Target =

@@ -8,7 +8,8 @@ use holdfast_fuzz::*;
 #[test]
 fn every_seed_is_accepted() {
     let mut refused = Vec::new();
-    let all = [MINIO_DRIVES, S3_ANONYMOUS, S3_SIGNED, IDENTITY, REMOTE, FABRIC, SERVICES, ADMIN];
+    let all =
+        [MINIO_DRIVES, S3_ANONYMOUS, S3_SIGNED, IDENTITY, REMOTE, FABRIC, PEERS, SERVICES, ADMIN];
     for target in all {
         assert!(!target.run(b"nonsense"));
         let seeds = (target.seeds)().into_iter().filter(|seed| !target.run(seed));
