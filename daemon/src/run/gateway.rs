@@ -10,7 +10,6 @@ use holdfast_admin::{
 use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::Engine;
-use holdfast_engine_api::ObjectStore;
 use holdfast_fabric::PeerList;
 use holdfast_hub::{Hub, HubConfig, PullConfig};
 use holdfast_node::{
@@ -170,6 +169,17 @@ impl Process {
         EncryptionConfig { keys: Some(engine.keys.clone()), default: self.config.kms.mode }
     }
 
+    /// Starts to count requests, and to pass them to the audit log.
+    fn start_activity(&self, node: &str) -> Arc<Activity> {
+        let activity = Activity::new(self.clock.clone(), node.to_owned());
+        self.audit.follow(&activity, node, &self.workers);
+        activity
+    }
+
+    fn abandoned_counter(&self, engine: &Engine, config: &GatewayConfig) -> AbandonedCounter {
+        AbandonedCounter::new(engine.store.clone(), self.clock.clone(), config.lifecycle_day)
+    }
+
     /// Makes the gateway issue tickets, and returns what serves the caches that bring them back.
     fn start_sharing(
         &self,
@@ -178,7 +188,8 @@ impl Process {
         sizes: &NodeSizes,
         pools: &PoolManager,
     ) -> Arc<CacheSharing> {
-        let (secret, clock) = (self.secret_or_random(), self.clock.clone());
+        let secret = self.secret_or_random();
+        let clock = self.clock.clone();
         let tickets =
             TicketSeal::new(&secret, &config.deployment_id, clock.clone(), TICKET_SECONDS);
         let tickets = config.tickets.insert(Arc::new(tickets)).clone();
@@ -333,10 +344,8 @@ impl Process {
         let mut config = self.gateway_config(engine, &sizes.current(), &openid);
         config.encryption = self.start_encryption(engine);
         let sharing = self.start_sharing(&mut config, engine, sizes, pools);
-        let store: Arc<dyn ObjectStore> = engine.store.clone();
         let node = sizes.view().node;
-        config.activity = Activity::new(self.clock.clone(), node.clone());
-        self.audit.follow(&config.activity, &node, &self.workers);
+        config.activity = self.start_activity(&node);
         self.join_cluster(&node, pools);
         let services = self.start_services(&config, engine, &node, &openid);
         let gateway = service(services.clone(), config.clone());
@@ -352,7 +361,7 @@ impl Process {
             sizes: sizes.clone(),
             certs: self.certs.clone(),
             destinations,
-            abandoned: AbandonedCounter::new(store, self.clock.clone(), config.lifecycle_day),
+            abandoned: self.abandoned_counter(engine, &config),
             events: EventMonitor::start(&services, &engine.feed, self.clock.clone()),
             hub: Arc::default(),
             sharing,

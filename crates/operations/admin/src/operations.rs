@@ -132,7 +132,7 @@ pub struct Admin {
     pub(crate) hub: Option<Arc<HubNode>>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) jobs: Arc<Jobs>,
-    pub(crate) sharing: Option<Arc<CacheSharing>>,
+    sharing: Option<Arc<CacheSharing>>,
     pub(crate) caches: CacheDocuments,
     pub(crate) sizes: SizesSource,
     pub(crate) settings_editor: SettingsEditor,
@@ -225,6 +225,10 @@ impl Admin {
     /// The cluster's role in a pair of sites.
     pub(crate) fn site(&self) -> &SiteDocument {
         self.services.site()
+    }
+
+    pub(crate) fn sharing(&self) -> AdminResult<&CacheSharing> {
+        self.sharing.as_deref().ok_or_else(|| not_implemented("peer caches on this node"))
     }
 
     /// The pools.

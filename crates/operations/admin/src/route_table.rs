@@ -270,9 +270,10 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     [QueryWithBody]
     POST "cache/peers", Action("admin:DistJobStatus"), Repeatable =>
-        cache::sharing::announce(admin, request, parsed(body, "InvalidArgument")?).await?;
+        cache::sharing::announce(admin.sharing()?, request, parsed(body, "InvalidArgument")?)
+            .await?;
     POST "cache/hashes", Action("admin:DistJobStatus"), Repeatable =>
-        cache::sharing::hashes(admin, parsed(body, "InvalidArgument")?).await?;
+        cache::sharing::hashes(admin.sharing()?, parsed(body, "InvalidArgument")?).await?;
 
     [Body]
     POST "cache/report", Action("admin:DistJobStatus"), Repeatable =>

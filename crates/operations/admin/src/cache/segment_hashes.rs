@@ -62,12 +62,12 @@ pub struct SegmentHasher {
 
 struct HashedSegments {
     kept: FifoCache<SegmentName, Bytes>,
-    running: HashMap<SegmentName, Shared<PendingHashes>>,
+    running: HashMap<SegmentName, Shared<HashingOutcome>>,
 }
 
 /// A content ID and an offset.
 type SegmentName = (String, u64);
-type PendingHashes = BoxFuture<'static, Result<Bytes, SharingRefusal>>;
+type HashingOutcome = BoxFuture<'static, Result<Bytes, SharingRefusal>>;
 
 impl SegmentHasher {
     /// The hasher of a node with these resources.
@@ -92,7 +92,7 @@ impl SegmentHasher {
         self: &Arc<Self>,
         ticket: &ObjectTicket,
         segment: Range<u64>,
-    ) -> PendingHashes {
+    ) -> HashingOutcome {
         let name = (ticket.content_id.clone(), segment.start);
         let mut segments = self.segments.lock();
         if let Some(hashes) = segments.kept.get(&name) {

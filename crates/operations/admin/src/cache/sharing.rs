@@ -19,7 +19,7 @@ use holdfast_peers::{HashRequest, PeerAnnouncement, PeerTracker, SharedContent, 
 use holdfast_s3_gateway::{
     admin::{
         AdminBody, AdminRequest,
-        error::{AdminError, AdminResult, coded, invalid, not_implemented},
+        error::{AdminError, AdminResult, coded, invalid},
     },
     ticket::{ObjectTicket, TicketError, TicketSeal},
 };
@@ -29,11 +29,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    documents::keyed_instance,
-    segment_hashes::{SegmentHasher, SharingRefusal},
-};
-use crate::{operations::Admin, reports::ReportStream, response::typed};
+use super::documents::keyed_instance;
+use super::segment_hashes::{SegmentHasher, SharingRefusal};
+use crate::{reports::ReportStream, response::typed};
 
 /// A tracker that has not replied after this many seconds is passed over. A cache waits for ten.
 const TRACKER_SECONDS: u32 = 3;
@@ -67,11 +65,10 @@ enum SharingCall {
 
 /// Passes a cache's announcement to the tracker, and returns its reply.
 pub(crate) async fn announce(
-    admin: &Admin,
+    sharing: &CacheSharing,
     request: &AdminRequest<'_>,
     mut announcement: PeerAnnouncement,
 ) -> AdminResult<Response<AdminBody>> {
-    let sharing = sharing_of(admin)?;
     announcement.instance = keyed_instance(&announcement.instance, request.signer);
     let ticket = announcement.join.as_ref().map(|join| sharing.open(&join.ticket)).transpose()?;
     let call = SharingCall::CacheAnnouncement(announcement, ticket);
@@ -80,8 +77,10 @@ pub(crate) async fn announce(
 }
 
 /// The hashes of the blocks of one segment.
-pub(crate) async fn hashes(admin: &Admin, wanted: HashRequest) -> AdminResult<Response<AdminBody>> {
-    let sharing = sharing_of(admin)?;
+pub(crate) async fn hashes(
+    sharing: &CacheSharing,
+    wanted: HashRequest,
+) -> AdminResult<Response<AdminBody>> {
     let ticket = sharing.open(&wanted.ticket)?;
     let HashRequest { segment, .. } = wanted;
     if content_of(&ticket).segment(segment).is_empty() {
@@ -92,10 +91,6 @@ pub(crate) async fn hashes(admin: &Admin, wanted: HashRequest) -> AdminResult<Re
     let call = SharingCall::SegmentHashes(ticket, segment);
     let hashes = sharing.call_owner(&subject, &call, HASHING_SECONDS).await?;
     Ok(typed("application/octet-stream", AdminBody::whole(hashes)))
-}
-
-fn sharing_of(admin: &Admin) -> AdminResult<&CacheSharing> {
-    admin.sharing.as_deref().ok_or_else(|| not_implemented("sharing between caches on this node"))
 }
 
 impl CacheSharing {
