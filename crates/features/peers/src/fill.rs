@@ -73,7 +73,8 @@ impl PeerFill {
         if let Some(sources) = fetch.find_sources().await {
             fetch.ask_peers(&sources).await;
         }
-        fetch.ask_store().await?;
+        let take_back = |_: &E| self.progress.send_modify(|it| it.take_back(fetch.blocks.clone()));
+        fetch.ask_store().await.inspect_err(take_back)?;
         Ok(fetch.arrived.into_inner())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::{Arc, Weak},
 };
 
@@ -37,6 +38,15 @@ impl FillProgress {
         self.unwritten.retain(|_, block| block.strong_count() > 0);
         self.unwritten.insert(number, Arc::downgrade(&block));
         Bytes::from_owner(LentBlock(block))
+    }
+
+    /// The blocks of a failed range are lost, so peers should wait until it is fetched again.
+    pub(crate) fn take_back(&mut self, blocks: Range<u64>) {
+        for number in blocks {
+            if let Some(word) = self.arrived.get_mut((number / 64) as usize) {
+                *word &= !(1 << (number % 64));
+            }
+        }
     }
 
     pub(crate) fn unwritten(&self, number: u64) -> Option<Bytes> {

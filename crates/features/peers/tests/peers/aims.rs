@@ -166,3 +166,19 @@ fn a_frozen_tracker_is_waited_for_only_once() {
         assert_eq!(fleet.copies(&files), 1.0);
     });
 }
+
+/// The first machine once claimed to lack the blocks that it had lost and was about to fetch again.
+#[test]
+fn a_range_that_has_failed_is_waited_for() {
+    Fleet::run(LINK, async |fleet| {
+        let files = [content(1, 8 * MIB)];
+        let machines = fleet.start_all(2, LINK).await;
+        let first = machines[0].warm(&files);
+        for is_down in [true, false] {
+            sleep(seconds(0.1)).await;
+            fleet.store.is_down.store(is_down, Relaxed);
+        }
+        try_join_all([first, machines[1].warm(&files)]).await.unwrap();
+        assert_eq!(machines[1].peer.stats().received_bytes, 8 * MIB);
+    });
+}
