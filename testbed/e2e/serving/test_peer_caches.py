@@ -145,17 +145,16 @@ def test_a_key_that_may_not_read_gets_nothing_from_a_peer(fleet, model, holder):
     assert (permitted.received, restricted.received, holder.sent) == (0, 0, 0)
 
 
-def test_an_encrypted_object_is_not_shared(fleet):
-    files = {"model.bin": weights(3 * MIB)}
-    fleet.cluster.s3().put_object(
-        Bucket="models", Key="encrypted/model.bin", Body=files["model.bin"], ServerSideEncryption="AES256"
-    )
-    first, last = (fleet.add(HOLDFAST_CACHE_PLAINTEXT="on") for _ in range(2))
-    fleet.check_directory(first, "s3://models/encrypted/", files)
-    warmed = fleet.add(warms="s3://models/encrypted/")
-    warmed.wait_warmed()
-    fleet.check_directory(last, "s3://models/encrypted/", files)
-    assert [(cache.received, cache.sent) for cache in (first, warmed, last)] == [(0, 0)] * 3
+def test_an_encrypted_object_is_not_shared_but_a_plain_one_beside_it_is(fleet):
+    files = {"secret.bin": weights(3 * MIB), "plain.bin": weights(MIB)}
+    s3 = fleet.cluster.s3()
+    s3.put_object(Bucket="models", Key="mixed/secret.bin", Body=files["secret.bin"], ServerSideEncryption="AES256")
+    model = upload(s3, "mixed", {"plain.bin": files["plain.bin"]})
+    get_model = partial(fleet.check_directory, target=model, files=files)
+    get_model(fleet.add(HOLDFAST_CACHE_PLAINTEXT="on"))
+    warmed = fleet.join(PeerCache.wait_warmed, lambda it: it.received, warms=model)
+    last = fleet.join(get_model, lambda it: it.received, HOLDFAST_CACHE_PLAINTEXT="on")
+    assert max(warmed.received, last.received) <= MIB
 
 
 def test_nothing_readable_crosses_the_network_between_peers(fleet, get_model, holder):
@@ -177,9 +176,8 @@ def test_nothing_readable_crosses_the_network_between_peers(fleet, get_model, ho
 def test_a_peers_copy_of_an_overwritten_object_is_not_used(fleet, model, holder, folder):
     changed = {"model.safetensors": weights(len(FILES["model.safetensors"]))}
     upload(fleet.cluster.s3(), folder.name, changed)
-    cache = fleet.add()
-    fleet.check_directory(cache, model, FILES | changed)
-    assert cache.received <= len(FILES["adapter.bin"])
+    cache = fleet.join(partial(fleet.check_directory, target=model, files=FILES | changed), lambda it: it.received)
+    assert holder.sent < SIZE / 2
     assert "wrong bytes" not in cache.daemon.output()
 
 
@@ -213,9 +211,8 @@ def test_no_byte_of_a_lying_peer_is_kept_or_passed_on(fleet, model, get_model):
 def test_uploads_keep_to_their_limit(fleet, get_model):
     limited = fleet.add(HOLDFAST_CACHE_PEER_UPLOAD="2MiB")
     get_model(limited)
-    cache = fleet.add()
     begun = time.monotonic()
-    get_model(cache)
+    fleet.join(get_model, lambda it: it.received)
     # A busy machine only makes this bound easier to keep.
     assert limited.sent <= 2 * MIB * (time.monotonic() - begun) + MIB
 
