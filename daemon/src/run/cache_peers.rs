@@ -81,11 +81,9 @@ impl Worker for PeerAnnouncer {
     }
 
     fn pause(&self) -> Duration {
-        match self.machine.as_ref().map(|machine| machine.stats().problem) {
-            None => NO_ROUTE_PAUSE,
-            Some(Some(problem)) if is_refusal(&problem) => REFUSED_PAUSE,
-            Some(_) => ANNOUNCE_INTERVAL,
-        }
+        let Some(machine) = &self.machine else { return NO_ROUTE_PAUSE };
+        let is_refused = machine.stats().problem.is_some_and(|problem| is_refusal(&problem));
+        if is_refused && !machine.has_tracker() { REFUSED_PAUSE } else { ANNOUNCE_INTERVAL }
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {

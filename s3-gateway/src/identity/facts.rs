@@ -72,6 +72,8 @@ pub(crate) struct SignatureFacts {
     pub(crate) signed_at: Option<i64>,
     /// Whether this is a presigned URL or a Version 2 signature that does not cover the body.
     pub(crate) omits_payload: bool,
+    /// Whether this is a presigned URL that is valid for only one range.
+    pub(crate) fixes_range: bool,
 }
 
 impl SignatureFacts {
@@ -137,6 +139,11 @@ impl RequestFacts {
     /// Whether the request is a presigned URL of Signature Version 2.
     pub(crate) fn is_presigned_by_version_2(&self) -> bool {
         self.signature.is_presigned() && self.signature.version == Some("AWS")
+    }
+
+    /// Whether the request is a presigned URL whose holder may read only one range.
+    pub(crate) const fn has_fixed_range(&self) -> bool {
+        self.signature.fixes_range
     }
 
     /// The client's origin, if a decision so far may have depended on it.
@@ -537,6 +544,7 @@ mod tests {
             version: Some("AWS4-HMAC-SHA256"),
             signed_at: Some(1_900_000_000),
             omits_payload: false,
+            fixes_range: false,
         });
         let (mut parts, ()) = request.body(()).expect("a request").into_parts();
         parts.headers = headers.collect();

@@ -106,6 +106,7 @@ pub(crate) async fn get(
     if let Some(found) = found {
         if request.headers.contains_key(TICKET_HEADER)
             && !matches!(wanted, Wanted::Part(_))
+            && !gateway.authority.facts.has_fixed_range()
             && let Some(ticket) = found.ticket(gateway, &read.info)
         {
             response.headers.insert(TICKET_HEADER, ticket);

@@ -194,6 +194,7 @@ async fn verify_local(
                 version: Some(ALGORITHM),
                 signed_at: Some(now),
                 omits_payload: false,
+                fixes_range: false,
             };
             (access_key.clone(), caller, signed)
         }
@@ -211,6 +212,7 @@ impl SignedRequest<'_> {
             version: Some(ALGORITHM),
             signed_at: date::parse(&self.date),
             omits_payload: is_presigned && hash.is_none() && !self.claim.covers(CONTENT_HASH),
+            fixes_range: is_presigned && self.claim.covers("range"),
         }
     }
 }

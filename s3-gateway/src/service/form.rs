@@ -119,6 +119,7 @@ fn signature_facts(signed: Option<&SignedForm>) -> SignatureFacts {
         version: signed.map(|signed| signed.version),
         signed_at: signed.and_then(|signed| signed.signed_at),
         omits_payload: false,
+        fixes_range: false,
     }
 }
 

@@ -6,6 +6,7 @@ import os
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import count
 from urllib.parse import urlsplit
 
@@ -67,7 +68,8 @@ def new_ticket(nodes, body=b"abc", key=None, bucket="models"):
 def post(nodes, route, body, node=1, keys=None):
     """`node` is a number or a URL."""
     url = nodes.endpoints[node - 1] if isinstance(node, int) else node
-    return send("POST", f"{url}/_admin/v1/cache/{route}", keys or root_keys(nodes), json.dumps(body).encode())
+    url += f"/minio/admin/holdfast/v1/cache/{route}"
+    return send("POST", url, keys or root_keys(nodes), json.dumps(body).encode())
 
 
 def hashes(nodes, ticket, segment=0, **options):
@@ -112,7 +114,11 @@ def test_only_an_allowed_get_of_a_plain_object_gets_a_ticket(nodes):
     for mode in ("s3", "kms"):
         nodes.s3().put_object(Bucket="models", Key=mode, Body=b"abc", **sse.MODES[mode])
         without.append(get(nodes, f"models/{mode}"))
-    assert [(it.status in (200, 206), it.headers[TICKET]) for it in without] == [(True, None)] * 5
+    presign = partial(nodes.s3().generate_presigned_url, "get_object")
+    assert send("GET", presign({"Bucket": "models", "Key": "plain"}), None, None, WANTS_TICKET).headers[TICKET]
+    one_byte = presign({"Bucket": "models", "Key": "plain", "Range": "bytes=0-0"})
+    without.append(send("GET", one_byte, None, None, WANTS_TICKET))
+    assert [(it.status in (200, 206), it.headers[TICKET]) for it in without] == [(True, None)] * 6
 
     for keys in (None, add_user(nodes, "writer", "writeonly")):
         for cached in ("none", first.headers[CONTENT_ID]):
@@ -153,6 +159,9 @@ def test_announcements_through_any_node_or_gateway_meet_in_one_chain(nodes, star
     machines = [new_machine() for _ in entries]
     longest = [{"id": os.urandom(32).hex(), "rank": 2**64 - 1} for _ in range(2048)]
 
+    other = add_user(nodes, "other", "consoleAdmin")
+    twin = new_machine() | {"instance": machines[0]["instance"]}
+
     def meet():
         """A busy tracker is passed over, so one attempt can fail."""
         ticket = new_ticket(nodes)
@@ -160,15 +169,14 @@ def test_announcements_through_any_node_or_gateway_meet_in_one_chain(nodes, star
             announce(nodes, machine, ticket, longest, node=node)
             for machine, node in zip(machines, entries, strict=True)
         ]
-        return offered(replies[-1]) == [machine["address"] for machine in machines[-2::-1]] and ticket
+        if offered(replies[-1]) != [machine["address"] for machine in machines[-2::-1]]:
+            return None
+        # Another key that uses the same instance is another machine, and displaces nobody.
+        return len(offered(announce(nodes, twin, ticket, keys=other))) == len(machines) and ticket
 
     ticket = until("each machine should follow the one before it", meet)
     assert hashes(nodes, ticket, node=entries[-1]).body == BLAKE3_OF_ABC
 
-    # Another key that uses the same instance is another machine, and displaces nobody.
-    other = add_user(nodes, "other", "consoleAdmin")
-    twin = new_machine() | {"instance": machines[0]["instance"]}
-    until("the twin should come last", lambda: len(offered(announce(nodes, twin, ticket, keys=other))) == len(machines))
     logs = "".join(map(nodes.log, NODES))
     assert not any(secret in logs for secret in [ticket, *(machine["secret"] for machine in machines)])
 

@@ -12,7 +12,6 @@ HUB_SIZES = ("commits", "files")
 # The start of the paths of each API in the route table.
 PREFIXES = {
     "Query": "/_admin/v1/",
-    "QueryWithBody": "/_admin/v1/",
     "Body": "/minio/admin/holdfast/v1/",
     "Minio": "/minio/admin/v3/",
     "MinioExact": "/minio/admin/v3/",

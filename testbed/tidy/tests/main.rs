@@ -122,6 +122,7 @@ const BANNED: &[(&str, &str, &[&str])] = &[
         &[
             "crates/operations/admin",
             "crates/operations/console/",
+            "crates/features/cache/src/peers.rs",
             "crates/features/replication/src/site/link.rs",
             "testbed/",
         ],

@@ -3,8 +3,8 @@
 //! The store behind the cache is the *upstream*. The cache checks no signature. It forwards every
 //! request with the client's own signature, and serves cached bytes only after the upstream has
 //! accepted that request and named those bytes (INV-CACHE-4). Its own key, if it has one, is only
-//! for warming, repairs and finding peers. It connects only to the upstream's nodes and to the peers
-//! that they name, and never follows a redirect.
+//! for warming, repairs and finding peers. It connects only to the upstream's nodes and to the
+//! peers that they name, and never follows a redirect.
 //!
 //! ```text
 //! request --> not a plain GET of an object -------------------------------> passes through

@@ -16,8 +16,8 @@ use crate::{content::NamedContent, disk::DiskBlocks, limits::BLOCK_BYTES, own_ke
 
 const _: () = assert!(BLOCK_BYTES == PEER_BLOCK_BYTES);
 
-const TRACKER_PATH: &str = "/_admin/v1/cache/peers";
-const HASHES_PATH: &str = "/_admin/v1/cache/hashes";
+const TRACKER_PATH: &str = "/minio/admin/holdfast/v1/cache/peers";
+const HASHES_PATH: &str = "/minio/admin/holdfast/v1/cache/hashes";
 
 /// The pause after a connection could not be accepted, which means that files or memory are short.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -3,7 +3,10 @@
 
 use std::{
     ops::Range,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
@@ -11,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
-    limits::{PEER_BLOCK_BYTES, SHARED_BYTES_MIN, TRIAL_TIMEOUT},
+    limits::{PEER_BLOCK_BYTES, RENEW_TIMEOUT, SHARED_BYTES_MIN, TRACKER_TIMEOUT, TRIAL_TIMEOUT},
     machine::PeerMachine,
     membership::{BlockHashes, ChainMembership},
     messages::{OfferedPeer, SharedContent, hash_block},
@@ -46,10 +49,10 @@ struct RangeSources {
 }
 
 impl PeerFill {
-    /// `None` if the content is small, or the store has no tracker.
+    /// `None` if the content is small.
     #[must_use]
     pub fn begin(machine: &Arc<PeerMachine>, content: SharedContent) -> Option<Self> {
-        (content.size >= SHARED_BYTES_MIN && machine.has_tracker()).then(|| Self {
+        (content.size >= SHARED_BYTES_MIN).then(|| Self {
             machine: machine.clone(),
             content,
             progress: machine.add_fill(content),
@@ -74,7 +77,7 @@ impl PeerFill {
             fetch.ask_peers(&sources).await;
         }
         let take_back = |_: &E| self.progress.send_modify(|it| it.take_back(fetch.blocks.clone()));
-        fetch.ask_store().await.inspect_err(take_back)?;
+        fetch.ask_store(&AtomicU64::new(0)).await.inspect_err(take_back)?;
         Ok(fetch.arrived.into_inner())
     }
 }
@@ -84,11 +87,12 @@ impl<E: Send> RangeFetch<'_, E> {
         self.blocks.start + self.arrived.lock().len() as u64..self.blocks.end
     }
 
-    /// Returns whether the block was missing.
-    fn add(&self, number: u64, block: Bytes) -> bool {
+    /// Returns whether the block was missing, and then counts it in `brought`.
+    fn add(&self, number: u64, block: Bytes, brought: &AtomicU64) -> bool {
         let mut arrived = self.arrived.lock();
         let is_next = number == self.blocks.start + arrived.len() as u64;
         if is_next {
+            brought.fetch_add(block.len() as u64, Relaxed);
             self.fill.progress.send_modify(|progress| arrived.push(progress.add(number, block)));
         }
         is_next
@@ -98,8 +102,9 @@ impl<E: Send> RangeFetch<'_, E> {
     async fn find_sources(&self) -> Option<RangeSources> {
         let PeerFill { machine, progress, membership, .. } = self.fill;
         let mut member = membership.lock().await;
-        if member.needs_ticket() {
-            member.renew(self.origin.ticket().await).await;
+        if member.needs_ticket() && machine.has_tracker() {
+            let limit = if member.peers.is_empty() { TRACKER_TIMEOUT } else { RENEW_TIMEOUT };
+            member.renew(timeout(limit, self.origin.ticket()).await.ok().flatten()).await;
             progress.send_modify(|progress| progress.rank = member.rank);
         }
         let rank = member.rank?;
@@ -119,10 +124,11 @@ impl<E: Send> RangeFetch<'_, E> {
     }
 
     async fn ask_peers(&self, sources: &RangeSources) {
+        let brought = AtomicU64::new(0);
         for at in 0..sources.peers.len() {
             tokio::select! {
                 biased;
-                () = self.ask_peer(sources, at) => {}
+                () = self.ask_peer(sources, at, &brought) => {}
                 () = self.run_trials(sources, at) => {}
             }
         }
@@ -133,21 +139,23 @@ impl<E: Send> RangeFetch<'_, E> {
         let count = sources.peers.len();
         loop {
             let trial = sources.peers[at].1.next_trial().await;
-            let bytes = self.fill.content.bytes_of(&self.missing());
+            let brought = AtomicU64::new(0);
             let asking = async {
                 for other in at + 1 + trial.number % (count - at)..count {
-                    self.ask_peer(sources, other).await;
+                    self.ask_peer(sources, other, &brought).await;
                 }
-                self.ask_store().await.is_ok()
+                self.ask_store(&brought).await.is_ok()
             };
-            if timeout(TRIAL_TIMEOUT, asking).await == Ok(true) {
-                return trial.finish(bytes.end - bytes.start);
+            let is_complete = timeout(TRIAL_TIMEOUT, asking).await == Ok(true);
+            trial.finish(brought.into_inner());
+            if is_complete {
+                return;
             }
         }
     }
 
     /// INV-CACHE-6: a block from a peer is added only if it has the store's hash.
-    async fn ask_peer(&self, sources: &RangeSources, at: usize) {
+    async fn ask_peer(&self, sources: &RangeSources, at: usize, brought: &AtomicU64) {
         let PeerFill { machine, content, .. } = self.fill;
         let (OfferedPeer { key, expires_at, .. }, peer) = &sources.peers[at];
         let blocks = self.missing();
@@ -157,7 +165,7 @@ impl<E: Send> RangeFetch<'_, E> {
         let check = |number: u64, block: Bytes| {
             let length = block.len() as u64;
             let is_right = hash_block(&block) == sources.hashes.of(number);
-            if is_right && self.add(number, block) {
+            if is_right && self.add(number, block, brought) {
                 machine.received_bytes.fetch_add(length, Relaxed);
             }
             is_right
@@ -167,7 +175,7 @@ impl<E: Send> RangeFetch<'_, E> {
         peer.ask(&*machine.host, (request, *key), &check).await;
     }
 
-    async fn ask_store(&self) -> Result<(), E> {
+    async fn ask_store(&self, brought: &AtomicU64) -> Result<(), E> {
         let blocks = self.missing();
         if blocks.is_empty() {
             return Ok(());
@@ -176,7 +184,7 @@ impl<E: Send> RangeFetch<'_, E> {
         let numbers = Mutex::new(blocks);
         let sink = |block: Bytes| {
             if let Some(number) = numbers.lock().next() {
-                self.add(number, block);
+                self.add(number, block, brought);
             }
         };
         self.origin.fetch(range, &sink).await

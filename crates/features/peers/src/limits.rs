@@ -18,8 +18,11 @@ pub(crate) const SEGMENTS_AHEAD: u64 = 2;
 /// How long a ticket and the keys for it are valid, and so how long a revocation can take.
 pub const TICKET_SECONDS: u64 = 180;
 
-/// A fill gets a new ticket this often. Two renewals may fail before its keys expire.
+/// A fill gets a new ticket this often. If that fails, it tries again while its keys last.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(50);
+
+/// How long a fill that has peers waits for a new ticket.
+pub(crate) const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a machine announces itself, or tries again to join a chain.
 pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,8 +45,18 @@ pub(crate) const INSTANCE_BYTES_MAX: usize = 1_024;
 /// The most contents that one machine offers.
 pub const HELD_CONTENTS_MAX: usize = 2_048;
 
-/// The most places in all chains. Each takes about 200 bytes of a node's memory.
-pub(crate) const PLACES_MAX: usize = 1 << 20;
+/// A changed list waits a second for each this many contents, which limits the tracker's load.
+pub(crate) const LISTED_PER_SECOND: usize = 64;
+
+/// An unchanged list is sent again after this long, so that the tracker can replace lost holders.
+pub(crate) const RELIST_SECONDS: u64 = 600;
+
+/// The most places in all chains. Each takes about 200 bytes of a node's memory. Machines that
+/// have finished get at most half of them.
+pub(crate) const PLACES_MAX: usize = 1 << 19;
+
+/// The most machines in one chain that have finished. A newcomer needs only a few.
+pub(crate) const HOLDERS_MAX: usize = 32;
 
 /// A machine waits for a block that its own fill has not reached, if that is at most this far away.
 pub(crate) const WAITED_BLOCKS_MAX: u64 = 256;
@@ -61,10 +74,10 @@ pub(crate) const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// Any other peer gets its trials after these times, and then again after the last one.
-pub(crate) const TRIAL_PAUSE_SECONDS: [u64; 3] = [2, 8, 30];
+pub(crate) const TRIAL_PAUSE_SECONDS: [u64; 5] = [2, 4, 8, 16, 30];
 
-/// A trial ends after this long.
-pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A trial ends after this long, because its source may be slow too. It exceeds [`SILENCE_MAX`].
+pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A peer is slow if trials in a row have brought this much, and twice as much as the peer.
 pub(crate) const TRIAL_BYTES: u64 = 24 << 20;

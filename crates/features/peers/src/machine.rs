@@ -15,7 +15,9 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
-    limits::{HELD_CONTENTS_MAX, TICKET_SECONDS, TRACKER_TIMEOUT},
+    limits::{
+        HELD_CONTENTS_MAX, LISTED_PER_SECOND, RELIST_SECONDS, TICKET_SECONDS, TRACKER_TIMEOUT,
+    },
     messages::{ChainJoin, HeldContent, PeerAnnouncement, PeerBytes, SharedContent, TrackerReply},
     progress::{FillProgress, ProgressSender},
     remote::RemotePeer,
@@ -65,8 +67,8 @@ pub struct PeerMachine {
 struct TrackerContact {
     /// The tracker's time in its last reply, and the time since this machine's boot, in seconds.
     replied: Option<(u64, u64)>,
-    /// The list that the tracker has.
-    held: Option<Vec<HeldContent>>,
+    /// The list that the tracker has, and the time since this machine's boot at which it was sent.
+    held: Option<(Vec<HeldContent>, u64)>,
     /// Whether the last call has timed out. Fills then leave it to announcements to try again.
     is_silent: bool,
     problem: Option<String>,
@@ -100,13 +102,20 @@ impl PeerMachine {
     pub async fn announce(&self) {
         self.peers.lock().retain(|_, peer| peer.tidy_up() || Arc::strong_count(peer) > 1);
         let held = self.held();
-        let is_known = self.tracker.lock().held.as_ref() == Some(&held);
-        let mut outcome = self.call((!is_known).then(|| held.clone()), None).await;
-        if is_known && outcome.as_ref().is_ok_and(|reply| reply.needs_held) {
+        let now = self.boot_seconds();
+        let mut is_sent = self.tracker.lock().held.as_ref().is_none_or(|(known, at)| {
+            let changed_seconds = (held.len() / LISTED_PER_SECOND) as u64;
+            now >= at + if *known == held { RELIST_SECONDS } else { changed_seconds }
+        });
+        let mut outcome = self.call(is_sent.then(|| held.clone()), None).await;
+        if !is_sent && outcome.as_ref().is_ok_and(|reply| reply.needs_held) {
+            is_sent = true;
             outcome = self.call(Some(held.clone()), None).await;
         }
         let mut tracker = self.tracker.lock();
-        tracker.held = outcome.is_ok().then_some(held);
+        if is_sent {
+            tracker.held = outcome.is_ok().then_some((held, now));
+        }
         let problem = outcome.err();
         match (&tracker.problem, &problem) {
             (None, Some(why)) => tracing::warn!("this cache cannot find peers: {why}"),
@@ -130,6 +139,13 @@ impl PeerMachine {
             problem: self.tracker.lock().problem.clone(),
         }
     }
+
+    /// Whether the store has had a tracker lately, which MinIO never has.
+    #[must_use]
+    pub fn has_tracker(&self) -> bool {
+        let replied = self.tracker.lock().replied;
+        replied.is_some_and(|(_, at)| self.boot_seconds() < at + TICKET_SECONDS)
+    }
 }
 
 impl PeerMachine {
@@ -150,12 +166,6 @@ impl PeerMachine {
         let reply = outcome.map_err(|_| SILENT)??;
         self.tracker.lock().replied = Some((reply.now_seconds, self.boot_seconds()));
         Ok(reply)
-    }
-
-    /// Whether the store has had a tracker lately, which MinIO never has.
-    pub(crate) fn has_tracker(&self) -> bool {
-        let replied = self.tracker.lock().replied;
-        replied.is_some_and(|(_, at)| self.boot_seconds() < at + TICKET_SECONDS)
     }
 
     /// Goes by the tracker's time, so this machine's may be wrong.

@@ -58,7 +58,8 @@ impl ChainMembership {
         self.machine.clock.monotonic_micros() >= self.renew_micros
     }
 
-    /// Without a ticket there are no peers, so the store's own refusal ends the fill.
+    /// A store that is busy must not get more load, so without a ticket the keys last until they
+    /// expire. Then the store's own refusal ends the fill.
     pub(crate) async fn renew(&mut self, ticket: Option<String>) {
         let mut pause = ANNOUNCE_INTERVAL;
         if let Some(ticket) = ticket {
@@ -75,8 +76,6 @@ impl ChainMembership {
                 self.ticket = ticket;
                 pause = RENEW_INTERVAL;
             }
-        } else {
-            self.peers.clear();
         }
         self.segments.retain(|_, hashes| !matches!(hashes.peek(), Some(None)));
         self.renew_micros = self.machine.clock.monotonic_micros() + pause.as_micros() as u64;

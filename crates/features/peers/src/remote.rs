@@ -160,6 +160,10 @@ impl RemotePeer {
             state.block_at = self.now();
         }
         let mut state = self.state.lock();
+        if state.fault.is_some_and(|(fault, _)| fault == PeerFault::Unreachable) {
+            // It has only restarted.
+            state.fault_count = 0;
+        }
         if state.idle.len() < IDLE_CONNECTIONS_MAX {
             state.idle.push((connection, self.now()));
         }
@@ -295,7 +299,8 @@ impl PeerTrial<'_> {
         let mut state = self.peer.state.lock();
         let (lost_bytes, received_before) = state.losses.unwrap_or((0, self.received_before));
         let lost_bytes = lost_bytes + bytes;
-        self.is_lost = lost_bytes > 2 * (state.received_bytes - received_before);
+        // The next trial begins at once, so a source that fails at once must end the series.
+        self.is_lost = bytes > 0 && lost_bytes > 2 * (state.received_bytes - received_before);
         state.losses = Some((lost_bytes, received_before));
         drop(state);
         if self.is_lost && lost_bytes >= TRIAL_BYTES {

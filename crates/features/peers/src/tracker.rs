@@ -8,7 +8,10 @@ use std::{
 };
 
 use crate::{
-    limits::{HELD_CONTENTS_MAX, INSTANCE_BYTES_MAX, MACHINE_SECONDS, MACHINES_MAX, PLACES_MAX},
+    limits::{
+        HELD_CONTENTS_MAX, HOLDERS_MAX, INSTANCE_BYTES_MAX, MACHINE_SECONDS, MACHINES_MAX,
+        PLACES_MAX,
+    },
     messages::{
         ChainPlace, HeldContent, OfferedPeer, PeerAnnouncement, PeerBytes, SharedContent,
         TrackerReply,
@@ -42,6 +45,9 @@ struct PeerChains {
     /// The instances in each content's chain, by rank.
     by_content: HashMap<PeerBytes, BTreeMap<u64, Arc<str>>>,
     place_count: usize,
+    /// The machines in each chain that have finished, and their sum.
+    holders: HashMap<PeerBytes, usize>,
+    holder_count: usize,
 }
 
 struct TrackedMachine {
@@ -50,6 +56,8 @@ struct TrackedMachine {
     secret: PeerBytes,
     seen_seconds: u64,
     has_list: bool,
+    /// Another instance has started at its address since it was seen, so its keys open nothing.
+    is_replaced: bool,
     places: HashMap<PeerBytes, TrackedPlace>,
 }
 
@@ -57,6 +65,7 @@ struct TrackedPlace {
     rank: u64,
     /// Zero if it comes from a list.
     joined_seconds: u64,
+    is_holder: bool,
 }
 
 impl PeerTracker {
@@ -83,15 +92,20 @@ impl PeerTracker {
             return Err(format!("{MACHINES_MAX} caches are sharing already"));
         }
         let instance: Arc<str> = instance.as_str().into();
+        if !self.machines.contains_key(&instance) {
+            self.machines.values_mut().for_each(|it| it.is_replaced |= it.address == *address);
+        }
         let machine = self.machines.entry(instance.clone()).or_insert_with(|| TrackedMachine {
             instance,
             address: *address,
             secret: *secret,
             seen_seconds: 0,
             has_list: false,
+            is_replaced: false,
             places: HashMap::new(),
         });
         machine.seen_seconds = now_seconds;
+        machine.is_replaced = false;
         if let Some(held) = held {
             self.chains.follow_list(machine, held, now_micros);
         }
@@ -113,7 +127,9 @@ impl PeerTracker {
         let earlier = chain.into_iter().flat_map(|chain| chain.range(..rank).rev());
         // A loopback address of another machine would be a service of this one.
         let is_usable = |machine: &&TrackedMachine| {
-            machine.address != own && is_loopback(machine.address) == is_loopback(own)
+            !machine.is_replaced
+                && machine.address != own
+                && is_loopback(machine.address) == is_loopback(own)
         };
         let machines = earlier.map(|(_, instance)| &self.machines[instance]).filter(is_usable);
         let mut peers = Vec::new();
@@ -159,10 +175,26 @@ impl PeerChains {
         for id in gone {
             self.leave(machine, id);
         }
-        for place in held {
-            if !machine.places.contains_key(&place.0) {
-                self.enter(machine, place, now_micros, 0);
+        for (id, rank) in held {
+            if !machine.places.contains_key(&id) {
+                self.enter(machine, (id, rank), now_micros, 0);
             }
+            if rank.is_none() {
+                self.finish(machine, id, now_micros / 1_000_000);
+            }
+        }
+    }
+
+    /// Keeps the place of a machine that has the content, unless the chain has enough of those.
+    fn finish(&mut self, machine: &mut TrackedMachine, id: PeerBytes, now_seconds: u64) {
+        let Some(place) = machine.places.get_mut(&id).filter(|it| !it.is_holder) else { return };
+        let count = self.holders.get(&id).copied().unwrap_or(0);
+        if count < HOLDERS_MAX && self.holder_count < PLACES_MAX / 2 {
+            place.is_holder = true;
+            self.holders.insert(id, count + 1);
+            self.holder_count += 1;
+        } else if now_seconds >= place.joined_seconds + JOINED_SECONDS {
+            self.leave(machine, id);
         }
     }
 
@@ -183,7 +215,7 @@ impl PeerChains {
         if self.place_count < PLACES_MAX && machine.places.len() < 2 * HELD_CONTENTS_MAX {
             self.by_content.entry(id).or_default().insert(rank, machine.instance.clone());
             self.place_count += 1;
-            machine.places.insert(id, TrackedPlace { rank, joined_seconds });
+            machine.places.insert(id, TrackedPlace { rank, joined_seconds, is_holder: false });
         }
         rank
     }
@@ -195,8 +227,13 @@ impl PeerChains {
         };
         chain.remove(&place.rank);
         self.place_count -= 1;
+        if place.is_holder {
+            self.holders.entry(id).and_modify(|count| *count -= 1);
+            self.holder_count -= 1;
+        }
         if chain.is_empty() {
             self.by_content.remove(&id);
+            self.holders.remove(&id);
         }
     }
 }

@@ -26,8 +26,6 @@ pub(crate) struct AdminRoute {
 pub(crate) enum AdminApi {
     /// `/_admin/v1/`, for adminctl and the console. These requests have no body.
     Query,
-    /// Like [`Self::Query`], for the routes of caches that take a body.
-    QueryWithBody,
     /// `/minio/admin/holdfast/v1/`, for the requests of adminctl and the console that may have a
     /// body.
     Body,
@@ -114,7 +112,6 @@ impl AdminRoute {
         };
         let is_of_api = |route: &Self| match route.api {
             AdminApi::MinioExact => api == AdminApi::Minio && path == trimmed,
-            AdminApi::QueryWithBody => api == AdminApi::Query,
             other => other == api,
         };
         let best = |matches: &dyn Fn(&str) -> bool| {

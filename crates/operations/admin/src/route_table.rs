@@ -268,14 +268,12 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "replication/waits", Action("admin:ServerInfo"), Repeatable =>
         json(&replication::waits::list(admin).await?);
 
-    [QueryWithBody]
+    [Body]
     POST "cache/peers", Action("admin:DistJobStatus"), Repeatable =>
         cache::sharing::announce(admin.sharing()?, request, parsed(body, "InvalidArgument")?)
             .await?;
     POST "cache/hashes", Action("admin:DistJobStatus"), Repeatable =>
         cache::sharing::hashes(admin.sharing()?, parsed(body, "InvalidArgument")?).await?;
-
-    [Body]
     POST "cache/report", Action("admin:DistJobStatus"), Repeatable =>
         json(&cache::remote::report(admin, request, parsed(body, "InvalidArgument")?).await?);
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>

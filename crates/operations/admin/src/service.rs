@@ -67,7 +67,7 @@ impl Administration for AdminService {
         if api == AdminApi::Minio {
             minio::check_version(request.path)?;
         }
-        let body = &match route.api {
+        let body = &match api {
             AdminApi::Query | AdminApi::Bucket => Bytes::new(),
             _ => incoming::read(&mut unread, route.body_limit).await?,
         };

@@ -86,6 +86,7 @@ impl<'r> UnverifiedSignature<'r> {
             version: Some("AWS"),
             signed_at: None,
             omits_payload: true,
+            fixes_range: false,
         };
         let headers = signed_headers(headers, query)?;
         Ok(Self { access_key, signature, times: vec![expires], headers, facts })
@@ -116,6 +117,7 @@ impl<'r> UnverifiedSignature<'r> {
             version: Some("AWS"),
             signed_at: date::parse(&signed_at),
             omits_payload: !headers.contains_key(CONTENT_HASH),
+            fixes_range: false,
         };
         let headers = signed_headers(headers, &[])?;
         Ok(Self { access_key, signature, times: times.collect(), headers, facts })

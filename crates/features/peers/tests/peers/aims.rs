@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed};
 
 use futures::future::try_join_all;
-use holdfast_peers::SharedContent;
+use holdfast_peers::{SharedContent, TICKET_SECONDS};
 use tokio::time::sleep;
 
 use crate::{
@@ -121,14 +121,14 @@ fn a_refused_ticket_ends_sharing() {
     Fleet::run(LINK, async |fleet| {
         let files = [content(1, 128 * MIB)];
         fleet.start(0, LINK, u64::MAX).await.warm(&files).await.unwrap();
-        let reader = fleet.start(1, MIB, u64::MAX).await;
+        let reader = fleet.start(1, MIB / 2, u64::MAX).await;
         let fill = reader.warm(&files);
         sleep(seconds(10.0)).await;
         reader.host.is_revoked.store(true, Relaxed);
-        sleep(seconds(90.0)).await;
+        sleep(seconds(TICKET_SECONDS as f64 + 5.0)).await;
         let received = reader.peer.stats().received_bytes;
         sleep(seconds(200.0)).await;
-        assert!(received > 0 && !fill.is_finished());
+        assert!(received > 80 * MIB && !fill.is_finished(), "its keys last until they expire");
         assert_eq!(reader.peer.stats().received_bytes, received);
 
         reader.host.is_revoked.store(false, Relaxed);
@@ -180,5 +180,22 @@ fn a_range_that_has_failed_is_waited_for() {
         }
         try_join_all([first, machines[1].warm(&files)]).await.unwrap();
         assert_eq!(machines[1].peer.stats().received_bytes, 8 * MIB);
+    });
+}
+
+/// After a power cut, the warmer can reach the store before the announcer does.
+#[test]
+fn a_fill_that_begins_without_a_tracker_shares_later() {
+    Fleet::run(LINK, async |fleet| {
+        let files = [content(1, 96 * MIB)];
+        fleet.start(0, LINK, u64::MAX).await.warm(&files).await.unwrap();
+        sleep(seconds(6.0)).await;
+        fleet.store.is_tracker_down.store(true, Relaxed);
+        let reader = fleet.start(1, 2 * MIB, u64::MAX).await;
+        let fill = reader.warm(&files);
+        sleep(seconds(1.0)).await;
+        fleet.store.is_tracker_down.store(false, Relaxed);
+        fill.await.unwrap();
+        assert!(reader.peer.stats().received_bytes >= 48 * MIB);
     });
 }

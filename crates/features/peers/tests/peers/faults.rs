@@ -13,8 +13,8 @@ use crate::{
     store::{MIB, content},
 };
 
-/// Between them, they have every kind of trouble.
-const SEEDS: [u64; 5] = [3, 5, 14, 21, 32];
+/// Between them, they have every kind of trouble. In 188, the store fails between two trials.
+const SEEDS: [u64; 6] = [3, 5, 14, 21, 32, 188];
 
 /// One machine alone takes four seconds.
 const LINK: u64 = 16 * MIB;

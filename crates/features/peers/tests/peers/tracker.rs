@@ -131,3 +131,20 @@ fn a_list_that_a_join_has_overtaken_does_not_end_its_place() {
     tracker.announce(&holding(1, &[]), None, START + 20 * SECOND).unwrap();
     assert_eq!(offered(&mut tracker, announcement(2), START + 20 * SECOND), []);
 }
+
+/// Their lists once took all places, so nobody was offered for a new model.
+#[test]
+fn the_old_models_of_a_fleet_leave_room_for_a_new_one() {
+    let mut tracker = PeerTracker::default();
+    let old = |number: usize| {
+        let mut id = [0xff; 32];
+        id[..8].copy_from_slice(&number.to_be_bytes());
+        HeldContent { id: PeerBytes(id), rank: None }
+    };
+    let list = Vec::from_iter((0..HELD_CONTENTS_MAX).map(old));
+    for number in 0..260 {
+        tracker.announce(&holding(number, &list), None, START).unwrap();
+    }
+    join(&mut tracker, announcement(1), None, START);
+    assert_eq!(offered(&mut tracker, announcement(2), START), [address(1)]);
+}
