@@ -191,9 +191,10 @@ def test_a_dead_and_a_frozen_peer_are_passed_over_for_the_next_one(fleet, model,
     def has_reached_holder(cache):
         return cache.received > 0 and reasons.items() <= fleet.passed_over(cache).items()
 
-    fleet.check_cached(fleet.join(PeerCache.wait_warmed, has_reached_holder, warms=model), model, FILES)
+    cache = fleet.join(PeerCache.wait_warmed, has_reached_holder, warms=model)
     text = fleet.status_text()
     assert all(f"passes over {address} " in text for address in reasons), text
+    fleet.check_cached(cache, model, FILES)
 
 
 def test_no_byte_of_a_lying_peer_is_kept_or_passed_on(fleet, model, get_model):
@@ -214,7 +215,7 @@ def test_uploads_keep_to_their_limit(fleet, get_model):
     begun = time.monotonic()
     fleet.join(get_model, lambda it: it.received)
     # A busy machine only makes this bound easier to keep.
-    assert limited.sent <= 2 * MIB * (time.monotonic() - begun) + MIB
+    assert 0 < limited.sent <= 2 * MIB * (time.monotonic() - begun) + MIB
 
 
 def connect(cache):

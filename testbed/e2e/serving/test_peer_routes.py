@@ -114,7 +114,7 @@ def test_only_an_allowed_get_of_a_plain_object_gets_a_ticket(nodes):
     for mode in ("s3", "kms"):
         nodes.s3().put_object(Bucket="models", Key=mode, Body=b"abc", **sse.MODES[mode])
         without.append(get(nodes, f"models/{mode}"))
-    presign = partial(nodes.s3().generate_presigned_url, "get_object")
+    presign = partial(nodes.s3(signature_version="s3v4").generate_presigned_url, "get_object")
     assert send("GET", presign({"Bucket": "models", "Key": "plain"}), None, None, WANTS_TICKET).headers[TICKET]
     one_byte = presign({"Bucket": "models", "Key": "plain", "Range": "bytes=0-0"})
     without.append(send("GET", one_byte, None, None, WANTS_TICKET))

@@ -45,7 +45,7 @@ pub struct PeerStats {
     pub sent_bytes: u64,
     /// The peers that it passes over, each with the rest of a sentence such as "is slow".
     pub passed_over: Vec<(SocketAddr, &'static str)>,
-    /// Why the last announcement has failed.
+    /// Why the last announcement has failed, or that none has ended.
     pub problem: Option<String>,
 }
 
@@ -131,12 +131,14 @@ impl PeerMachine {
         let faulty = |peer: &Arc<RemotePeer>| Some((peer.address, peer.fault()?.text()));
         let mut passed_over = Vec::from_iter(self.peers.lock().values().filter_map(faulty));
         passed_over.sort();
+        let tracker = self.tracker.lock();
+        let waiting = || tracker.replied.is_none().then(|| "the store has not replied yet".into());
         PeerStats {
             address: self.settings.address,
             received_bytes: self.received_bytes.load(Relaxed),
             sent_bytes: self.sent_bytes.load(Relaxed),
             passed_over,
-            problem: self.tracker.lock().problem.clone(),
+            problem: tracker.problem.clone().or_else(waiting),
         }
     }
 
