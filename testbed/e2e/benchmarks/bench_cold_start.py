@@ -247,17 +247,16 @@ def fill_disks(site: Site, mode: str, store: Store, link: str) -> Route:
 
 
 def compare_first_loads(site: Site, store: Store, direct: dict[str, Route], options: argparse.Namespace) -> None:
-    """Loads over the narrow link through a new cache, and directly, in turn."""
+    """Loads over the narrow link through new caches, and then directly. Each load has a row, because the streamer can
+    give up on a direct one, which ends the run."""
     for host in site.hosts:
         limit_link(host, options.mbit)
-    loads: dict[str, list[Loaded]] = {}
     for _ in range(options.rounds):
         cache = site.start_fronts("cache", store, str(len(site.model.body) // 8), f"cache{next(PORTS)}-")
-        loads.setdefault("cache, first load", []).append(site.load(cache, then_kill=True))
-        for name, route in direct.items():
-            loads.setdefault(f"{name}, read directly", []).append(site.load(route))
-    for name, all_loads in loads.items():
-        report(f"{name}, {options.mbit} Mbit/s", all_loads)
+        report(f"cache, first load, {options.mbit} Mbit/s", [site.load(cache, then_kill=True)])
+    for name, route in reversed(direct.items()):
+        for _ in range(options.rounds):
+            report(f"{name}, read directly, {options.mbit} Mbit/s", [site.load(route)])
 
 
 def measure(site: Site, options: argparse.Namespace) -> None:
