@@ -27,7 +27,8 @@ from harness import BIN, TIMEOUT, Daemon, client, run, until
 from links import KEYS, MIB, network, on, wait_ready
 from support.hub_models import read_files
 from support.metrics import samples
-from support.peer_caches import assert_same, editing_relay, forge, upload, weights
+from support.peer_caches import assert_same, forge, upload, weights
+from support.relay import relay_to
 
 from benchmarks.bench_cold_start import cpu_seconds
 from benchmarks.bench_rebuild import client_network, port_bytes
@@ -85,8 +86,7 @@ class Machine:
 
 def store_sent_bytes() -> int:
     """What the bridge has received from the store, with all headers."""
-    rows = map(str.split, Path("/proc/thread-self/net/dev").read_text().splitlines())
-    return next(int(row[1]) for row in rows if row[0] == f"port{STORE}:")
+    return port_bytes(STORE, is_from_node=True)
 
 
 def busy_seconds() -> float:
@@ -181,8 +181,8 @@ class Fleet:
         assert store_sent_bytes() - before < MIB, f"{machine.ip} did not have the whole model"
 
     def start_liar(self, host: int) -> Machine:
-        relay = self.stack.enter_context(editing_relay(STORE_ADDRESS, forge, BRIDGE_IP))
-        [liar] = self.start_caches([host], shares=True, upstream=relay)
+        relay = self.stack.enter_context(relay_to(f"http://{STORE_ADDRESS}", edit=forge, host=BRIDGE_IP))
+        [liar] = self.start_caches([host], shares=True, upstream=relay.address)
         self.begin([liar])
         self.wait_until_filled([liar])
         return liar

@@ -73,10 +73,10 @@ def client_network() -> Iterator[None]:
             enter(home)
 
 
-def port_bytes(node: int) -> int:
-    """The bytes that the bridge has sent to a node."""
+def port_bytes(node: int, is_from_node: bool = False) -> int:
+    """The bytes that the bridge has sent to a node, or has received from it."""
     rows = map(str.split, Path("/proc/thread-self/net/dev").read_text().splitlines())
-    return next(int(row[9]) for row in rows if row[0] == f"port{node}:")
+    return next(int(row[1 if is_from_node else 9]) for row in rows if row[0] == f"port{node}:")
 
 
 def traffic_bytes() -> int:

@@ -22,17 +22,18 @@ from support.peer_caches import (
     LoopbackFleet,
     PeerCache,
     assert_same,
-    cache_policy,
-    editing_relay,
     forge,
     upload,
     weights,
 )
+from support.recipes import Page
+from support.relay import relay_to
 from support.units import MIB
 from support.users import add_key
 
 # The large file has three ranges, and a short last block. The small one is not shared.
 FILES = {"model.safetensors": weights(17 * MIB + 1), "adapter.bin": weights(MIB), "config.json": b"{}"}
+CACHE_POLICY = Page("serving-models.md").blocks("Warm and pin models")[0]
 SIZE = 18 * MIB + 1
 
 
@@ -44,7 +45,7 @@ def key_with(cluster, policy):
 def prepare(cluster):
     """Returns the caches' key."""
     cluster.s3().create_bucket(Bucket="models")
-    return key_with(cluster, cache_policy("hub", "models"))
+    return key_with(cluster, CACHE_POLICY)
 
 
 @pytest.fixture(scope="module")
@@ -136,7 +137,7 @@ def test_a_cache_shares_again_after_a_restart(fleet, model, get_model, command):
 
 
 def test_a_key_that_may_not_read_gets_nothing_from_a_peer(fleet, model, holder):
-    policy = json.loads(cache_policy("models"))
+    policy = json.loads(CACHE_POLICY)
     policy["Statement"][0]["Action"] = ["s3:ListBucket"]
     keys = key_with(fleet.cluster, json.dumps(policy))
     assert "AccessDenied" in (permitted := fleet.add()).refusal(model, env=aws_keys(keys))
@@ -164,9 +165,9 @@ def test_nothing_readable_crosses_the_network_between_peers(fleet, get_model, ho
         pieces.append(piece)
         return piece
 
-    with editing_relay(holder.peer_address, record) as tap:
+    with relay_to(f"http://{holder.peer_address}", edit=record) as tap:
         # Both ports have five digits, so the tracker's reply keeps its length.
-        upstream = fleet.edited_store(lambda piece: piece.replace(holder.peer_address.encode(), tap.encode()))
+        upstream = fleet.edited_store(lambda piece: piece.replace(holder.peer_address.encode(), tap.address.encode()))
         fleet.join(get_model, is_from_peers, upstream=upstream)
     traffic = b"".join(pieces)
     assert len(traffic) > SIZE

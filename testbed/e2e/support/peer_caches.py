@@ -2,14 +2,11 @@
 
 import io
 import itertools
-import json
 import os
 import signal
-import socket
-import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +15,7 @@ from harness import Cluster, Daemon, client, free_port, until
 
 from support.hub_models import read_files
 from support.model_paths import PathCache
+from support.relay import relay_to
 
 # Weights have this text in every block, so that a relay can find and change it without parsing HTTP.
 MARKER = b"<the store's bytes>"
@@ -42,48 +40,6 @@ def upload(s3: Any, prefix: str, files: dict[str, bytes]) -> str:
     for path, body in files.items():
         s3.upload_fileobj(io.BytesIO(body), "models", f"{prefix}/{path}", Config=TransferConfig(multipart_threshold=1))
     return f"s3://models/{prefix}/"
-
-
-def cache_policy(*buckets: str) -> str:
-    """The manual's policy for the caches' own user."""
-    resources = [f"arn:aws:s3:::{bucket}{keys}" for bucket in buckets for keys in ("", "/*")]
-    statements = [
-        {"Effect": "Allow", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": resources},
-        {"Effect": "Deny", "Action": ["admin:CreateServiceAccount", "admin:CreateUser"]},
-        {"Effect": "Allow", "Action": ["admin:DistJobStatus"]},
-    ]
-    return json.dumps({"Version": "2012-10-17", "Statement": statements})
-
-
-@contextmanager
-def editing_relay(target: str, edit: Callable[[bytes], bytes], host: str = "127.0.0.1") -> Iterator[str]:
-    """Yields the address of a TCP relay to the address `target`, whose responses pass through `edit` piece by piece."""
-    target_host, _, target_port = target.partition(":")
-    sockets = [listener := socket.create_server((host, 0))]
-
-    def pump(source: socket.socket, sink: socket.socket, change: Callable[[bytes], bytes]) -> None:
-        with suppress(OSError):
-            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while piece := source.recv(1 << 18):
-                sink.sendall(change(piece))
-        with suppress(OSError):
-            sink.shutdown(socket.SHUT_WR)
-
-    def accept() -> None:
-        with suppress(OSError):
-            while True:
-                sockets.append(near := listener.accept()[0])
-                sockets.append(far := socket.create_connection((target_host, int(target_port))))
-                for args in ((near, far, bytes), (far, near, edit)):
-                    threading.Thread(target=pump, args=args, daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
-    try:
-        yield f"{host}:{listener.getsockname()[1]}"
-    finally:
-        for open_socket in sockets:
-            with open_socket, suppress(OSError):
-                open_socket.shutdown(socket.SHUT_RDWR)
 
 
 def forge(piece: bytes) -> bytes:
@@ -176,7 +132,7 @@ class LoopbackFleet:
 
     def edited_store(self, edit: Callable[[bytes], bytes]) -> str:
         """An upstream whose responses pass through `edit`."""
-        return "http://" + self.stack.enter_context(editing_relay(self.cluster.endpoints[0].split("//")[1], edit))
+        return self.stack.enter_context(relay_to(self.cluster.endpoints[0], edit=edit)).url
 
     def wait_until_listed(self, cache: PeerCache) -> None:
         until("the cache should be listed", lambda: self.status(cache), details=cache.daemon.output)

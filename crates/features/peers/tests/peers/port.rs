@@ -1,4 +1,4 @@
-//! What the peer port gives to whom (INV-CACHE-6). The client here writes the bytes of the protocol
+//! The peer port's access rules (INV-CACHE-6). The client here writes the bytes of the protocol
 //! itself, so a change of them fails these tests.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The tracker alone: whom it offers, whom it refuses, and what it forgets.
+//! The tracker alone: the machines that it offers, refuses and forgets.
 
 use std::net::SocketAddr;
 

@@ -234,13 +234,9 @@ impl Worker for CacheWorker {
             agent.follow(requests, now);
         }
         let mut view = agent.view(now);
-        let healthy = self.healthy_seconds.filter(|_| !view.fault.is_empty()).unwrap_or(now);
-        self.healthy_seconds = Some(healthy);
-        view.fault_seconds = now.saturating_sub(healthy);
+        view.fault_seconds = age_of(&view.fault, &mut self.healthy_seconds, now);
         if let Some(peers) = &mut view.peers {
-            let sharing = self.sharing_seconds.filter(|_| !peers.problem.is_empty()).unwrap_or(now);
-            self.sharing_seconds = Some(sharing);
-            peers.problem_seconds = now.saturating_sub(sharing);
+            peers.problem_seconds = age_of(&peers.problem, &mut self.sharing_seconds, now);
         }
         // A past repair is shown, but does not count as a failing disk.
         if let Some(context) = agent.context.as_ref().filter(|_| view.fault.is_empty()) {
@@ -257,4 +253,11 @@ impl Worker for CacheWorker {
         }
         Ok(())
     }
+}
+
+/// For how many seconds `fault` has not been empty. `empty_seconds` keeps when it last was.
+fn age_of(fault: &str, empty_seconds: &mut Option<u64>, now: u64) -> u64 {
+    let since = empty_seconds.filter(|_| !fault.is_empty()).unwrap_or(now);
+    *empty_seconds = Some(since);
+    now.saturating_sub(since)
 }
