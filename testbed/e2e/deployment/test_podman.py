@@ -8,16 +8,17 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+import yaml
 from harness import BIN, ROOT, client, is_ready, run, until
 from support.packages import NATIVE, need
 from support.podman import COMPOSE, rootless_podman
+from support.recipes import Page
 
 pytestmark = [pytest.mark.long("CI runs the image without an engine"), pytest.mark.timeout(1200)]
 KEYS = ("admin", "a-long-password")
 BODIES = {"small": b"kept", "large": os.urandom(5 << 20)}
 MANUAL = (ROOT / "docs/containers.md").read_text()
 COMPOSE_FILE = re.search(r"```yaml\n(.*?)```", MANUAL, re.DOTALL)[1]
-IMAGE = re.search(r"image: (\S+)", COMPOSE_FILE)[1]
 HARDENED = "--read-only --read-only-tmpfs=false --cap-drop ALL --security-opt no-new-privileges"
 
 
@@ -115,6 +116,20 @@ def test_a_throwaway_container_stores_objects(podman, options, directory, tag):
     with server(podman, options, directory, IMAGE + tag):
         store()
         verify()
+
+
+def test_the_manuals_service_container_has_its_bucket_when_it_is_healthy(podman):
+    """The options are those that a runner of GitHub Actions passes to Docker."""
+    [service] = yaml.safe_load(*Page("one-machine.md").blocks("A service container for CI"))["services"].values()
+    assert service["image"].endswith(f"/{IMAGE}")
+    variables = [f"--env={name}={value}" for name, value in service["env"].items()]
+    options = (*service["options"].split(), *variables, *(f"--publish={port}" for port in service["ports"]))
+    name = podman("run", "--detach", "--pull=never", *options, IMAGE).stdout.strip()
+    try:
+        wait_healthy(podman, name)
+        client("http://127.0.0.1:9000", *KEYS).put_object(Bucket="test", Key="large", Body=BODIES["large"])
+    finally:
+        podman("rm", "--force", "--volumes", name)
 
 
 def test_a_volume_from_a_container_without_capabilities_works_in_an_ordinary_one(podman):
