@@ -25,7 +25,11 @@ class Machine:
 
     def __init__(self, node: Node) -> None:
         self.node, self.settings = node, node.dir / "settings"
-        self.values = {"/mnt/holdfast": f"{node.dir}/d", "/etc/default/holdfast": str(self.settings), "holdfast:": "0:"}
+        self.values = {
+            "/mnt/holdfast": f"{node.dir}/d",
+            "/etc/default/holdfast": str(self.settings),
+            "holdfast: ": "root ",
+        }
         self.terminal = Terminal(node.dir / "home", self.values)
         self.terminal.env["PATH"] = f"{RESTIC}:{self.terminal.env['PATH']}"
 

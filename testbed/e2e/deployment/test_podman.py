@@ -19,6 +19,7 @@ KEYS = ("admin", "a-long-password")
 BODIES = {"small": b"kept", "large": os.urandom(5 << 20)}
 MANUAL = (ROOT / "docs/containers.md").read_text()
 COMPOSE_FILE = re.search(r"```yaml\n(.*?)```", MANUAL, re.DOTALL)[1]
+IMAGE = re.search(r"image: (\S+)", COMPOSE_FILE)[1]
 HARDENED = "--read-only --read-only-tmpfs=false --cap-drop ALL --security-opt no-new-privileges"
 
 
