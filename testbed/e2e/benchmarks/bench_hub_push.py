@@ -16,7 +16,7 @@ from support.hub_pushes import MIB, make_weights, metered_link, watching_space
 from support.metrics import samples, scrape
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
 
-from benchmarks.bench_hub import cpu_seconds
+from benchmarks.request_cpu import cpu_seconds, node_pids
 
 SHARDS = 2
 
@@ -28,9 +28,9 @@ def write_model(cluster: Cluster, mib: int) -> Path:
 
 def compare_cpu(cluster: Cluster, hub: HubClient, mib: int, rounds: int) -> None:
     def measure(work: Callable[[], object]) -> float:
-        before = cpu_seconds(cluster)
+        before = cpu_seconds(node_pids(cluster))
         work()
-        return cpu_seconds(cluster) - before
+        return cpu_seconds(node_pids(cluster)) - before
 
     def upload_by_s3(model: Path, number: int) -> None:
         for file in model.iterdir():

@@ -25,8 +25,8 @@ AS_FOR_MINIO = """
 
 
 @contextmanager
-def running_nginx(http: str) -> Iterator[None]:
-    """Runs nginx with this content of its `http` block. Skips the test if nginx is not installed."""
+def running_nginx(http: str) -> Iterator[int]:
+    """Runs nginx with this content of its `http` block, and gives its process ID. Skips the test without nginx."""
     if not NGINX:
         pytest.skip("nginx is not installed")
     paths = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
@@ -41,7 +41,7 @@ def running_nginx(http: str) -> Iterator[None]:
 
             try:
                 until("nginx should listen", listens)
-                yield
+                yield process.pid
             finally:
                 process.kill()
 
