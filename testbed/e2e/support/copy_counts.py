@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness import BIN, Cluster, run, shared
+
 from support.preloads import compile_library
 from support.units import MIB
 
