@@ -142,6 +142,48 @@ def test_policy_dialogs_keep_newer_statements(tab, s3, bucket):
         assert get() == [statement]
 
 
+def test_public_access_is_shown_as_it_takes_effect(tab, s3, bucket):
+    state = tab.page.locator("section", has=tab.page.get_by_role("heading", name="Public access")).locator(".badge")
+    tab.open("settings", bucket=bucket)
+    tab.click("Make public")
+    tab.field("Prefix").fill("/site/")
+    refused(tab, "Make public", "Write site/")
+    office = {"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}}
+    for condition, restricts, shown in [
+        (None, False, "Public"),
+        (None, True, "Not public"),
+        ({"Bool": {"aws:SecureTransport": "true"}}, True, "Not public"),
+        (office, True, "Limited"),
+    ]:
+        grant = allow("s3:GetObject", f"{bucket}/*", Principal="*") | ({"Condition": condition} if condition else {})
+        s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [grant]}))
+        s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"RestrictPublicBuckets": restricts})
+        tab.open("settings", bucket=bucket)
+        expect(state).to_have_text(shown)
+
+
+def test_an_unused_empty_restriction_does_not_block_a_new_key(tab, cluster):
+    tab.open("keys")
+    tab.click("Create access key")
+    tab.field("Name").fill("unrestricted")
+    tab.field("Restrict it").check()
+    tab.field("Policy document").fill("")
+    tab.field("Restrict it").uncheck()
+    tab.submit("Create")
+    assert [key["policy"] for key in cluster.ask("accesskey", "list") if key["name"] == "unrestricted"] == [""]
+
+
+def test_a_refresh_keeps_selected_text(tab):
+    tab.page.clock.install()
+    tab.open("overview")
+    title = tab.page.locator(".verdict h2")
+    old = title.element_handle()
+    title.select_text()
+    tab.page.clock.fast_forward(5000)
+    old.wait_for_element_state("hidden")
+    assert tab.page.evaluate("String(getSelection())") == old.text_content()
+
+
 def test_stale_bucket_forms_are_refused(tab, cluster, s3, bucket):
     at = {"Bucket": bucket}
     default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}, "BucketKeyEnabled": True}

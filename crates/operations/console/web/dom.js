@@ -214,13 +214,53 @@ export const select = (options, chosen) =>
 export const choice = (label, box) => h("label", { class: "choice" }, box, h("span", {}, label));
 
 /**
- * Like `fill`, but keyboard focus stays on the control at the same position.
+ * The index of each node among its siblings, on the way from `parent` down to `node`.
+ * @param {Node} parent @param {Node} node @returns {number[]}
+ */
+function pathTo(parent, node) {
+  const above = node.parentNode;
+  if (node === parent || !above) return [];
+  return [
+    ...pathTo(parent, above),
+    [.../** @type {Iterable<Node>} */ (above.childNodes)].indexOf(node),
+  ];
+}
+
+/**
+ * Returns a function that selects the same text in new content, if it is at the same position.
+ * @param {Node} parent
+ */
+function saveSelection(parent) {
+  const selection = getSelection();
+  if (!selection || selection.isCollapsed) return;
+  const { anchorNode, anchorOffset, focusNode, focusOffset } = selection;
+  if (!anchorNode || !focusNode || !parent.contains(anchorNode) || !parent.contains(focusNode))
+    return;
+  const paths = [anchorNode, focusNode].map((node) => pathTo(parent, node));
+  const words = String(selection);
+  return () => {
+    const [anchor, focus] = paths.map((path) =>
+      path.reduce((node, at) => node?.childNodes[at], parent),
+    );
+    /** @param {Node} node @param {number} offset */
+    const fits = (node, offset) => node && offset <= (node.nodeValue ?? node.childNodes).length;
+    if (!fits(anchor, anchorOffset) || !fits(focus, focusOffset)) return;
+    selection.setBaseAndExtent(anchor, anchorOffset, focus, focusOffset);
+    if (String(selection) !== words) selection.removeAllRanges();
+  };
+}
+
+/**
+ * Like `fill`, but keyboard focus stays on the control at the same position, and selected text
+ * stays selected.
  * @param {Element} parent @param {Content[]} content
  */
 export function refill(parent, ...content) {
   const controls = () =>
     /** @type {HTMLElement[]} */ ([...parent.querySelectorAll("a, button, input, [tabindex]")]);
   const focused = controls().indexOf(/** @type {HTMLElement} */ (document.activeElement));
+  const restoreSelection = saveSelection(parent);
   fill(parent, ...content);
   controls()[focused]?.focus({ preventScroll: true });
+  restoreSelection?.();
 }

@@ -1,12 +1,14 @@
 // Whether a bucket is public, by its policy, its ACL and its public access block.
 
-import { hasCode, request } from "./api.js";
+import { IAM } from "./access.js";
+import { getJson, hasCode, request, requestXml } from "./api.js";
 import { KEEP_RULES } from "./bucket-policy.js";
 import { requireUnchanged } from "./conflicts.js";
 import { openDialog } from "./dialogs.js";
 import { badge, choice, field, h, input, muted, section, textButton, warning } from "./dom.js";
 import { describePolicy, policyOf, principalsOf, statementsOf } from "./policy.js";
 import { showPage } from "./router.js";
+import { refuseLeadingSlash } from "./s3.js";
 import { readAgain, readSetting, replaceSetting, writeSetting } from "./setting.js";
 import { all, element, text } from "./xml.js";
 
@@ -30,25 +32,56 @@ const publicGrants = (policy) => statementsOf(policy.body).filter(isPublicGrant)
 const isPublicAcl = (acl) =>
   all(acl.xml, "AccessControlList/Grant/Grantee/URI").some((uri) => uri.text.endsWith("AllUsers"));
 
+/**
+ * What the cluster makes of a grant to everyone. The bucket's block, its ownership controls and
+ * the nodes' settings can each override one.
+ * @param {string} bucket @param {Setting} policy
+ * @returns {Promise<"public" | "ignored" | "conditional">}
+ */
+async function effectOfGrants(bucket, policy) {
+  /** @type {{name: string, is_public: boolean}[]} */
+  const usable = await getJson(`${IAM}own-buckets`);
+  if (usable.find(({ name }) => name === bucket)?.is_public !== false) return "public";
+  const grants = publicGrants(policy);
+  if (!grants.length || grants.some((grant) => !grant.Condition)) return "ignored";
+  // Only narrow conditions keep a policy from counting as public, and so from being blocked.
+  const status = await requestXml("GET", policy.path, { query: { policyStatus: "" } }).catch(
+    unlessDenied,
+  );
+  return status && text(status, "IsPublic") === "true" ? "ignored" : "conditional";
+}
+
+/** @param {unknown} error @returns {undefined} */
+function unlessDenied(error) {
+  if (!hasCode(error, /^AccessDenied$/)) throw error;
+}
+
 /** @param {string} bucket @param {Setting} policy @param {Record<string, boolean>} allowed */
 export async function publicAccessSection(bucket, policy, allowed) {
   const [block, acl] = await Promise.all(
-    ["publicAccessBlock", "acl"].map((name) =>
-      readSetting(policy.path, name).catch((error) => {
-        if (hasCode(error, /^AccessDenied$/)) return undefined;
-        throw error;
-      }),
-    ),
+    ["publicAccessBlock", "acl"].map((name) => readSetting(policy.path, name).catch(unlessDenied)),
   );
   const isBlocked = block && BLOCKS.every(([name]) => text(block.xml, name) === "true");
   const ignoresAcls = block && text(block.xml, "IgnorePublicAcls") === "true";
   const isPublicByAcl = !ignoresAcls && acl && isPublicAcl(acl);
   const source = publicGrants(policy).length ? "policy" : isPublicByAcl && "ACL";
+  const effect = source && (await effectOfGrants(bucket, policy));
   function state() {
+    if (effect === "conditional")
+      return [
+        badge("warn", "Limited"),
+        " The bucket's policy allows access without keys, under its conditions.",
+      ];
     if (isBlocked)
       return [
         badge("good", "Blocked"),
         " No policy or ACL can make anything in this bucket public.",
+      ];
+    if (effect === "ignored")
+      return [
+        badge("idle", "Not public"),
+        ` The bucket's ${source} would allow access without keys, but is ignored, because the`,
+        " bucket's or the cluster's settings block that.",
       ];
     if (source)
       return [badge("warn", "Public"), ` The bucket's ${source} allows access without keys.`];
@@ -81,6 +114,7 @@ function makePublic(bucket, policy) {
   const prefix = input({ pattern: "[^*?$]*" });
   const lists = input({ type: "checkbox" });
   async function submit() {
+    refuseLeadingSlash(prefix.value);
     const current = await readAgain(policy);
     const statements = statementsOf(current.body);
     const grant = { Effect: "Allow", Principal: "*" };

@@ -17,6 +17,16 @@ export const parentOf = (key) => key.slice(0, key.lastIndexOf("/") + 1);
 export const etagOf = (headers) => headers.get("etag")?.replace(/^W\//, "") ?? "";
 
 /**
+ * Refuses a key or prefix that is written like the path of a URL, and would match no ordinary key.
+ * @param {string} name
+ */
+export function refuseLeadingSlash(name) {
+  if (!name.startsWith("/")) return;
+  const meant = name.replace(/^\/+/, "");
+  throw new Error(`Keys do not begin with a slash. ${meant ? `Write ${meant}` : "Leave it empty"}`);
+}
+
+/**
  * An object's headers. A failed HEAD has no body, so a GET fetches the reason.
  * @param {string} path @param {string} [versionId] @param {AbortSignal} [signal]
  */

@@ -71,7 +71,12 @@ export default async function render({ main, params, signal }) {
     const life = select(session.is_sso ? SSO_LIFETIMES : LIFETIMES);
     const editor = policyEditor(policyOf(READ_ONLY));
     const limits = h("div", { class: "stack", hidden: true }, editor.content);
-    const restricts = input({ type: "checkbox", onchange: () => limits.toggleAttribute("hidden") });
+    const restricts = input({ type: "checkbox", onchange: showLimits });
+    function showLimits() {
+      limits.hidden = !restricts.checked;
+      // A required box that is hidden and empty would silently keep the form from being sent.
+      for (const box of limits.querySelectorAll("textarea")) box.disabled = !restricts.checked;
+    }
     async function submit() {
       const days = Number(life.value);
       const expires_at = days && Math.floor(Date.now() / 1000) + days * 86_400;
