@@ -202,6 +202,10 @@ class Cluster:
         run(BIN / "testbed", "down", "--dir", self.dir, check=False)
 
 
+# `.ci/run` has a time limit, and most tests take less than a CPU second.
+costly = pytest.mark.long("it takes more than five CPU seconds")
+
+
 def in_ci_over(transport: str) -> pytest.MarkDecorator:
     """For a costly test that asks for a `cluster`: the other transport is left to the long run."""
     [other] = {"http", "https"} - {transport}

@@ -5,7 +5,7 @@ import re
 
 import pytest
 import urllib3
-from harness import BIN, ROOT, client, shared, until
+from harness import BIN, ROOT, client, costly, shared, until
 from support.releases import old as old
 from support.single_node import SingleNode
 from support.sse import SETTINGS
@@ -237,6 +237,7 @@ def add_user(node, name, password, *flags):
     node.adminctl("user", "add", name, "--password-file", file, *flags)
 
 
+@costly
 @pytest.mark.parametrize("how", ["restart_with", "apply"])
 def test_dropped_grants_are_withdrawn_until_the_file_is_reverted(node, how):
     node.restart()

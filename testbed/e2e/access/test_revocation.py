@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import botocore.exceptions
 import pytest
-from harness import TIMEOUT, client, free_port, shared, until, wait_ready
+from harness import TIMEOUT, client, costly, free_port, shared, until, wait_ready
 from support.s3_calls import error_of
 from support.users import add_key, add_user, adminctl
 
@@ -115,6 +115,7 @@ def test_what_one_node_takes_away_is_gone_everywhere(cluster, start, tmp_path):
     assert answer(root.head_object, Bucket="open", Key="late") == "404"
 
 
+@costly
 @pytest.mark.parametrize("order", ["disable", "remove"])
 def test_access_keys_end_at_every_node(cluster, order):
     """An access key that is disabled or removed at one node signs at none from the answer on. Others of its user do."""
@@ -130,6 +131,7 @@ def test_access_keys_end_at_every_node(cluster, order):
     assert {answer(client(at, *kept).list_buckets) for at in cluster.endpoints} == {None}
 
 
+@costly
 def test_what_reaches_too_few_drives_is_told(cluster):
     """While half of the nodes are away nothing can be taken away. Whoever tries learns so at once, why, and what to do;
     when he has done that, it works."""

@@ -13,7 +13,7 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 from console import allow, console_url, expect
-from harness import BIN, TIMEOUT, client, free_port, run, shared, until
+from harness import BIN, TIMEOUT, client, costly, free_port, run, shared, until
 from identity_provider import Provider
 from support.mc import find_mc
 from support.nginx import running_nginx
@@ -160,6 +160,7 @@ def test_invalid_settings_are_named(staff, tmp_path, changes, cause):
     assert done.returncode and cause in done.stdout + done.stderr
 
 
+@costly
 def test_each_provider_for_people_has_a_button(tab, staff):
     tab.page.goto(tab.url)
     buttons = tab.page.get_by_role("button", name="Sign in with")
@@ -173,6 +174,7 @@ def test_each_provider_for_people_has_a_button(tab, staff):
     tab.sees("access_denied: Not assigned")
 
 
+@costly
 def test_userinfo_adds_the_claims_of_the_same_user(cluster, tab, providers):
     guests = providers["guests"]
     guests.userinfo = {"policy": "readwrite", "email": "eve@guests.example"}
@@ -269,6 +271,7 @@ def test_an_administrator_uses_adminctl_and_mc_until_the_provider_withdraws_the_
     assert created["accessKey"] in str(mc(deputy, "idp", "openid", "accesskey", "ls", "store", "boss"))
 
 
+@costly
 @pytest.mark.parametrize(("limit", "seconds"), [(2700, 2700), (86400, 8 * 3600)])
 def test_a_session_is_as_long_as_the_policy_and_the_setting_allow(cluster, tab, staff, limit, seconds):
     longer = {"NumericGreaterThan": {"sts:DurationSeconds": str(limit)}}
@@ -283,6 +286,7 @@ def test_a_session_is_as_long_as_the_policy_and_the_setting_allow(cluster, tab, 
     assert seconds - (time.time() - began) - 1 <= left <= seconds
 
 
+@costly
 @pytest.mark.parametrize("count", [100, pytest.param(200, marks=pytest.mark.long)])
 def test_many_groups_pass_nginx(cluster, tabs, staff, nginx, count):
     groups = [f"CN={uuid.uuid4()},OU=Groups,DC=example" for _ in range(count)]

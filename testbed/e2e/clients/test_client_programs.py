@@ -8,7 +8,7 @@ import time
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import run, shared
+from harness import costly, run, shared
 from minio import Minio
 from minio.lifecycleconfig import Expiration, LifecycleConfig, Rule
 from support.mc import find_mc
@@ -137,6 +137,7 @@ def names(page):
     return [row["Key"] for row in page.get("Contents", [])] + [row["Prefix"] for row in page.get("CommonPrefixes", [])]
 
 
+@costly
 def test_delete_markers_end_a_page_early_with_a_token_that_names_no_key(node, littered):
     s3 = node.s3()
     pages = list(s3.get_paginator("list_objects_v2").paginate(Bucket=littered, Delimiter="/"))

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import TIMEOUT, Daemon, client, free_port, run, shared, until
+from harness import TIMEOUT, Daemon, client, costly, free_port, run, shared, until
 from support.mc import find_mc
 from support.minio_admin import call, send, signed
 
@@ -315,6 +315,7 @@ def test_mc_saves_settings_of_buckets(cluster, mc, tmp_path):
     mc("rb", "store/kept")
 
 
+@costly
 def test_mc_administers_users(cluster, mc, tmp_path):
     """All that `mc` can do about users, groups, policies and access keys, and what it shows. A user who was removed
     comes back from an archive with his secret key."""
@@ -333,6 +334,7 @@ def test_mc_administers_users(cluster, mc, tmp_path):
     run(*mc.command, "alias", "set", "anna", cluster.endpoints[1], "anna", "password-of-anna")
 
 
+@costly
 def test_mc_removes_the_policy_of_a_key_with_an_empty_document(cluster, mc, tmp_path):
     """As in MinIO, the document must have neither a version nor statements."""
     path = tmp_path / "policy.json"
@@ -356,6 +358,7 @@ def test_mc_removes_the_policy_of_a_key_with_an_empty_document(cluster, mc, tmp_
     mc(*svcacct, "remove", "store", "LIMITED")
 
 
+@costly
 def test_writes_go_on_while_nodes_restart():
     """`mc admin service restart` on four nodes, of which one can be spared. The node that is asked is the last: until
     it ends, it takes every write."""

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from harness import ROOT, client
+from harness import ROOT, client, costly
 from minio_server import MC, MINIO
 
 from compatibility.cases import generate, run_all
@@ -45,6 +45,7 @@ def holdfast(stores):
         yield connection
 
 
+@costly
 def test_every_difference_from_minio_has_a_reason(stores):
     cases = generate(SEED, SAMPLES)
     with ThreadPoolExecutor() as pool:

@@ -12,7 +12,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from harness import ROOT, TIMEOUT, client, free_port, run, wait_ready
+from harness import ROOT, TIMEOUT, client, costly, free_port, run, wait_ready
 from support.packages import NATIVE, build, build_two, clean_debian, need
 
 # Debian's packages are fetched and unpacked while other tests have the processors.
@@ -187,6 +187,7 @@ def test_the_tarball_makes_a_node(machine):
     assert "testbed" in machine.run("testbed", "--version").stdout
 
 
+@costly
 def test_cargo_installs_from_a_clone(tmp_path):
     """Goal: `cargo install --git URL --locked holdfast-daemon holdfast-admin-cli` works wherever it is typed. Method:
     its own trial run, with what is committed. That finds the packages, resolves all that they need, and compiles

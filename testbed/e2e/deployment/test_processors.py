@@ -7,7 +7,7 @@ import shutil
 from io import BytesIO
 
 import pytest
-from harness import BIN, Cluster
+from harness import BIN, Cluster, costly
 from objects import digest
 from support.packages import ARM, EMULATOR
 
@@ -72,6 +72,7 @@ def test_an_arm_node_returns_what_it_stored(mixed):
     assert held(cluster.s3(), "alone", stored) == stored
 
 
+@costly
 def test_a_processor_without_avx2_stores_what_others_read(tmp_path):
     """The story: such a node said "ready" and died of an illegal instruction at the first large upload. Method: objects
     of all kinds of storage and an upload in parts; then a node with all instructions reads the same drives."""

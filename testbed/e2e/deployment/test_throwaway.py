@@ -7,7 +7,7 @@ import signal
 import pytest
 from botocore.exceptions import ClientError
 from containers import Container
-from harness import client, free_port, is_ready, run, until, wait_ready
+from harness import client, costly, free_port, is_ready, run, until, wait_ready
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
 ENV = {"MINIO_ROOT_USER": "someuser", "MINIO_ROOT_PASSWORD": "somepassword"}
@@ -113,6 +113,7 @@ def test_a_new_empty_dir_replaces_the_previous_one(machine):
     until("a new drive should be created", identity.exists, details=machine.daemon.output)
 
 
+@costly
 @pytest.mark.parametrize(("mib", "size"), [(32, 1 << 20), (32, 60_000), (100, 1 << 20)])
 def test_a_small_tmpfs_stores_objects_and_recovers_from_being_full(machine, mib, size):
     machine.mount("-t", "tmpfs", "-o", f"size={mib}m", "small", machine.root / "data")

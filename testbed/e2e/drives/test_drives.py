@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 import pytest
-from harness import is_ready, run, until
+from harness import costly, is_ready, run, until
 from support.mounted_node import SCALED, Node, needs_mounts, needs_xfs
 from support.mounted_node import node as node
 from support.units import MIB
@@ -85,6 +85,7 @@ def test_covered_drive_is_missing_and_serves_again(node, disks):
     assert node.get("k") == b"kept"
 
 
+@costly
 @needs_mounts
 def test_full_store_accepts_what_frees_or_fixes_it(node):
     """A full store refused everything but deletes, and deleting a few objects freed nothing. One
@@ -138,6 +139,7 @@ def test_full_store_accepts_what_frees_or_fixes_it(node):
     node.until("the store should take objects again", lambda: node.put("k", body))
 
 
+@costly
 @needs_mounts
 def test_new_pools_are_weighted_by_bytes_and_keep_their_weights(node):
     """Two pools of four drives got half of the objects each, whatever their sizes."""
@@ -176,6 +178,7 @@ def wait_until_equally_full(node: Node, *usable_mib: int, within: float = 0.05) 
     until("the pools should be equally full", are_even, 300, details=lambda: pool_status(node))
 
 
+@costly
 @needs_mounts
 def test_a_full_node_takes_a_pool_six_times_its_size_and_both_end_up_equally_full(node):
     for drive in range(1, 11):

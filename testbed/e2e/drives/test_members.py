@@ -6,7 +6,7 @@ import contextlib
 import shutil
 
 import pytest
-from harness import until
+from harness import costly, until
 from objects import assert_served_everywhere, fill, wait_full_width
 from support.members import drives, wait_taken_in
 
@@ -47,6 +47,7 @@ def stopped(cluster, *nodes):
     cluster.start(*nodes)
 
 
+@costly
 def test_wiped_drives_are_rebuilt_with_proof(cluster):
     """One drive is wiped under its running node, another while its node is stopped; stock clients write meanwhile."""
     cluster.s3(1).create_bucket(Bucket="wiped")
@@ -71,6 +72,7 @@ def test_wiped_drives_are_rebuilt_with_proof(cluster):
     assert_served_everywhere(cluster, "wiped", bodies)
 
 
+@costly
 def test_drives_replaced_at_a_time_take_turns(cluster):
     """An operator has two drives of a set replaced, at two nodes at the same moment: one goes first, the other serves
     until it is whole, and is refused with the reason or waits; clients notice nothing."""
@@ -105,6 +107,7 @@ def test_drives_replaced_at_a_time_take_turns(cluster):
     assert_served_everywhere(cluster, "turns", bodies)
 
 
+@costly
 def test_drives_that_change_places_stay_themselves(cluster):
     """Two drives of a node are mounted in each other's place: each is served under its own identity, nothing is
     rebuilt."""
@@ -124,6 +127,7 @@ def test_drives_that_change_places_stay_themselves(cluster):
     assert cluster.log(2).count("drive moved from") == 2, cluster.log(2)[-4000:]
 
 
+@costly
 def test_a_drive_that_comes_back_older_is_taken_in_anew(cluster):
     """A drive's folder is put back as it was before its last start and what was written since: it must not serve as if
     nothing had happened, though all it says is in itself true."""

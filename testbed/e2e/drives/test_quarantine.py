@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import TIMEOUT, until
+from harness import TIMEOUT, costly, until
 from rotting import flip, places
 
 # What is on record is the same, whatever clients speak.
@@ -50,6 +50,7 @@ def put_wide(cluster, s3, key):
     return until("it should have twelve data shards", put)
 
 
+@costly
 def test_what_nobody_can_restore_is_on_record_until_it_is_gone(cluster):
     """Five of sixteen shards of one object rot, one more than its parity; of another, four. A reader meets the rot; the
     one is quarantined."""

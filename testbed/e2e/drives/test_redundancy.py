@@ -5,7 +5,7 @@ import os
 
 import pytest
 from console import console_url, root_keys
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from support.mc import find_mc
 from support.metrics import samples, scrape
 
@@ -76,6 +76,7 @@ def test_the_comparison_heals_what_the_healer_has_dropped(broken):
         assert broken.s3().get_object(Bucket="data", Key=key)["Body"].read() == body
 
 
+@costly
 def test_status_claims_no_more_than_the_unhealed_objects_survive(broken):
     def survives():
         return broken.ask("status")["survives"]
@@ -87,6 +88,7 @@ def test_status_claims_no_more_than_the_unhealed_objects_survive(broken):
     until("the sets should recover", lambda: "2 drives, 2 nodes" in broken.adminctl("set", "list").stdout)
 
 
+@costly
 def test_mc_admin_heal_reports_and_restores_the_missing_shards(broken, tmp_path):
     def missing(*options):
         alias = broken.endpoints[0].replace("://", "://{access_key}:{secret_key}@".format(**broken.facts))
@@ -100,6 +102,7 @@ def test_mc_admin_heal_reports_and_restores_the_missing_shards(broken, tmp_path)
     assert short(broken) == []
 
 
+@costly
 def test_zeroed_volumes_are_found_among_small_objects_and_healed():
     with shared(4, 1, scale="1/64") as cluster:
         s3 = cluster.s3()
@@ -151,6 +154,7 @@ def test_files_that_are_deleted_under_a_running_drive_are_restored(directory):
         assert {key: s3.get_object(Bucket="data", Key=key)["Body"].read() for key in BODIES} == BODIES
 
 
+@costly
 def test_the_console_shows_the_result(tabs):
     with shared(1, 4, scale="1/64") as cluster:
         tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))

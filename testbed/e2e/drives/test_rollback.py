@@ -7,7 +7,7 @@ import signal
 from contextlib import contextmanager
 
 import pytest
-from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_ready
+from harness import BIN, Daemon, client, costly, free_port, is_ready, run, until, wait_ready
 from objects import listed
 from support.mounted_node import needs_mounts
 from support.units import MIB
@@ -197,6 +197,7 @@ def corrupt_shard(drives, body):
     pytest.fail("no data shard was found")
 
 
+@costly
 @needs_mounts
 def test_old_files_make_space_for_the_rebuild_unless_an_object_needs_them(crowded_store):
     store = crowded_store
@@ -223,6 +224,7 @@ def test_old_files_make_space_for_the_rebuild_unless_an_object_needs_them(crowde
     store.assert_intact(2)
 
 
+@costly
 @shape(3, 1)
 def test_a_node_that_restarted_alone_closes_its_drive_when_a_peer_connects(store):
     store.snapshot(2, 2)

@@ -6,7 +6,7 @@ import itertools
 import os
 
 import pytest
-from harness import until
+from harness import costly, until
 from objects import assert_served_everywhere, digest, full_width, listed, put_in_parts, wait_full_width
 from rotting import drive_of, flip, places, scrub_all, scrub_status
 
@@ -54,6 +54,7 @@ def rot_runs(cluster, harmed, places_of):
         assert "sent to" in cluster.adminctl("scrub", *command, check=False).stdout
 
 
+@costly
 def test_rot_is_served_around_and_healed(cluster):
     """The first data shard of each object rots; every node serves it right; the drive has a whole copy again."""
     s3 = cluster.s3(1)
@@ -85,6 +86,7 @@ def test_rot_is_served_around_and_healed(cluster):
     until("whole copies should be back", all_healed)
 
 
+@costly
 def test_rot_in_a_part_of_an_object_heals(cluster):
     """One shard of each part of a completed object rots; every node serves it right; whole copies come back."""
     s3 = cluster.s3(1)

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from harness import until
+from harness import costly, until
 from objects import assert_served_everywhere, put_in_parts, wait_full_width
 from rotting import drive_of, flip, places, scrub_all, scrub_status
 
@@ -54,6 +54,7 @@ def test_rot_that_nobody_reads_is_found_and_healed(cluster):
     assert "never" not in table and "did not read" not in table, table
 
 
+@costly
 def test_a_scrub_is_held_and_goes_on(cluster):
     """Paused through one node, every drive stops, over a restart too, and goes on to a whole pass."""
     s3 = cluster.s3(1)

@@ -8,7 +8,7 @@ import shutil
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from harness import BIN, client, free_port, run, until, wait_ready
+from harness import BIN, client, costly, free_port, run, until, wait_ready
 
 ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
 
@@ -160,6 +160,7 @@ def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):
     assert reader.get_object(Bucket="data", Key="key")["Body"].read() == b"kept"
 
 
+@costly
 def test_shards_whose_locations_are_lost_are_kept_until_they_are_uploaded_again(start, folder):
     store = Store(start, folder)
     daemon = store.serve()

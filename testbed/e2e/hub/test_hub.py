@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from console import add_user, allow
-from harness import free_port, shared, until, wait_ready
+from harness import costly, free_port, shared, until, wait_ready
 from huggingface_hub import HfApi, HfFileSystem, errors
 from support.hub_models import download_original, embed, push, put, read_files
 from support.model_hub import SETTINGS, HubClient, hub_client
@@ -240,6 +240,7 @@ def test_a_missing_or_wrong_setting_is_explained(start):
     assert daemon.ended() and "HOLDFAST_HUB_BUCKET is s3://hub" in daemon.output()
 
 
+@costly
 def test_an_imported_model_computes_the_same_embedding_with_a_node_stopped(folder):
     """Downloads 24 MB from huggingface.co twice."""
     name = "Xenova/all-MiniLM-L6-v2"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from console import add_user, allow
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from huggingface_hub import HfApi, HfFileSystem, errors
 from support.hub_models import push, put
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
@@ -139,6 +139,7 @@ def test_history_of_an_earlier_release_ends_where_its_cycle_closes(cluster, hub,
     assert paged == [c, a, b]
 
 
+@costly
 def test_a_tag_refuses_pushes_before_they_upload(cluster, hub, api, folder):
     first, second = create(api, "o/tagged", 2)
     hub.hf(folder, "repos", "tag", "create", "o/tagged", "v1.0", "--revision", first)
@@ -324,6 +325,7 @@ def test_a_move_keeps_encryption(cluster, hub, api):
     assert hub.files("p/sealed") == {"f0": b"0", "f1": b"1"}
 
 
+@costly
 @pytest.mark.parametrize(
     ("step", "action", "where"),
     [(1, "PutObject", "to/*/.commits/*"), (2, "PutObject", "to/*/.refs/v1"), (3, "DeleteObject", "from/*/.files/*")],
@@ -484,6 +486,7 @@ def commits_of(cluster, name):
     return {it["revision"] for it in cluster.ask("hub", "list", name) if it["kind"] == "commit"}
 
 
+@costly
 def test_a_rule_prunes_by_itself_and_reports_its_failures(folder):
     with shared(1, 1, scale=FAST, env=SETTINGS) as cluster:
         names = ("a/damaged", "a/m", "b/m")

@@ -9,7 +9,7 @@ from urllib.request import Request, urlopen
 import pytest
 from botocore.exceptions import ClientError
 from console import add_user, allow
-from harness import free_port, shared, until, wait_ready
+from harness import costly, free_port, shared, until, wait_ready
 from huggingface_hub import HfApi, errors
 from support.hub_models import content_key, embed, push, put, read_files
 from support.hub_pulls import (
@@ -230,6 +230,7 @@ def test_a_rate_limiting_upstream_without_ranges(upstream, hubs):
     assert model.sent_bytes == 9 * MIB
 
 
+@costly
 @pytest.mark.parametrize("stored_by", ["pull", "import"])
 def test_wrong_bytes_are_neither_published_nor_resumed(cluster, upstream, hubs, stored_by):
     name = f"o/lying-{stored_by}"

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from console import add_user, allow
-from harness import client, run, shared, until
+from harness import client, costly, run, shared, until
 from huggingface_hub import HfApi, errors
 from support.balancer import balancer
 from support.hub_models import content_key, damage, download_original, push, put, read_files
@@ -105,6 +105,7 @@ def test_hf_uploads_through_a_balancer_and_stores_unchanged_files_once(cluster, 
     assert cluster.s3().get_object(Bucket="hub", Key=key)["Body"].read() == FILES["model.bin"]
 
 
+@costly
 def test_version_0_36_pushes_a_dataset_in_parts(hub, folder):
     files = FILES | {"large.bin": NOISE * 8}
     program = """if True:
@@ -259,6 +260,7 @@ def test_a_git_directory_cannot_be_pushed_but_a_stored_one_is_read_and_deleted(c
     assert hub.files("o/git") == {"w": b"1"}
 
 
+@costly
 @pytest.mark.parametrize("python", ["ci-venv", "ci-hub-0.36"])
 def test_a_file_above_50_gb_is_offered_by_xet_and_downloads_that_way(cluster, hub, folder, python):
     """No disk here holds such a file, so the list overstates its size until the client has seen the offer."""
@@ -357,6 +359,7 @@ def test_a_push_meets_a_policy_that_demands_encryption():
         assert stored["ServerSideEncryption"] == "AES256" and stored["Body"].read() == NOISE
 
 
+@costly
 def test_a_push_works_over_tls(folder, monkeypatch):
     """The URLs that the hub names for Xet must be https too."""
     with shared(1, 1, tls=True, env=SETTINGS) as cluster:
@@ -367,6 +370,7 @@ def test_a_push_works_over_tls(folder, monkeypatch):
         assert hub.endpoint.startswith("https://") and read_files(folder / "loaded").items() >= FILES.items()
 
 
+@costly
 def test_a_replica_gets_the_commit_and_nothing_that_was_staged(folder):
     with two_clusters(env=SETTINGS) as (source, replica):
         for cluster in (source, replica):

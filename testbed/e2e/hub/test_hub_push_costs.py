@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 import pytest
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from huggingface_hub import HfApi, errors
 from support.balancer import balancer
 from support.hub_models import push
@@ -354,6 +354,7 @@ def test_slow_parts_block_no_other_push(s3, link, api, upload):
         assert len(open_uploads(s3, "o/slow")) == 40
 
 
+@costly
 def test_a_commit_frees_pieces_as_it_copies_them_and_continues_after_a_kill():
     content = os.urandom(MIB) * 192
     with shared(1, 1, env=SETTINGS) as cluster:

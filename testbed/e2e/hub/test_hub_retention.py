@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from benchmarks.bench_hub_pull import cost_of_files, cycle_models
 from console import add_user, allow
-from harness import shared, until
+from harness import costly, shared, until
 from support.hub_models import content_hash, content_key, damage, push
 from support.hub_pulls import DEAD, LARGE, WEIGHTS, keys, open_weights, wait_for_parts
 from support.hub_upstream import pull_upstream
@@ -190,6 +190,7 @@ def test_prune_goes_by_the_last_use(cluster, hubs, folder):
     until("only the unused commit should be pruned", is_kept_by_its_use)
 
 
+@costly
 def test_a_fetch_writes_each_byte_once_however_long_the_list(cluster, upstream):
     # Clients read a small file only once it is stored. For a larger one, timing decides how much they read that way.
     (requests, written, read), long = (cost_of_files(cluster, upstream, count, 1024) for count in (10, 10_000))
@@ -198,6 +199,7 @@ def test_a_fetch_writes_each_byte_once_however_long_the_list(cluster, upstream):
     assert cost_of_files(cluster, upstream, 10, 2 * MIB)[1] == 2 * MIB
 
 
+@costly
 def test_ten_models_cycle_through_room_for_four(single, upstream):
     single.s3().create_bucket(Bucket="hub")
     single.s3().put_bucket_versioning(**VERSIONED)
@@ -205,6 +207,7 @@ def test_ten_models_cycle_through_room_for_four(single, upstream):
     assert failed == 0 and 0.7 < share <= 1
 
 
+@costly
 def test_the_least_recently_used_fetched_files_make_room(single, upstream, folder):
     s3 = single.s3()
     s3.create_bucket(Bucket="hub", ObjectLockEnabledForBucket=True)
@@ -260,6 +263,7 @@ def test_a_pin_keeps_a_file_that_another_commit_has_fetched(single, upstream):
     assert (hub.files(first.name), second.sent_bytes) == (second.files, 3)
 
 
+@costly
 def test_a_client_finishes_a_file_that_is_evicted_meanwhile(single, upstream):
     hub = hub_client(single)
     single.adminctl("hub", "limit", "80MiB")

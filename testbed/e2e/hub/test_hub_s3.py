@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 import pytest
 from botocore.exceptions import ClientError
 from console import add_user, allow
-from harness import ROOT, client, run, shared, until
+from harness import ROOT, client, costly, run, shared, until
 from support.hub_models import content_hash, content_key, damage, push, put, put_old_commit, read_files
 from support.hub_upstream import pull_upstream
 from support.model_hub import hub_client
@@ -274,6 +274,7 @@ def test_writes_and_deletes_do_not_damage_a_commit(cluster, s3, model):
     assert entries(s3, "list_objects_v2", Prefix=f"models/{name}/") == []
 
 
+@costly
 def test_a_mirror_restores_a_repository_that_s3_tools_have_deleted(cluster, s3, model, folder):
     name, directory = model
     url = f"s3://hub/models/{name}/"

@@ -7,7 +7,7 @@ import random
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from huggingface_hub import HfApi
 from support import model_hub
 from support.hub_models import content_hash, content_key, damage, put_old_commit
@@ -171,6 +171,7 @@ def test_a_push_on_top_of_an_earlier_releases_commit_keeps_its_weights(cluster, 
     assert objects(cluster, "o/old") == set()
 
 
+@costly
 @pytest.mark.parametrize("change", ["moved", "deleted"])
 def test_a_commit_that_has_just_lost_its_tag_is_not_pruned(cluster, push, change):
     name = f"o/tag-{change}"
@@ -339,6 +340,7 @@ def test_a_policy_for_one_organization_is_enough_to_manage_it(cluster, folder):
     assert cluster.ask("hub", "list", "kernels/") == []
 
 
+@costly
 def test_a_pulled_through_model_is_shown_completed_and_repaired(tabs):
     with running_upstream({"a": b"1", "b": b"2", "c": b"3"}) as upstream:
         settings = {"HOLDFAST_HUB_UPSTREAM": upstream.url, "HOLDFAST_HUB_ALLOW": "o/*"}

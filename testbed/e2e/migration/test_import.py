@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from botocore.exceptions import ClientError
 from event_targets import Webhook
-from harness import BIN, client, free_port, run, shared, until
+from harness import BIN, client, costly, free_port, run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
 from support.imports import LATER, PART, changes, contents, import_step, problems, put_parts, warnings
 from support.replica_requests import send
@@ -380,6 +380,7 @@ def test_keys_that_minio_hides_are_imported_by_name_and_never_removed(minio, clu
     assert [row["Key"] for row in cluster.s3().list_objects_v2(Bucket=bucket)["Contents"]] == ["a", "a/early", "a/late"]
 
 
+@costly
 def test_a_source_under_load_arrives_although_the_import_is_killed(minio, cluster, bucket, step):
     old, new = minio.s3, cluster.s3(2)
     old.create_bucket(Bucket=bucket)
@@ -428,6 +429,7 @@ def test_a_source_under_load_arrives_although_the_import_is_killed(minio, cluste
     assert "Uploads" not in new.list_multipart_uploads(Bucket=bucket)
 
 
+@costly
 def test_listings_of_several_pages_split_by_prefix(minio, cluster, bucket, step, tmp_path):
     """The pages of both sides end within the versions of a key."""
     minio.s3.create_bucket(Bucket=bucket)
@@ -443,6 +445,7 @@ def test_listings_of_several_pages_split_by_prefix(minio, cluster, bucket, step,
     assert contents(cluster.s3(), bucket, reads=False) == contents(minio.s3, bucket, reads=False)
 
 
+@costly
 def test_versions_keep_their_ids_and_order_while_a_pool_is_added(minio, bucket):
     old = minio.s3
     old.create_bucket(Bucket=bucket)
@@ -466,6 +469,7 @@ def test_versions_keep_their_ids_and_order_while_a_pool_is_added(minio, bucket):
         assert contents(cluster.s3(), bucket, reads=False) == contents(old, bucket, reads=False)
 
 
+@costly
 def test_users_follow_the_source_until_finish(folder):
     def policy(bucket):
         statement = {"Effect": "Allow", "Action": ["s3:ListBucket"], "Resource": [f"arn:aws:s3:::{bucket}"]}

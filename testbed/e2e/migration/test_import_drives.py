@@ -10,7 +10,7 @@ from contextlib import suppress
 from urllib.request import urlopen
 
 import pytest
-from harness import BIN, client, free_port, is_ready, run, shared, until, wait_ready
+from harness import BIN, client, costly, free_port, is_ready, run, shared, until, wait_ready
 from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
 from support.imports import changes, contents, import_step, problems, warnings
 from support.minio_drives import FIXTURES, SETTINGS, versions
@@ -78,6 +78,7 @@ def test_two_pools_are_imported_from_half_of_their_drives(cluster, folder, step)
     assert error_of(users["carl"].get_object, Bucket="history", Key="doc") == "InvalidAccessKeyId"
 
 
+@costly
 @needs_minio
 def test_a_restarted_minio_agrees_with_the_import_of_its_drives(cluster, folder, step):
     unpack("single", folder)
@@ -263,6 +264,7 @@ def test_a_failed_import_at_startup_waits_for_the_operator(start, folder):
     wait_ready(node.start(), node.port)
 
 
+@costly
 @pytest.mark.parametrize("has_started_before", [False, True])
 def test_provisioning_overrides_the_import_before_clients_are_served(start, folder, has_started_before):
     """In MinIO, `plain` is public and `history` is private."""

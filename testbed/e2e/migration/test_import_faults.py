@@ -7,7 +7,7 @@ import re
 from contextlib import ExitStack
 
 import pytest
-from harness import run, shared
+from harness import costly, run, shared
 from minio_server import KMS_KEY, MC, MINIO, running_minio
 from support.imports import LATER, PART, changes, contents, problems, put_parts, warnings
 from support.s3_calls import set_versioning, tag_set
@@ -224,6 +224,7 @@ def test_corrupt_source_bytes_never_replace_a_copy_that_matches_its_etag(job):
     assert job.copies() == intact | {"kms": bytes(5)}
 
 
+@costly
 @pytest.mark.parametrize(("action", "hides_minio"), [("GetObjectRetention", False), ("GetObjectLegalHold", True)])
 def test_a_lock_that_cannot_be_read_is_neither_dropped_nor_removed(job, action, hides_minio):
     job.proxy.hides_minio = hides_minio
@@ -401,6 +402,7 @@ def test_finish_fails_if_minio_cannot_be_searched_for_hidden_keys(job, fault):
     job.step("finish", "--accept-unknown", "keys")
 
 
+@costly
 def test_key_files_are_read_as_people_save_them(job, tmp_path):
     job.create("a")
     file = tmp_path / "keys"

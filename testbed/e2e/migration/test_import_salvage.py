@@ -6,7 +6,7 @@ import shutil
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from harness import BIN, run
+from harness import BIN, costly, run
 from support.releases import old as released_binary  # noqa: F401
 from support.salvaging import LOGIN, SECRET, Salvage, Store, put_all, put_parts
 
@@ -122,6 +122,7 @@ def problems(report):
     return {it["key"]: it["message"] for it in report["problems"]}
 
 
+@costly
 @pytest.mark.parametrize("release", ["this", pytest.param("previous", marks=pytest.mark.long)])
 def test_versions_metadata_locks_and_settings_are_imported(request, target, folder, release):
     if release == "this":
@@ -143,6 +144,7 @@ def test_versions_metadata_locks_and_settings_are_imported(request, target, fold
     assert contents(target, target.s3) == expected
 
 
+@costly
 def test_changed_and_foreign_files_are_not_imported(source, target, folder):
     out = folder / "out"
     Salvage(source[0], out)

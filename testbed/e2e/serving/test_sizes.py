@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 import pytest
-from harness import BIN, Cluster, client, free_port, is_taken, run, until, wait_ready
+from harness import BIN, Cluster, client, costly, free_port, is_taken, run, until, wait_ready
 from objects import digest, listed
 from support.processes import status_field
 from support.single_node import KEYS
@@ -27,6 +27,7 @@ def peak_mib(pid):
     return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
 
 
+@costly
 def test_a_small_node_makes_large_bodies_wait(start, folder):
     """Goal: with far more requests than it takes on a node refuses none, answers small ones meanwhile, and stays small.
     Method: 256 MiB and twelve requests at a time, sixty uploads of 8 MiB that no client repeats."""
@@ -82,6 +83,7 @@ def test_a_small_node_uses_no_huge_pages_and_returns_memory_after_a_load(start, 
     until("the node should return it", lambda: used_mib() < idle + 40, seconds=40, details=lambda: (idle, used_mib()))
 
 
+@costly
 def test_small_drives_behave_as_large_ones(folder):
     """Goal: borders that drives of terabytes cross are crossed here: many volumes, log segments and runs, and a
     restart over all of it. Method: a node whose drives stand for ones a thousand times as large; objects that ride in

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import daemon_logs
 import pytest
 from containers import own_mounts
-from harness import BIN, Cluster, run
+from harness import BIN, Cluster, costly, run
 
 
 def report(*args, timeout=500, program="testbed"):
@@ -88,6 +88,7 @@ def test_a_power_cut_catches_blocks_used_too_early():
     assert code == 1 and found["violations"], json.dumps(found)
 
 
+@costly
 @pytest.mark.usefixtures("mounts")
 def test_power_cuts_of_a_cluster():
     """Goal: a cluster that loses all its power loses nothing acknowledged. Method: two cuts under load."""
@@ -208,6 +209,7 @@ def test_saved_reports_give_the_same_page(folder):
     assert "of a known test" in run(*command, folder / "report", check=False).stderr
 
 
+@costly
 def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
     """Corrupts 120 blocks, on a drive of each node."""
     found = section(folder, "--only", "rot", "--percent", 1.2)

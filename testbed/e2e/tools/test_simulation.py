@@ -6,7 +6,7 @@ import shutil
 import subprocess
 
 import pytest
-from harness import BIN
+from harness import BIN, costly
 
 COMMON_PATHS = ["adoption", "seal", "hand-over", "merge", "heal", "resolve", "remedy: hardware", "remedy: command"]
 RAREST_PATHS = ["interrupted write", "re-encode", "purge"]
@@ -94,6 +94,7 @@ def test_more_seeds_pass_and_reach_every_rare_path():
     assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
 
 
+@costly
 @pytest.mark.parametrize(("shape", "parity", "name"), [("3x2", "one", "3x2 parity 1"), ("4x4", "half", "4x4 parity 8")])
 def test_low_and_high_parity_pass(shape, parity, name):
     summary = simulate(f"--seeds 1 --shapes {shape} --parities {parity}")

@@ -39,6 +39,7 @@ fn a_short_walk_breaks_nothing() {
 /// Goal: the model can see what it is for. Method: plant each bug and search for it as the command does: from a
 /// seed on that is known to show it, and on to others when a change of the model has moved what the seeds do.
 #[test]
+#[ignore = "long"]
 fn every_planted_bug_is_found() {
     for (bug, name, _) in Bug::ALL {
         let result = search(bug.part(), Some(bug), (bug.seed(), ""), Duration::from_secs(120));

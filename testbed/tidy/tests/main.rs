@@ -248,10 +248,11 @@ fn every_crate_says_what_it_owns() {
     report("crates without a head", &broken);
 }
 
-/// A test that does not run proves nothing, wherever it stands.
+/// A test that does not run proves nothing. `.ci/run --long` runs those that are ignored as long.
 #[test]
 fn every_test_runs() {
-    let is_left_out = |text: &str| text.lines().any(|l| l.trim_start().starts_with("#[ignore"));
+    let is_ignored = |line: &str| line.starts_with("#[ignore") && line != r#"#[ignore = "long"]"#;
+    let is_left_out = |text: &str| text.lines().map(str::trim_start).any(is_ignored);
     let left_out = sources().into_iter().filter(|(_, text)| is_left_out(text));
     report("tests that are left out", &left_out.map(|(name, _)| name).collect::<Vec<_>>());
 }

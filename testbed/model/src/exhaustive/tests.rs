@@ -13,6 +13,7 @@ use crate::{bugs::Bug, rng::Rng};
 /// Goal: within small bounds nothing is left to chance. Method: scenarios whose states can all be met in
 /// a second or two, on three to five drives, to their end.
 #[test]
+#[ignore = "long"]
 fn small_scenarios_are_exhausted() {
     for name in ["n3-put-get-quiet", "n3-put-delete-lost", "n4-put-lost", "n5-put-restart"] {
         let result = search(name, None, Duration::from_secs(600)).unwrap();

@@ -105,6 +105,7 @@ async fn all_nodes_start_to_send_a_whole_repair_at_once_and_send_nothing_twice()
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_long_transfer_is_sent_once_and_delays_no_small_object() {
     let source = SourceCluster::new(ONE_RULE).await;
     source.put("large").await;

@@ -30,6 +30,7 @@ impl SourceCluster {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_delete_waits_for_a_transfer_from_a_node_whose_clock_is_ahead() {
     let mut source = SourceCluster::new(ONE_RULE).await;
     source.enqueue_ahead("large", 5).await;
@@ -40,6 +41,7 @@ async fn a_delete_waits_for_a_transfer_from_a_node_whose_clock_is_ahead() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_delete_waits_for_a_repair_and_the_writes_that_it_finds_later() {
     let mut source = SourceCluster::new(ONE_RULE).await;
     let set_horizon = |source: &SourceCluster, micros| {
@@ -55,6 +57,7 @@ async fn a_delete_waits_for_a_repair_and_the_writes_that_it_finds_later() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_waiting_large_change_does_not_hide_a_write_of_the_same_version() {
     let source = SourceCluster::new(ONE_RULE).await;
     let write = VersionChange { key: "k".into(), size: 9 << 20, ..VersionChange::default() };

@@ -115,6 +115,7 @@ fn every_crash_point_of_a_sequence() {
 /// The crash test on a log of over a thousand segments, whose table the manifests store in pages.
 /// Every fifth sequence ends with corruption.
 #[test]
+#[ignore = "long"]
 fn a_long_table_of_segments_survives_any_crash() {
     let disk = long_log();
     assert!(disk.files().iter().any(|path| path == "manifest/segments"), "the table is short");
@@ -140,6 +141,7 @@ fn holes_survive_any_crash() {
 /// After corruption, an open drive returns the right bytes or an error, and never an older state. A
 /// drive that may have lost accepted records does not open.
 #[test]
+#[ignore = "long"]
 fn corruption_is_an_error_never_another_answer() {
     run_all(10, |seed| World::new(seed, Plan::Corruption).run());
     let recounted = RECOUNTED.load(Ordering::Relaxed);

@@ -97,11 +97,13 @@ async fn no_conditional_writer_of_a_hot_key_starves() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn no_conditional_writer_of_a_hot_versioned_key_starves() {
     race(true, Duration::ZERO).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_node_with_a_fast_clock_starves_no_conditional_writer() {
     for is_versioned in [false, true] {
         race(is_versioned, Duration::from_millis(400)).await;

@@ -83,6 +83,7 @@ fn is_undecided(reported: &Result<ObjectInfo, StoreError>) -> bool {
 /// had frozen it. The lack of replies was taken to mean that the upload was gone, and the client
 /// got 404 `NoSuchUpload` for acknowledged parts.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_completion_cut_short_tells_no_lie() {
     for lost in [&[0, 1, 2, 3][..], &[1, 2, 3], &[2, 3]] {
         let mut undecided = 0;

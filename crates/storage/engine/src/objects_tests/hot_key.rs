@@ -79,6 +79,7 @@ async fn overwrite(engines: &[Arc<Engine>], body: &Bytes, rounds: usize) {
 /// Drives that just restarted, or are down, cannot tell a writer whether they accepted its entry.
 /// A writer that lost then needs a later write to succeed, so the key stays hot to the end.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn small_writes_of_a_hot_key_all_succeed() {
     for fault in ["none", "restarted", "node down"] {
         let (cluster, engines) = four_engines().await;

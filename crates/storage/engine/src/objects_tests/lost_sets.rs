@@ -40,6 +40,7 @@ async fn abandon(engine: &Engine, set: u16) {
 /// INV-LOSS-2 and INV-LOSS-3. Clients change every key after the mover has died, so each copy that
 /// it left is outdated. The dead set then comes back, and is not read.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_lost_source_or_target_takes_only_its_own_keys_and_nothing_outdated_returns() {
     for [from, to] in [[[1, 0], [0, 1]], [[0, 1], [1, 0]]] {
         for millis in (5..).step_by(11) {

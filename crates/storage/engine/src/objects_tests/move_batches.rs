@@ -124,6 +124,7 @@ async fn competing_batches_succeed_although_messages_overtake_each_other() {
 /// Each mover stalls a little later than the one before, and a client replaces a version each
 /// time. All movers wake up after the move.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn movers_that_stall_at_any_step_neither_lose_nor_restore_a_version() {
     let pools = Pools::new(6).await;
     let client = &pools.gateway;

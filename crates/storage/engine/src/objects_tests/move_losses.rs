@@ -54,6 +54,7 @@ async fn refusal(engine: &Engine) -> String {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn intact_objects_move_past_hundreds_of_unreadable_ones_which_are_listed_once_lost() {
     let pools = Pools::new(4).await;
     let intact = alternate(&pools, 300).await;

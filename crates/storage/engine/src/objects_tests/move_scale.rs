@@ -160,6 +160,7 @@ async fn clients_read_their_writes_while_four_nodes_copy() {
 
 /// The worker stalls a little later each time, and wakes up after the hand-over (INV-MOVE-8).
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_worker_that_stalls_at_any_step_overwrites_nothing() {
     for millis in (120..400).step_by(14) {
         let pools = Pools::new(4).await;
@@ -279,6 +280,7 @@ async fn time_to_move(is_one_key: bool, at_once: usize, read_millis: u64) -> Dur
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn the_bodies_of_one_key_move_about_as_fast_as_those_of_many() {
     let many_keys = time_to_move(false, 32, 500).await;
     let one_key = time_to_move(true, 32, 500).await;
@@ -287,6 +289,7 @@ async fn the_bodies_of_one_key_move_about_as_fast_as_those_of_many() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn small_versions_of_one_key_move_about_as_fast_as_many_keys() {
     for at_once in [16, 32, 512] {
         let many_keys = time_to_move(false, at_once, 0).await;

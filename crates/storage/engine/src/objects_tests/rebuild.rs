@@ -385,6 +385,7 @@ async fn every_worker_reports_its_panics_and_a_rebuild_finishes_after_them() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn waiting_for_a_pause_a_rate_limit_or_offline_drives_is_not_a_failure() {
     let scene = Scene::filled().await;
     scene.lose_node().await;

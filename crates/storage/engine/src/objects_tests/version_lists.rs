@@ -155,6 +155,7 @@ async fn check(engine: &Engine, naive: &Naive, random: &SeededRandom) {
 /// The pages of both listings add up to the naive list, and the usage is its sum. Seeded writes go
 /// to two sets while versioning is enabled and suspended, and a node misses some of them.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn chained_pages_equal_a_naive_list() {
     for seed in 0..6 {
         let random = SeededRandom::new(seed);

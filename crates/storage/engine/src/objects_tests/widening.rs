@@ -81,6 +81,7 @@ struct Run {
 }
 
 #[test]
+#[ignore = "long"]
 fn widening_is_refused_beforehand_or_ends_as_planned() {
     let seeds = std::env::var("WIDENING_SEEDS").map_or(SEEDS.to_vec(), |range| {
         let (first, last) = range.split_once("..").expect("the seeds are FIRST..LAST");
