@@ -2,7 +2,7 @@
 //! refused (INV-SPACE-2). Some have a dying disk, a huge key or a cancel. Each must be refused
 //! beforehand, or end with the space and the tolerance of its plan, and with all objects.
 //!
-//! `WIDENING_SEEDS=1..100` runs other seeds.
+//! `WIDENING_SEEDS=1..100` and `--ignored` run other seeds.
 
 use std::{ops::Range, time::Duration};
 
