@@ -77,6 +77,8 @@ pub struct GatewayConfig {
     pub region: String,
     /// Encryption at rest.
     pub encryption: EncryptionConfig,
+    /// Whether the MD5 of an upload is computed for its ETag even if the client sends none.
+    pub has_md5_etags: bool,
     /// Whether buckets and objects can be public at all.
     pub allows_public: bool,
     /// The buckets in which public ACLs have no effect.
@@ -112,7 +114,7 @@ pub struct GatewayConfig {
     /// Domains for virtual-hosted-style requests: with `store.example`, the host
     /// `data.store.example` names the bucket `data`. `localhost` is always included.
     pub domains: Vec<String>,
-    /// The domain below which websites are served. Without one, PutBucketWebsite is refused.
+    /// The domains of websites, between commas. Without one, PutBucketWebsite is refused.
     pub website_domain: Option<String>,
     /// The cluster's ID as a UUID.
     pub deployment_id: String,
@@ -139,6 +141,7 @@ impl GatewayConfig {
             region: REGION_DEFAULT.to_owned(),
             deployment_id: String::new(),
             encryption: EncryptionConfig::default(),
+            has_md5_etags: true,
             allows_public: true,
             ignored_acls: IgnoredAcls::default(),
             hub_bucket: None,

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_minio_drives::{MinioParity, MinioVersion};
 use holdfast_remote::s3::{
-    CallBody, CallError, MultipartUpload, S3Call, UploadedPart, md5_in, part_count, part_ranges,
-    retrying,
+    CallBody, CallError, MultipartUpload, S3Call, UploadedPart, is_opaque, md5_in, part_count,
+    part_ranges, retrying,
 };
 use holdfast_types::limits::{PART_BYTES_MAX, PART_BYTES_MIN};
 use md5::{Digest as _, Md5};
@@ -57,7 +57,7 @@ pub(super) struct BodyTransfer<'a> {
 impl BodyTransfer<'_> {
     pub(super) async fn run(&self) -> Result<TransferOutcome, CallError> {
         let version = self.placed.version;
-        match part_count(&version.etag) {
+        match part_count(&version.etag).filter(|count| *count > 1 || !is_opaque(&version.etag)) {
             None if version.size <= PART_BYTES_MAX => self.in_one_piece().await,
             count => Box::pin(self.in_parts(count)).await,
         }
@@ -147,7 +147,7 @@ impl BodyTransfer<'_> {
         let version = self.placed.version;
         let found = self.source.details(version).await?;
         let ranges = self.source_parts(count).await?;
-        let has_md5_etag = ranges.is_some() && !found.is_kms();
+        let has_md5_etag = ranges.is_some() && !found.is_kms() && !is_opaque(&version.etag);
         let ranges = ranges.unwrap_or_else(|| part_ranges(version.size, PART_BYTES).collect());
         let headers = found.request_headers(self.kms_key);
         let (upload, has_md5s) = self.destination.create_upload(&version.key, headers).await?;

@@ -21,7 +21,7 @@ use super::{
     cache_peers::{self, PEER_ADDRESS, PeerPortConfig},
     cli::CacheArgs,
     disk_cache,
-    numbers::{parse_memory, parse_plain_http, parse_read_cache, parse_runtimes},
+    numbers::{parse_memory, parse_read_cache, parse_runtimes, parse_switch},
 };
 
 /// A cache serves only its own machine unless the operator gives it another address.
@@ -126,7 +126,7 @@ impl CacheSettings {
             allows_plaintext: env("HOLDFAST_CACHE_PLAINTEXT").map_or(Ok(false), parse_plaintext)?,
             cache_free_percent: disk_cache::read_free_percent(env)?,
             allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
-                .map_or(Ok(false), parse_plain_http)?,
+                .map_or(Ok(false), |text| parse_switch("HOLDFAST_ALLOW_PLAIN_HTTP", text))?,
             cas: TrustedCas::read(certs_dir.as_deref(), |name| env(name).map(str::to_owned)),
             certs_dir,
         })

@@ -67,8 +67,8 @@ use self::{
     console::ConsoleSettings,
     kms::KmsSettings,
     numbers::{
-        parse_arbiters, parse_memory, parse_plain_http, parse_read_cache, parse_requests,
-        parse_runtimes, parse_scale, parse_sts_duration, parse_uploads_expiry,
+        parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_runtimes,
+        parse_scale, parse_sts_duration, parse_switch, parse_uploads_expiry,
     },
     secrets::{cluster_secret, root_keys},
 };
@@ -144,6 +144,8 @@ pub struct Config {
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
     pub uploads_expiry: Option<Duration>,
+    /// Whether the MD5 of an upload is computed for its ETag even if the client sends none.
+    pub has_md5_etags: bool,
     /// The files that secrets were read from.
     pub secret_files: Vec<PathBuf>,
     /// Whether metrics can be read without authentication.
@@ -215,6 +217,7 @@ impl Config {
         let certs_dir = certs_dir.or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from));
         let certs_dir = certs_dir.map(|dir| Path::new(base).join(dir));
         let owned = |name: &str| env(name).map(str::to_owned);
+        let switch = |name, default| env(name).map_or(Ok(default), |it| parse_switch(name, it));
         let config = Self {
             role,
             listen,
@@ -226,8 +229,8 @@ impl Config {
             outbound_cas: TrustedCas::read(certs_dir.as_deref(), owned),
             outbound_proxies: ProxySettings::read(owned),
             certs_dir,
-            allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
-                .map_or(Ok(false), parse_plain_http)?,
+            allows_plain_http: switch("HOLDFAST_ALLOW_PLAIN_HTTP", false)?,
+            has_md5_etags: switch("HOLDFAST_MD5_ETAGS", true)?,
             domains: match domain.as_slice() {
                 [] => domains::parse(env("HOLDFAST_DOMAIN"))?,
                 given => domains::parse(given.iter().map(String::as_str))?,

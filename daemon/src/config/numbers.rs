@@ -97,14 +97,12 @@ pub(super) fn parse_sts_duration(text: Option<&str>) -> Result<Option<Duration>,
     })
 }
 
-pub(super) fn parse_plain_http(text: &str) -> Result<bool, FatalError> {
+/// Parses a setting that is `on` or `off`.
+pub(super) fn parse_switch(name: &str, text: &str) -> Result<bool, FatalError> {
     match text.to_ascii_lowercase().as_str() {
         "on" => Ok(true),
         "off" => Ok(false),
-        _ => Err(FatalError::new(
-            format!("invalid settings: HOLDFAST_ALLOW_PLAIN_HTTP is {text}"),
-            "use on or off",
-        )),
+        _ => Err(FatalError::new(format!("invalid settings: {name} is {text}"), "use on or off")),
     }
 }
 

@@ -68,6 +68,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ),
         ("HOLDFAST_STS_MAX_DURATION", config.sts_duration_max.map(|time| format!("{time:?}"))),
         ("HOLDFAST_STALE_UPLOADS_EXPIRY", config.uploads_expiry.map(|time| format!("{time:?}"))),
+        ("HOLDFAST_MD5_ETAGS", (!config.has_md5_etags).then(|| "off".to_owned())),
         ("HOLDFAST_SCALE", (config.scale != 1).then(|| config.scale.to_string())),
     ];
     let all = all.into_iter().chain(config.console.redacted()).chain(config.kms.redacted());

@@ -12,13 +12,10 @@
 //! | `integrity_headers` | Parsing the declared length, Content-MD5 and checksum |
 //! | `upload_body` | Verifying the data against those declared values |
 //! | `replayable` | Keeping a small body for a retry |
-//! | `body_hasher`, `hash_pool` | Hashing one body, and many bodies together |
 //! | `memory_budget` | Limiting the buffered data of all requests together |
 //! | `waiting_room` | Limiting the bodies that are read before their requests are authorized |
 
 pub(crate) mod aws_chunked;
-pub(crate) mod body_hasher;
-mod hash_pool;
 pub(crate) mod integrity_headers;
 pub(crate) mod lingering_close;
 pub(crate) mod memory_budget;

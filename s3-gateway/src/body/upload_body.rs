@@ -11,12 +11,12 @@ use futures::Stream;
 use holdfast_engine_api::{
     StoreError,
     api::{Body, BodyDigest},
+    body_hasher::BodyHasher,
     meta::Checksum,
 };
 
 use crate::{
     body::{
-        body_hasher::BodyHasher,
         integrity_headers::{ChecksumSource, IntegrityHeaders, header_name},
         request_body::RequestBody,
     },
@@ -36,14 +36,15 @@ pub(crate) struct UploadBody {
     lane: BodyHasher,
     seen: u64,
     ended: bool,
-    digest: BodyDigest,
+    /// Set once the body is verified.
+    digest: Option<BodyDigest>,
 }
 
 impl UploadBody {
     pub(crate) fn new(source: RequestBody, announced: IntegrityHeaders) -> Self {
         let algorithm = announced.checksum.as_ref().map(|(algorithm, _)| *algorithm);
         let lane = BodyHasher::new(algorithm, announced.length);
-        Self { source, announced, lane, seen: 0, ended: false, digest: BodyDigest::default() }
+        Self { source, announced, lane, seen: 0, ended: false, digest: None }
     }
 
     fn take_in(&mut self, mut bytes: Bytes) -> Result<Bytes, StoreError> {
@@ -68,7 +69,7 @@ impl UploadBody {
         if let (Some(checksum), Some((_, source))) = (&digest.checksum, &self.announced.checksum) {
             self.verify_checksum(checksum, source)?;
         }
-        self.digest = digest;
+        self.digest = Some(digest);
         Ok(())
     }
 
@@ -123,7 +124,7 @@ impl Stream for UploadBody {
                 piece => return Poll::Ready(piece),
             }
         }
-        if !this.digest.etag.is_empty() {
+        if this.digest.is_some() {
             return Poll::Ready(None);
         }
         let digest = ready!(this.lane.poll_finish(context))?;
@@ -133,6 +134,12 @@ impl Stream for UploadBody {
 
 impl Body for UploadBody {
     fn digest(&mut self) -> BodyDigest {
-        std::mem::take(&mut self.digest)
+        self.digest.take().unwrap_or_default()
+    }
+
+    fn skip_md5(&mut self) {
+        if self.announced.md5.is_none() {
+            self.lane.skip_md5();
+        }
     }
 }

@@ -98,6 +98,7 @@ pub(crate) struct GatewayEnvironment {
     pub(crate) website_domain: Option<String>,
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
+    pub(crate) has_md5_etags: bool,
     pub(crate) destinations: Arc<DestinationRegistry>,
     tickets: Option<Arc<TicketSeal>>,
 }
@@ -246,6 +247,7 @@ impl Operations {
             website_domain: config.website_domain.clone(),
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
+            has_md5_etags: config.has_md5_etags,
             destinations: services.destinations.clone(),
             tickets: config.tickets.clone(),
         };

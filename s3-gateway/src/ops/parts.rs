@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use holdfast_engine_api::{
-    api::{self, PartInfo, Wanted},
+    api::{self, Body as _, PartInfo, Wanted},
     checksum::Algorithm,
 };
-use holdfast_types::limits::PAGE_KEYS_MAX;
+use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -57,7 +57,14 @@ pub(crate) async fn upload(
         announced.checksum = algorithm.map(|algorithm| (algorithm, ChecksumSource::Computed));
     }
     put.checksum = announced.checksum.as_ref().map(|(algorithm, _)| *algorithm);
-    let body = UploadBody::new(sent, announced);
+    let mut body = UploadBody::new(sent, announced);
+    // An import checks the MD5s of its parts, and older nodes complete no upload without them.
+    if !gateway.names.has_md5_etags
+        && !put.is_replica
+        && gateway.store.require_level(ClusterLevel::RECORDS, "a part without an MD5").await.is_ok()
+    {
+        body.skip_md5();
+    }
     let sent = gateway.store.put_part(put, Box::pin(body)).await;
     let PartInfo { part, envelope, .. } = sent.map_err(s3_error)?;
     let mut output = UploadPartOutput { e_tag: Some(etag(&part.etag)), ..Default::default() };

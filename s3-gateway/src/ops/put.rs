@@ -1,7 +1,11 @@
 //! PutObject.
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, api, checksum::Algorithm};
+use holdfast_engine_api::{
+    StoreError,
+    api::{self, Body as _},
+    checksum::Algorithm,
+};
 use holdfast_types::limits::{INLINE_SHARD_BYTES_MAX, PART_BYTES_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -64,7 +68,11 @@ pub(crate) async fn put(
         encryption,
         replica,
     };
-    let body = UploadBody::new(sent, announced);
+    let mut body = UploadBody::new(sent, announced);
+    // The MD5 of an empty body costs nothing, and some clients recognize directories by it.
+    if !gateway.names.has_md5_etags && put.length != Some(0) && put.replica.is_none() {
+        body.skip_md5();
+    }
     let info = if put.length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX) {
         put_small(gateway, put, ReplayableBody::new(body)).await?
     } else {

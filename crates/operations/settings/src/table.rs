@@ -265,6 +265,12 @@ const BUCKETS: SettingGroup = SettingGroup {
              this long, such as `24h`, `1h30m` or `7d`; `0` means off",
         )
         .minio(&["MINIO_API_STALE_UPLOADS_EXPIRY"]),
+        Setting::new(
+            "HOLDFAST_MD5_ETAGS",
+            "`on`",
+            "`off`, or MinIO's `--no-compat`, [saves the MD5](minio.md#etags-without-md5) of \
+             uploads",
+        ),
     ],
 };
 

@@ -25,6 +25,10 @@ pub use crate::{attributes::ObjectAttributes, checksum::BodyDigest};
 pub trait Body: Stream<Item = Result<Bytes, StoreError>> + Send + Unpin {
     /// Called once, after the stream ended without an error.
     fn digest(&mut self) -> BodyDigest;
+
+    /// Says, before the first byte is read, that the ETag need not be the MD5. The digest's ETag
+    /// may then be empty.
+    fn skip_md5(&mut self) {}
 }
 
 /// A body of unknown kind.

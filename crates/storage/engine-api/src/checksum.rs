@@ -57,7 +57,7 @@ impl Algorithm {
     ];
 
     /// The algorithm for a body that is sent without a checksum, as in S3. It is twelve times as
-    /// fast as MD5, which every body needs anyway.
+    /// fast as MD5.
     pub const DEFAULT: Self = Self::Crc64Nvme;
 
     /// The algorithm with this S3 name.
@@ -190,7 +190,7 @@ fn crc_value(bytes: &[u8]) -> u64 {
 /// The digests of a complete body.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BodyDigest {
-    /// MD5 in hex.
+    /// MD5 in hex, or empty if it was not computed.
     pub etag: String,
     /// The additional checksum to store, if one was computed.
     pub checksum: Option<Checksum>,
@@ -198,7 +198,7 @@ pub struct BodyDigest {
 
 /// Computes a body's MD5, and optionally an additional checksum, incrementally.
 pub struct Digester {
-    md5: Md5,
+    md5: Option<Md5>,
     additional: Option<Algorithm>,
     /// Computes the additional checksum. `None` if there is none, or if it is MD5 too.
     hasher: Option<Hasher>,
@@ -209,12 +209,24 @@ impl Digester {
     #[must_use]
     pub fn new(additional: Option<Algorithm>) -> Self {
         let hasher = additional.filter(|kind| *kind != Algorithm::Md5).map(Hasher::new);
-        Self { md5: Md5::new(), additional, hasher }
+        Self { md5: Some(Md5::new()), additional, hasher }
+    }
+
+    /// Stops computing the MD5, unless it is the additional checksum too.
+    pub(crate) fn skip_md5(&mut self) {
+        self.md5.take_if(|_| self.additional != Some(Algorithm::Md5));
+    }
+
+    /// Whether the MD5 is computed.
+    pub(crate) const fn has_md5(&self) -> bool {
+        self.md5.is_some()
     }
 
     /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.md5.update(bytes);
+        if let Some(md5) = &mut self.md5 {
+            md5.update(bytes);
+        }
         if let Some(hasher) = &mut self.hasher {
             hasher.update(bytes);
         }
@@ -222,40 +234,45 @@ impl Digester {
 
     /// Has the effect of [`Self::update`] on each of several bodies. Their MD5s are computed
     /// together, which is much cheaper.
-    pub fn update_many(bodies: &mut [(&mut Self, &[u8])]) {
+    pub(crate) fn update_many(bodies: &mut [(&mut Self, &[u8])]) {
         for (digester, bytes) in bodies.iter_mut() {
             if let Some(hasher) = &mut digester.hasher {
                 hasher.update(bytes);
             }
         }
-        let streams = bodies.iter_mut().map(|(digester, bytes)| (&mut digester.md5, *bytes));
+        let streams = bodies.iter_mut().filter_map(|(it, bytes)| Some((it.md5.as_mut()?, *bytes)));
         update_many(&mut streams.collect::<Vec<_>>());
     }
 
     /// How many bodies [`Self::update_many`] can hash at about the cost of one.
-    #[must_use]
-    pub fn at_once() -> usize {
+    pub(crate) fn at_once() -> usize {
         holdfast_hashes::streams_at_once::<Md5Function>()
     }
 
     /// Whether the additional checksum is so slow that it would delay other bodies in
     /// [`Self::update_many`].
-    #[must_use]
-    pub const fn is_slow(&self) -> bool {
+    pub(crate) const fn is_slow(&self) -> bool {
         matches!(self.additional, Some(Algorithm::Sha1 | Algorithm::Sha256 | Algorithm::Sha512))
     }
 
     /// The digests of all bytes that were hashed.
     #[must_use]
     pub fn finish(self) -> BodyDigest {
-        let md5 = self.md5.finish();
+        let md5 = self.md5.map_or_else(Vec::new, |md5| md5.finish().to_vec());
         let checksum = self.additional.map(|algorithm| {
-            let value = self.hasher.map_or(md5.to_vec(), |hasher| hasher.finish(algorithm));
+            let value = self.hasher.map_or_else(|| md5.clone(), |hasher| hasher.finish(algorithm));
             let (algorithm, value) = (algorithm.name().to_owned(), STANDARD.encode(value));
             Checksum { algorithm, value, composite: false }
         });
         BodyDigest { etag: hex::encode(md5), checksum }
     }
+}
+
+/// The ETag of a body whose MD5 was not computed. It has the form of a multipart object's, which
+/// clients do not compare with an MD5, and eight zeros that tell it from one.
+#[must_use]
+pub fn opaque_etag(unique: u128, parts: usize) -> String {
+    format!("{:024x}00000000-{parts}", unique >> 32)
 }
 
 /// One part's input to the checksum of a multipart object.

@@ -11,6 +11,7 @@
 //! | [`api`], [`conditions`], [`error`] | their requests, preconditions, replies and errors |
 //! | `replica` | how a version from another store compares with a stored one |
 //! | [`meta`], [`attributes`], [`checksum`] | the stored metadata of an object |
+//! | [`body_hasher`], `hash_pool` | hashing one body, and many bodies together |
 //! | [`settings`], [`settings_check`] | bucket settings, and the rules for changing them |
 //! | [`bucket_lock`], `site_setting` | two of those: object lock, and the role in a pair of sites |
 //! | [`shared_settings`] | the settings that two sites share |
@@ -23,6 +24,7 @@
 
 pub mod api;
 pub mod attributes;
+pub mod body_hasher;
 pub mod bucket_lock;
 pub mod checksum;
 pub mod conditions;
@@ -30,6 +32,7 @@ pub mod documents;
 pub mod error;
 pub mod events;
 pub mod fair_pool;
+mod hash_pool;
 pub mod keys;
 pub mod meta;
 mod object_store;

@@ -130,7 +130,7 @@ pub const INITIATOR: &str = "x-amz-upload-initiator";
 pub struct ObjectMeta {
     /// Bytes of the body.
     pub size: u64,
-    /// Entity tag without quotes: MD5 in hex, `MD5-N` for multipart objects.
+    /// Entity tag without quotes: MD5 in hex, `MD5-N` for multipart objects, or opaque.
     pub etag: String,
     /// Last-Modified: the writer's clock, microseconds since the Unix epoch. Survives adoption.
     pub modified_micros: u64,

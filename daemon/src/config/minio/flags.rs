@@ -16,6 +16,9 @@ const SAME: [(&str, &str); 4] = [
     ("-S", "CERTS_DIR"),
 ];
 
+/// The flag with which MinIO computes no MD5 that a client has not asked for.
+const NO_COMPAT: &str = "--no-compat";
+
 const QUOTES: [char; 2] = ['"', '\''];
 
 /// The flags for MinIO's legacy configuration directory, of which MinIO reads only `certs`.
@@ -36,7 +39,7 @@ const OTHERS: [(&[&str], bool, &str); 9] = [
     (&["--license"], true, NO_LICENSE),
     (&["--object-naming", "--object-name"], true, ANY_KEY),
     (&["--api"], true, "Holdfast always serves the S3 API, and has no S3 Express mode"),
-    (&["--compat", "--no-compat"], false, NOTHING_ALIKE),
+    (&["--compat"], false, "it is the default"),
     (
         &[
             "--ftp",
@@ -79,9 +82,8 @@ pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
         let text = word.to_str().unwrap_or_default();
         let flag = text.split_once('=').map_or(text, |(flag, _)| flag);
         let is_dir = SETTINGS_DIR.contains(&flag);
-        let Some(has_value) =
-            other(flag).map(|(has_value, _)| has_value).or(is_dir.then_some(true))
-        else {
+        let translated = (is_dir || flag == NO_COMPAT).then_some(is_dir);
+        let Some(has_value) = other(flag).map(|(has_value, _)| has_value).or(translated) else {
             let unquoted = without_quotes(ours.last(), text);
             ours.push(unquoted.map_or(word, OsString::from));
             continue;
@@ -134,6 +136,8 @@ impl Translated {
             };
             if let Some((_, ours)) = SAME.iter().find(|(name, _)| *name == flag) {
                 self.take(ours, &format!("{flag}{place}"), value(), is_open);
+            } else if flag == NO_COMPAT {
+                self.take("MD5_ETAGS", &format!("{flag}{place}"), "off".to_owned(), is_open);
             } else if SETTINGS_DIR.contains(&flag) {
                 settings_dir = Some((format!("{flag}{place}"), value()));
             } else if flag.starts_with('-') {
@@ -194,6 +198,17 @@ mod tests {
             false => Err(io::ErrorKind::NotFound.into()),
         };
         Translated::of(variables, &flags, |_| true, read).expect("flags")
+    }
+
+    #[test]
+    fn no_compat_turns_md5_etags_off() {
+        let with = "minio server --no-compat /data";
+        let without = "minio server /data";
+        for (line, options) in [(with, ""), (without, "--no-compat"), (with, "--no-compat")] {
+            let found = start(line, options, None);
+            assert_eq!((found.get("HOLDFAST_MD5_ETAGS"), found.notes.len()), (Some("off"), 0));
+        }
+        assert_eq!(start(without, "--compat", None).get("HOLDFAST_MD5_ETAGS"), None);
     }
 
     /// Old MinIO units start with the certificates that they had. Each ignored flag causes one

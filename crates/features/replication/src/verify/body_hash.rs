@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use holdfast_hashes::Md5;
 use holdfast_jobs::JobError;
-use holdfast_remote::s3::part_count;
+use holdfast_remote::s3::{is_opaque, part_count};
 use holdfast_services::destinations::DestinationKind;
 use http::{HeaderMap, Method};
 
@@ -90,12 +90,13 @@ impl BodyHash {
 }
 
 /// Asks the destination for the size of each part of a multipart object. Returns `None` unless it
-/// reports parts that add up to the object's size.
+/// reports parts that add up to the object's size, and the ETag can be computed from them.
 async fn part_sizes(
     copy: &RemoteCopy<'_>,
     version: &RemoteVersion,
 ) -> Result<Option<VecDeque<u64>>, JobError> {
-    let Some(count) = part_count(&version.meta.etag) else { return Ok(None) };
+    let etag = &version.meta.etag;
+    let Some(count) = part_count(etag).filter(|_| !is_opaque(etag)) else { return Ok(None) };
     let size_of = |number: usize| {
         let call = copy.call(Method::HEAD).accepting_gzip(version.is_gzip());
         let call = call.query("partNumber", number.to_string());

@@ -14,3 +14,11 @@ pub fn md5_in(etag: &str) -> Option<[u8; 16]> {
 pub fn part_count(etag: &str) -> Option<usize> {
     etag.split_once('-')?.1.parse().ok().filter(|count| (1..=PARTS_MAX).contains(count))
 }
+
+/// Whether Holdfast has made an ETag without an MD5 (docs/internals/protocol/objects.md, "ETags").
+/// One in 2^32 of the other multipart ETags looks so too.
+#[must_use]
+pub fn is_opaque(etag: &str) -> bool {
+    let digest = etag.split_once('-').and_then(|(digits, _)| md5_in(digits));
+    digest.is_some_and(|digest| digest.ends_with(&[0; 4]))
+}

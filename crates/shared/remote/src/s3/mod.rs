@@ -27,7 +27,7 @@ pub use self::{
     client::{PooledClient, retrying},
     endpoint::S3Endpoint,
     error::{CallError, ErrorDocument, ServerRole},
-    etag::{md5_in, part_count},
+    etag::{is_opaque, md5_in, part_count},
     listing::{ListedPage, ListingCursor, LoopDetector, PageMarker, PagedLister},
     multipart::{MultipartUpload, ReceivedParts, UploadedPart, part_bytes, part_ranges, read_part},
     xml::{XmlElement, expect_root},

@@ -69,6 +69,21 @@ impl ObjectKey {
         };
         Ok(Some(Box::new(Self { key, envelope: envelope.clone() })))
     }
+
+    /// Whether a new object with `sse` would have its key wrapped as this one is: in the same mode,
+    /// with the same context, and by the same version of the same key.
+    pub(crate) async fn is_wrapped_as(
+        &self,
+        keys: &KeyRing,
+        sse: &Sse,
+        (bucket, key): (BucketId, &[u8]),
+    ) -> bool {
+        let Ok((new, wrapping_key)) = empty_envelope(keys, sse).await else { return false };
+        let old = &self.envelope;
+        (new.mode, &new.context) == (old.mode, &old.context)
+            && key_name(&new.key_id) == key_name(&old.key_id)
+            && old.open(&wrapping_key, ObjectName { bucket: bucket.0, key }).is_ok()
+    }
 }
 
 /// Rewraps the object key. The envelope names a key of the key ring, whose current version is used.

@@ -12,9 +12,11 @@ use holdfast_crypt::{Mode, segments, stream::Encryptor};
 use holdfast_engine_api::{
     StoreError,
     api::{Body, BodyDigest, BoxBody},
+    checksum::opaque_etag,
     meta::Encryption,
 };
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits::PART_BYTES_MAX};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::body::{Bodies, data::Received};
 
@@ -48,20 +50,27 @@ pub(crate) async fn receive(
     if length.is_some_and(|length| length > PART_BYTES_MAX) {
         return Err(StoreError::EntityTooLarge);
     }
+    // With SSE-S3, clients expect the ETag to be the MD5. In the other modes the ETag is a keyed
+    // hash, because an MD5 would confirm a guess of the body.
+    let etag_key = key.filter(|key| key.envelope.mode() != Mode::S3);
+    if etag_key.is_some() {
+        body.skip_md5();
+    }
     let mut headers = Bytes::new();
     if let Some(key) = key {
         (body, headers) = EncryptedBody::start(key, part, body, length);
         length = length.map(segments::stored_len);
     }
     let mut received = bodies.receive(stamp, register, operation, body, length).await?;
+    if received.digest.etag.is_empty() {
+        received.digest.etag = etag_without_md5(&target, &received);
+    }
+    if let Some(key) = etag_key {
+        received.digest.etag = key.key.keyed_etag(&received.digest.etag);
+    }
     let encryption = key.map(|key| {
         received.size = segments::plain_len(received.size).expect("the ciphertext is complete");
-        let BodyDigest { etag, checksum } = &mut received.digest;
-        // With SSE-S3, clients expect the ETag to be the MD5. In the other modes the ETag is a
-        // keyed hash, because an MD5 would confirm a guess of the body.
-        if key.envelope.mode() != Mode::S3 {
-            *etag = key.key.keyed_etag(etag);
-        }
+        let checksum = &received.digest.checksum;
         Box::new(Encryption {
             envelope: (part == WHOLE_OBJECT).then(|| key.envelope.clone()),
             headers,
@@ -73,6 +82,19 @@ pub(crate) async fn receive(
         return Err(StoreError::EntityTooLarge);
     }
     Ok((received, encryption))
+}
+
+/// The ETag of a body without an MD5. A part that is sent twice gets the same one, so that a
+/// delayed first attempt does not invalidate the ETag that the client has from its second.
+fn etag_without_md5(target: &BodyTarget<'_>, received: &Received) -> String {
+    let unique = match received.digest.checksum.as_ref().filter(|_| target.part != WHOLE_OBJECT) {
+        Some(checksum) => {
+            let size = received.size.to_be_bytes();
+            xxh3_128(&[&target.register.name[..], &size[..], checksum.value.as_bytes()].concat())
+        }
+        None => xxh3_128(&target.operation.0.to_be_bytes()),
+    };
+    opaque_etag(unique, 1)
 }
 
 /// The ciphertext of a body, one segment at a time. Encrypting a segment takes about 30 us, which

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo},
-    checksum::{Algorithm, PartSum, of_parts},
+    checksum::{Algorithm, PartSum, of_parts, opaque_etag},
     meta::{Checksum, Encryption, INITIATOR, PartMeta},
 };
 use holdfast_hashes::Md5;
@@ -251,18 +251,24 @@ fn check_value(computed: Option<&Checksum>, announced: &AnnouncedObject) -> Resu
     })
 }
 
-/// S3's ETag of a multipart object: the MD5 of the parts' MD5s, followed by their number. `None` if
-/// a part's ETag is not an MD5 in hex.
+/// S3's ETag of a multipart object: the MD5 of the parts' MD5s, followed by their number. It is
+/// opaque if a part's ETag is. `None` if a part's ETag is neither that nor an MD5 in hex.
 fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
     let mut md5 = Md5::new();
     let mut count = 0_usize;
     let mut sum = [0; 16];
+    let mut has_md5s = true;
     for etag in etags {
-        hex::decode_to_slice(etag, &mut sum).ok()?;
+        let opaque_digits = etag.strip_suffix("-1");
+        has_md5s &= opaque_digits.is_none();
+        hex::decode_to_slice(opaque_digits.unwrap_or(etag), &mut sum).ok()?;
         md5.update(&sum);
         count += 1;
     }
-    Some(format!("{}-{count}", hex::encode(md5.finish())))
+    Some(match has_md5s {
+        true => format!("{}-{count}", hex::encode(md5.finish())),
+        false => opaque_etag(u128::from_be_bytes(md5.finish()), count),
+    })
 }
 
 #[cfg(test)]
@@ -438,5 +444,7 @@ mod tests {
         let etag = multipart_etag(tags.iter().map(String::as_str));
         assert_eq!(etag.as_deref(), Some("b2add96cc9702bbf4efb0ccdfc6b7747-3"));
         assert_eq!(multipart_etag(["+1111111111111111111111111111111"].into_iter()), None);
+        let mixed = multipart_etag([&tags[0][..], &opaque_etag(7 << 32, 1)].into_iter());
+        assert!(mixed.is_some_and(|it| it.ends_with("00000000-2")));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A copy reads and verifies the source, and stores its own bytes, so keys never share bytes. A
 //! copy of an object onto itself goes through [`super::rewrite`] instead, which keeps the stored
-//! bytes where possible. That requires a bucket without versions, and that neither the source nor
-//! the copy is encrypted. A copy of an encrypted object is always encrypted (INV-CRYPT-9).
+//! bytes where possible. That requires a bucket without versions, and that the encryption stays as
+//! it is. A copy of an encrypted object is always encrypted (INV-CRYPT-9).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,6 +24,8 @@ use holdfast_types::VersionId;
 
 use crate::{
     bucket::LiveBucket,
+    encryption::{self, ObjectKey},
+    live_meta::live_meta,
     multipart::{Uploads, check_number},
 };
 
@@ -33,7 +35,7 @@ use super::{
     rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
-/// Ends a metadata-only copy when the object turns out to be encrypted. No client sees this error.
+/// Ends a metadata-only copy when the object needs a new key. No client sees this error.
 const NEEDS_NEW_BYTES: StoreError = StoreError::Unsupported { what: "keeping encrypted bytes" };
 
 /// Copies objects to objects and to parts.
@@ -49,9 +51,7 @@ impl Copies {
         let onto_itself = copy.source.bucket == copy.bucket && copy.source.key == copy.key;
         if onto_itself
             && copy.source.version.is_none_or(VersionId::is_null)
-            && copy.encryption.is_none()
-            && copy.default_encryption.is_none()
-            && let Some(target) = self.rewrite(&copy).await?
+            && let Some(target) = Box::pin(self.rewrite(&copy)).await?
         {
             return Ok(Copied { target, source_version: VersionId::NULL });
         }
@@ -60,8 +60,8 @@ impl Copies {
         let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
         let attributes = target_attributes(&copy, &meta)?;
-        let inherited = meta.envelope().map(Sse::inherited_from);
-        let encryption = copy.encryption.or(inherited).or(copy.default_encryption);
+        let encryption = target_encryption(&copy, &meta);
+        let body = digested(read.body, (&meta, &read.range), algorithm);
         // An encrypted copy onto the same key must not undo a write that came after the source was
         // read.
         let replaces_source = onto_itself && copy.source.version.is_none() && encryption.is_some();
@@ -80,7 +80,7 @@ impl Copies {
             replica: None,
         };
         let bucket = self.objects.buckets.allowed(&put.bucket).await?;
-        match self.objects.put_under(bucket, put, digested(read.body, algorithm)).await {
+        match self.objects.put_under(bucket, put, body).await {
             Err(StoreError::PreconditionFailed { .. }) if replaces_source => {
                 Err(StoreError::ConditionalConflict)
             }
@@ -89,44 +89,75 @@ impl Copies {
     }
 
     /// Copies an object onto itself by replacing its metadata. Returns `None` if the bucket has
-    /// versions. Also returns `None` if the object is encrypted, because the copy must be encrypted
-    /// with a new key.
+    /// versions, or if the copy must be encrypted with a new key.
     async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
-        let revise = |old: &ObjectMeta| {
-            if old.encryption.is_some() {
-                return Err(NEEDS_NEW_BYTES);
-            }
-            check_copy_source(&copy.source.conditions, old)?;
-            check_write(&copy.conditions, Some(old))?;
-            let attributes = target_attributes(copy, old)?;
-            let modified_micros = self.objects.sets.now_micros();
-            // A bucket without versions has no object lock.
-            let lock = lock_of_new_version(&BTreeMap::new(), attributes.lock, modified_micros)?;
-            let attributes = ObjectAttributes { lock, ..attributes };
-            let meta = ObjectMeta { modified_micros, origin: None, ..old.clone() };
-            let meta = meta.with_attributes(attributes);
-            Ok(NewMetadata { meta, sums: DigestPolicy::Fresh(kind) })
-        };
-        let object = (copy.bucket.as_str(), &copy.key);
-        let rewriting = &MetadataRewrite {
-            objects: &self.objects,
-            object,
-            version: None,
-            bypass_governance: false,
-            change: Some((ObjectChange::Created, WriteCause::Client)),
-            revise: &revise,
-        };
         let work = |live: LiveBucket| async move {
-            match live.destination().is_ranked() {
-                true => Ok(None),
-                false => match rewriting.under(live).await {
-                    Err(error) if error == NEEDS_NEW_BYTES => Ok(None),
-                    outcome => outcome.map(Some),
-                },
+            if live.destination().is_ranked() {
+                return Ok(None);
             }
+            let key = self.reusable_key(copy, &live).await;
+            let key = key.as_deref();
+            let rewriting = MetadataRewrite {
+                objects: &self.objects,
+                object: (&copy.bucket, &copy.key),
+                version: None,
+                bypass_governance: false,
+                change: Some((ObjectChange::Created, WriteCause::Client)),
+                revise: &|old| self.rewritten(copy, kind, key, old),
+            };
+            let mut info = match rewriting.under(live).await {
+                Err(error) if error == NEEDS_NEW_BYTES => return Ok(None),
+                outcome => outcome?,
+            };
+            if let Some(key) = key {
+                encryption::reveal(key, &mut info.meta)?;
+            }
+            Ok(Some(info))
         };
         self.objects.buckets.with_live(&copy.bucket, work).await
+    }
+
+    /// The object's key, if it has one that a copy onto itself can keep. A copy that keeps the
+    /// metadata is made to get a new key. After an error, the copy fails in the usual way.
+    async fn reusable_key(&self, copy: &CopyObject, live: &LiveBucket) -> Option<Box<ObjectKey>> {
+        if !copy.replace_metadata {
+            return None;
+        }
+        let stored = self.objects.stored(&copy.bucket, &copy.key).await.ok()?;
+        let meta = live_meta(Some(&stored.candidate)).ok()??;
+        let customer_key = copy.source.key_access.as_ref().and_then(|it| it.customer_key.as_ref());
+        let keys = &self.objects.keys;
+        let object = (live.stamp.id, &copy.key[..]);
+        let key = ObjectKey::open(keys, meta.envelope(), customer_key, object).await.ok()??;
+        key.is_wrapped_as(keys, &target_encryption(copy, &meta)?, object).await.then_some(key)
+    }
+
+    /// The record that a copy onto itself makes of `old`. `key` is from [`Self::reusable_key`].
+    fn rewritten(
+        &self,
+        copy: &CopyObject,
+        kind: Option<Algorithm>,
+        key: Option<&ObjectKey>,
+        old: &ObjectMeta,
+    ) -> Result<NewMetadata, StoreError> {
+        let sums = digest_policy(old, kind);
+        let keeps_encryption = match key {
+            Some(key) => old.envelope() == Some(&key.envelope) && sums == DigestPolicy::Copied,
+            None => old.encryption.is_none() && target_encryption(copy, old).is_none(),
+        };
+        if !keeps_encryption {
+            return Err(NEEDS_NEW_BYTES);
+        }
+        check_copy_source(&copy.source.conditions, old)?;
+        check_write(&copy.conditions, Some(old))?;
+        let attributes = target_attributes(copy, old)?;
+        let modified_micros = self.objects.sets.now_micros();
+        // A bucket without versions has no object lock.
+        let lock = lock_of_new_version(&BTreeMap::new(), attributes.lock, modified_micros)?;
+        let attributes = ObjectAttributes { lock, ..attributes };
+        let meta = ObjectMeta { modified_micros, origin: None, ..old.clone() };
+        Ok(NewMetadata { meta: meta.with_attributes(attributes), sums })
     }
 
     /// S3: `UploadPartCopy`. The range must be within the source.
@@ -153,7 +184,8 @@ impl Copies {
         }
         let length = Some(read.range.end - read.range.start);
         let put = PutPart { length, checksum: algorithm, ..put };
-        let target = self.uploads.put_part(put, digested(read.body, algorithm)).await?;
+        let body = digested(read.body, (&read.info.meta, &read.range), algorithm);
+        let target = self.uploads.put_part(put, body).await?;
         Ok(Copied { target, source_version: read.info.version })
     }
 
@@ -173,6 +205,24 @@ fn wanted_algorithm(copy: &CopyObject) -> Result<Option<Algorithm>, StoreError> 
     let unknown =
         || StoreError::InvalidArgument { message: format!("unknown checksum algorithm {name}") };
     Algorithm::by_name(name).map(Some).ok_or_else(unknown)
+}
+
+/// A copy onto itself keeps the ETag, the checksum and the parts, as in MinIO, unless it asks for a
+/// checksum that the whole object lacks. A replica's hidden parts must not appear.
+fn digest_policy(old: &ObjectMeta, kind: Option<Algorithm>) -> DigestPolicy {
+    let is_composite = old.checksum.as_ref().is_some_and(|checksum| checksum.composite);
+    let has_checksum = kind.is_none() || (kind == algorithm_of(old) && !is_composite);
+    let hides_parts = old.origin.as_ref().is_some_and(|origin| origin.hides_parts);
+    match has_checksum && !hides_parts {
+        true => DigestPolicy::Copied,
+        false => DigestPolicy::Fresh(kind.or_else(|| algorithm_of(old))),
+    }
+}
+
+/// The encryption of the target of a copy.
+fn target_encryption(copy: &CopyObject, source: &ObjectMeta) -> Option<Sse> {
+    let inherited = source.envelope().map(Sse::inherited_from);
+    copy.encryption.clone().or(inherited).or_else(|| copy.default_encryption.clone())
 }
 
 /// The attributes of the target of a copy.

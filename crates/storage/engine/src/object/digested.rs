@@ -1,43 +1,45 @@
-//! Turns a stream of bytes into a body that computes its ETag and checksum, as a copy needs.
+//! Turns a stream of bytes into a body with an ETag and a checksum, as a copy needs. It computes
+//! only the digests that the source's record lacks.
 
 use std::{
+    ops::Range,
     pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
-use futures::{
-    Stream, StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::Stream;
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::{Body, BodyDigest, BoxBody, ByteStream},
-    checksum::{Algorithm, Digester},
+    body_hasher::BodyHasher,
+    checksum::Algorithm,
+    meta::Mode,
 };
-use parking_lot::Mutex;
 
-use crate::task;
+/// A body with the bytes of `source`, which are this `range` of the object that `meta` describes.
+/// It has an additional checksum if `algorithm` is set.
+pub(super) fn digested(
+    source: ByteStream,
+    (meta, range): (&ObjectMeta, &Range<u64>),
+    algorithm: Option<Algorithm>,
+) -> BoxBody {
+    let known = known_digest(meta, range, algorithm);
+    let missing = algorithm.filter(|_| known.checksum.is_none());
+    // Tests with a paused clock must not wait for the threads of other tests.
+    let mut hasher = match cfg!(test) {
+        true => BodyHasher::inline(missing),
+        false => BodyHasher::new(missing, Some(range.end - range.start)),
+    };
+    if !known.etag.is_empty() {
+        hasher.skip_md5();
+    }
+    Box::pin(Digested { source: Some(source), hasher: Some(hasher), digest: known })
+}
 
-/// Chunks of this size or more are hashed on a blocking thread, so that they do not stall a runtime
-/// worker (about 400 us at 0.67 GB/s).
-const HEAVY_BYTES: usize = 256 << 10;
-
-/// A body with the bytes of `source`, and an additional checksum if `algorithm` is set.
-pub(super) fn digested(source: ByteStream, algorithm: Option<Algorithm>) -> BoxBody {
-    let digest = Arc::new(Mutex::new(None));
-    let state = (source, Digester::new(algorithm), digest.clone());
-    let chunks = stream::try_unfold(state, |(mut source, digester, digest)| async move {
-        let Some(chunk) = source.next().await else {
-            *digest.lock() = Some(digester.finish());
-            return Ok(None);
-        };
-        let chunk: Bytes = chunk?;
-        let digester = absorb(digester, chunk.clone()).await;
-        Ok(Some((chunk, (source, digester, digest))))
-    });
-    Box::pin(Digested { chunks: chunks.boxed(), digest })
+/// A body with the bytes of `source`, for a caller that does not use the digest.
+pub(super) fn undigested(source: ByteStream) -> BoxBody {
+    Box::pin(Digested { source: Some(source), hasher: None, digest: BodyDigest::default() })
 }
 
 /// The algorithm of an object's additional checksum.
@@ -45,34 +47,72 @@ pub(super) fn algorithm_of(meta: &ObjectMeta) -> Option<Algorithm> {
     meta.checksum.as_ref().and_then(|checksum| Algorithm::by_name(&checksum.algorithm))
 }
 
-/// A stream of bytes, and their digest once the stream has ended.
-struct Digested {
-    chunks: BoxStream<'static, Result<Bytes, StoreError>>,
-    digest: Arc<Mutex<Option<BodyDigest>>>,
+/// The digests that were computed for exactly this range, as a whole object or as one part. Those
+/// of a whole replica do not count, because they may be only what its source claimed.
+fn known_digest(meta: &ObjectMeta, range: &Range<u64>, algorithm: Option<Algorithm>) -> BodyDigest {
+    let is_whole = *range == (0..meta.size) && meta.origin.is_none();
+    let whole = is_whole.then_some((&meta.etag, &meta.checksum));
+    let is_range = |at: &usize| *range == (meta.parts.offset_of(*at)..meta.parts.offset_of(at + 1));
+    let first = meta.parts.within(range.clone()).next().map(|(at, _)| at);
+    let part = first.filter(is_range).map(|at| (&meta.parts[at].etag, &meta.parts[at].checksum));
+    let has_md5s = meta.envelope().is_none_or(|envelope| envelope.mode() == Mode::S3);
+    let mut etags = whole.iter().chain(&part).map(|(etag, _)| *etag);
+    let etag = etags.find(|etag| has_md5s && hex::decode_to_slice(etag, &mut [0; 16]).is_ok());
+    let mut checksums = whole.iter().chain(&part).filter_map(|(_, checksum)| checksum.as_ref());
+    let checksum = checksums.find(|it| {
+        algorithm.is_some_and(|wanted| wanted.name() == it.algorithm)
+            && !it.composite
+            && !it.value.is_empty()
+    });
+    BodyDigest { etag: etag.cloned().unwrap_or_default(), checksum: checksum.cloned() }
 }
 
-async fn absorb(mut digester: Digester, chunk: Bytes) -> Digester {
-    if chunk.len() < HEAVY_BYTES {
-        digester.update(&chunk);
-        return digester;
-    }
-    let work = move || {
-        digester.update(&chunk);
-        digester
-    };
-    task::heavy(work).await
+/// A stream of bytes, and their digest.
+struct Digested {
+    /// `None` after its end.
+    source: Option<ByteStream>,
+    /// Computes what `digest` lacks; `None` once that is done.
+    hasher: Option<BodyHasher>,
+    digest: BodyDigest,
 }
 
 impl Stream for Digested {
     type Item = Result<Bytes, StoreError>;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.chunks.as_mut().poll_next(cx)
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Self { source, hasher, digest } = self.get_mut();
+        if let Some(chunks) = source {
+            if let Some(hasher) = hasher {
+                ready!(hasher.poll_room(cx))?;
+            }
+            if let Some(chunk) = ready!(chunks.as_mut().poll_next(cx)?) {
+                if let Some(hasher) = hasher {
+                    hasher.push(&chunk);
+                }
+                return Poll::Ready(Some(Ok(chunk)));
+            }
+            *source = None;
+        }
+        if let Some(running) = hasher {
+            let computed = ready!(running.poll_finish(cx))?;
+            *hasher = None;
+            if digest.etag.is_empty() {
+                digest.etag = computed.etag;
+            }
+            digest.checksum = digest.checksum.take().or(computed.checksum);
+        }
+        Poll::Ready(None)
     }
 }
 
 impl Body for Digested {
     fn digest(&mut self) -> BodyDigest {
-        self.digest.lock().take().expect("called once, after the stream ended without an error")
+        std::mem::take(&mut self.digest)
+    }
+
+    fn skip_md5(&mut self) {
+        if let Some(hasher) = &mut self.hasher {
+            hasher.skip_md5();
+        }
     }
 }

@@ -33,7 +33,7 @@ use crate::{
     task,
 };
 
-use super::{Objects, digested::digested};
+use super::{Objects, digested::undigested};
 
 /// The most attempts to read a document.
 const LOOKS_MAX: u32 = 3;
@@ -207,7 +207,7 @@ async fn replace_in(
     let draft = if should_embed(set, length) {
         Draft::record(operation, [EMBEDDED, &bytes[..]].concat().into())
     } else {
-        let body = digested(stream::once(async { Ok(bytes) }).boxed(), None);
+        let body = undigested(stream::once(async { Ok(bytes) }).boxed());
         let received = set.bodies.receive(scope, &key, operation, body, Some(length)).await?;
         Draft::record(operation, Bytes::new()).with_data(received.data)
     };

@@ -7,18 +7,18 @@
 //! - The body is small enough to be stored inside its entry, where a read finds it in one round. If
 //!   such a body is unreadable, a revision refers to the old bytes instead, so that a legal hold
 //!   can still be lifted.
-//! - A copy onto itself needs a new ETag or checksum.
+//! - A copy onto itself turns the parts of an object into one, as a new checksum requires.
 //! - Some drive lacks the bytes, and would accept the new entry without marking its shard as
 //!   missing. This is possible if the write is a copy onto itself, which takes a new order.
 
 use std::future::ready;
 
 use bytes::Bytes;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
-    api::{ObjectInfo, Revision},
+    api::{BodyDigest, ObjectInfo, Revision},
     bucket_lock::BucketLock,
     checksum::Algorithm,
     events::ObjectChange,
@@ -52,7 +52,7 @@ use crate::{
 
 use super::{
     Objects, check_key,
-    digested::{algorithm_of, digested},
+    digested::{digested, undigested},
     get::live,
 };
 
@@ -153,21 +153,10 @@ pub(super) struct NewMetadata {
 pub(super) enum DigestPolicy {
     /// They are kept, as are the version's ID and order: the write is a revision.
     Stay,
-    /// They become those of a single PUT, with a checksum of this algorithm. `None` keeps the
-    /// object's algorithm.
+    /// They are kept, but the write is a copy, which takes a new order.
+    Copied,
+    /// The write is a copy, and they become those of a single PUT with this checksum algorithm.
     Fresh(Option<Algorithm>),
-}
-
-impl DigestPolicy {
-    /// Whether the ETag, checksum and parts of `old` can be kept.
-    fn can_keep_digests(self, old: &ObjectMeta) -> bool {
-        match self {
-            Self::Stay => true,
-            Self::Fresh(kind) => {
-                old.parts.is_empty() && (kind.is_none() || kind == algorithm_of(old))
-            }
-        }
-    }
 }
 
 impl MetadataRewrite<'_> {
@@ -230,34 +219,36 @@ impl MetadataRewrite<'_> {
         let parts = parts_of(entry);
         let refer =
             |meta: ObjectMeta| (Draft::record(operation, meta.to_bytes()).with_parts(parts), meta);
-        if sums.can_keep_digests(old)
-            && !is_inline
-            && (drives_notice || is_on_every_drive(set, query, &found.candidate).await?)
-        {
+        let can_refer = !is_inline
+            && match sums {
+                DigestPolicy::Stay => true,
+                DigestPolicy::Fresh(_) if !old.parts.is_empty() => false,
+                _ => is_on_every_drive(set, query, &found.candidate).await?,
+            };
+        if can_refer && !matches!(sums, DigestPolicy::Fresh(_)) {
             return Ok(refer(meta));
         }
         let size = entry.body_len();
-        let kind = match sums {
-            DigestPolicy::Stay => None,
-            DigestPolicy::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
-        };
-        let body = match set.open_found(query, found, 0..size).await {
+        let stored = match set.open_found(query, found, 0..size).await {
             Err(StoreError::BelowQuorum { .. }) if drives_notice => return Ok(refer(meta)),
             outcome => outcome?,
         };
+        let mut body = match sums {
+            DigestPolicy::Fresh(kind) => digested(stored, (old, &(0..size)), kind),
+            DigestPolicy::Stay | DigestPolicy::Copied => undigested(stored),
+        };
+        let with_digest = |BodyDigest { etag, checksum }| match sums {
+            DigestPolicy::Fresh(_) => ObjectMeta { etag, checksum, parts: PartList::EMPTY, ..meta },
+            DigestPolicy::Stay | DigestPolicy::Copied => meta,
+        };
+        if can_refer {
+            while body.try_next().await?.is_some() {}
+            return Ok(refer(with_digest(body.digest())));
+        }
         let key = &query.route.key;
-        let body = digested(body, kind);
         let received = set.bodies.receive(query.scope, key, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "a rewrite keeps the object's size");
-        let meta = match sums {
-            DigestPolicy::Stay => meta,
-            DigestPolicy::Fresh(_) => ObjectMeta {
-                etag: received.digest.etag,
-                checksum: received.digest.checksum,
-                parts: PartList::EMPTY,
-                ..meta
-            },
-        };
+        let meta = with_digest(received.digest);
         Ok((Draft::record(operation, meta.to_bytes()).with_data(received.data), meta))
     }
 }

@@ -316,6 +316,143 @@ async fn copies_convert_between_all_modes_also_onto_themselves() {
     }
 }
 
+/// The operations that wrote the stored bytes of a key.
+async fn writers(engine: &Engine, key: &str) -> Vec<holdfast_types::OperationId> {
+    let entry = entry(engine, key).await;
+    let parts: Vec<_> = entry.parts.iter().map(|part| part.operation).collect();
+    if parts.is_empty() { vec![entry.operation] } else { parts }
+}
+
+/// Stores a single PUT as `whole`, and two parts as `parts`. Returns the keys with their bytes.
+async fn put_both_ways(engine: &Engine, sse: &Option<Sse>) -> [(&'static str, Vec<u8>); 2] {
+    let bytes = [pattern(1, PART), pattern(2, 300_000)];
+    put(engine, "whole", &bytes[1], sse).await;
+    let upload = create(engine, sse).await;
+    let mut parts = Vec::new();
+    for numbered in (1..).zip(&bytes) {
+        parts.push(send(engine, &upload, numbered, key_of(sse)).await.unwrap());
+    }
+    engine.store.complete_upload(completion(&upload, &parts, key_of(sse))).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    [("whole", bytes[1].to_vec()), ("parts", bytes.concat())]
+}
+
+fn relabelling(key: &str, from: &Option<Sse>, to: &Option<Sse>) -> CopyObject {
+    CopyObject {
+        source: asking(key, key_of(from)),
+        bucket: "b".to_owned(),
+        key: key.to_owned().into(),
+        replace_metadata: true,
+        encryption: to.clone(),
+        ..CopyObject::default()
+    }
+}
+
+/// New metadata keeps the stored bytes, the ETag, the checksum and the parts in every mode, also
+/// after the upload's own registers are freed. If a drive is offline, only the bytes are new.
+#[tokio::test(start_paused = true)]
+async fn new_metadata_keeps_the_bytes_in_every_mode() {
+    let (engine, nodes) = with_keys().await;
+    let digests = |meta: ObjectMeta| (meta.etag, meta.checksum, meta.parts.len());
+    for sse in &modes() {
+        for (key, bytes) in put_both_ways(&engine, sse).await {
+            let get = asking(key, key_of(sse));
+            let before = digests(engine.store.get_object(get.clone()).await.unwrap().info.meta);
+            let stored = writers(&engine, key).await;
+            for is_degraded in [false, true] {
+                super::down(&nodes[3], is_degraded);
+                let copied = engine.store.copy_object(relabelling(key, sse, sse)).await.unwrap();
+                assert_eq!(digests(copied.target.meta), before, "{key} {sse:?}");
+                assert_eq!(writers(&engine, key).await != stored, is_degraded, "{key} {sse:?}");
+                super::down(&nodes[3], false);
+                tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+                assert!(read(&engine, get.clone()).await.unwrap() == bytes, "{key} {sse:?}");
+            }
+        }
+    }
+}
+
+/// A copy onto itself encrypts again if it names another mode, context or key, or keeps the
+/// metadata. It needs the customer key that the object has.
+#[tokio::test(start_paused = true)]
+async fn new_metadata_does_not_hide_a_change_of_encryption() {
+    let (engine, _nodes) = with_keys().await;
+    let bytes = pattern(1, 300_000);
+    let [plain, s3, kms, customer] = &modes();
+    let other_context = &Some(Sse::Kms { key_id: None, context: String::new() });
+    let other_key = &customer_key(8).map(Sse::Customer);
+    let changes =
+        [(plain, s3), (s3, kms), (kms, other_context), (customer, other_key), (customer, plain)];
+    let changes = changes.map(|(from, to)| (from, to, true));
+    for (from, to, replace_metadata) in changes.into_iter().chain([(s3, s3, false)]) {
+        put(&engine, "k", &bytes, from).await;
+        let before = ciphertext(&engine, "k").await;
+        let copy = CopyObject { replace_metadata, ..relabelling("k", from, to) };
+        engine.store.copy_object(copy).await.unwrap();
+        assert!(ciphertext(&engine, "k").await != before, "{from:?} to {to:?}");
+        assert!(read(&engine, asking("k", key_of(to))).await.unwrap() == bytes);
+    }
+    put(&engine, "k", &bytes, customer).await;
+    for wrong in [plain, other_key] {
+        assert!(engine.store.copy_object(relabelling("k", wrong, customer)).await.is_err());
+    }
+}
+
+/// A new checksum is computed from the bytes. They are stored again only if they are in parts.
+#[tokio::test(start_paused = true)]
+async fn a_new_checksum_reads_the_bytes() {
+    let (engine, _nodes) = with_keys().await;
+    for (key, bytes) in put_both_ways(&engine, &None).await {
+        let stored = writers(&engine, key).await;
+        let checksum_algorithm = Some("CRC32".to_owned());
+        let copy = CopyObject { checksum_algorithm, ..relabelling(key, &None, &None) };
+        let meta = engine.store.copy_object(copy).await.unwrap().target.meta;
+        let mut digester = Digester::new(Some(Algorithm::Crc32));
+        digester.update(&bytes);
+        assert_eq!(BodyDigest { etag: meta.etag, checksum: meta.checksum }, digester.finish());
+        assert_eq!(writers(&engine, key).await == stored, key == "whole");
+    }
+}
+
+/// A copy hashes no byte if its source has the digests. The sources here claim those of other
+/// bytes, which hashing would correct. Any other range, and a keyed ETag, is hashed.
+#[tokio::test(start_paused = true)]
+async fn copies_keep_the_digests_of_their_sources() {
+    let (engine, _nodes) = with_keys().await;
+    let bytes = pattern(1, 1000);
+    let [claimed, real] = [[b"x", &bytes[..]].concat(), bytes.to_vec()].map(|it| digest(&it));
+    let claiming = || -> BoxBody {
+        let mut digester = Digester::new(Some(Algorithm::DEFAULT));
+        digester.update(b"x");
+        Box::pin(Sent { bytes: Some(bytes.clone()), digester: Some(digester) })
+    };
+    let bucket = || "b".to_owned();
+    let part_of = |upload: &UploadInfo| {
+        let key = upload.key.clone();
+        PutPart { bucket: bucket(), key, upload: upload.upload, number: 1, ..PutPart::default() }
+    };
+    let [plain, s3, kms, _] = modes();
+    for (encryption, etag) in [(kms, &real.etag), (s3, &claimed.etag), (plain, &claimed.etag)] {
+        let put = PutObject { bucket: bucket(), key: "k".into(), encryption, ..Default::default() };
+        engine.store.put_object(put, claiming()).await.unwrap();
+        let copy = CopyObject { key: "to".into(), ..relabelling("k", &None, &Some(Sse::S3)) };
+        let meta = engine.store.copy_object(copy).await.unwrap().target.meta;
+        assert_eq!((&meta.etag, &meta.checksum), (etag, &claimed.checksum));
+    }
+    let upload = create(&engine, &None).await;
+    let part = engine.store.put_part(part_of(&upload), claiming()).await.unwrap();
+    engine.store.complete_upload(completion(&upload, &[part], None)).await.unwrap();
+    let upload = create(&engine, &None).await;
+    for key in ["k", "parts"] {
+        for (first, expected) in [(0, claimed.clone()), (1, digest(&bytes[1..]))] {
+            let wanted = Wanted::Range { first, last: Some(999) };
+            let source = GetObject { wanted, ..asking(key, None) };
+            let part = engine.store.copy_part(source, part_of(&upload)).await.unwrap().target.part;
+            assert_eq!(BodyDigest { etag: part.etag, checksum: part.checksum }, expected, "{key}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_customer_key_must_be_sent_exactly_when_the_object_has_one() {
     let (engine, _nodes) = with_keys().await;

@@ -130,7 +130,7 @@ async fn a_slow_copy_onto_itself_ends_while_the_epoch_keeps_rising() {
         source: get_of("k"),
         bucket: "b".to_owned(),
         key: "k".into(),
-        replace_metadata: true,
+        checksum_algorithm: Some("CRC32".to_owned()),
         ..CopyObject::default()
     };
     let copied = with_rising_epoch(&pools, engine.store.copy_object(copy)).await.unwrap();

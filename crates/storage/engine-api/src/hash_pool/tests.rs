@@ -8,6 +8,32 @@ fn body(len: usize, seed: usize) -> Bytes {
     (0..len).map(|at| (at * 7 + seed * 13 + at / 251) as u8).collect()
 }
 
+/// A machine whose bodies always share lanes.
+const fn packed(workers_max: usize, lanes_max: usize) -> HashMachine {
+    HashMachine { workers_max, lanes_max, lone_workers_max: 0, packed_bodies_min: 0 }
+}
+
+fn pool_of(machine: HashMachine) -> &'static HashPool {
+    Box::leak(Box::new(HashPool::new(machine)))
+}
+
+/// A worker that the test drives by hand.
+fn worker_of(pool: &'static HashPool) -> HashWorker {
+    HashWorker::new(pool, &mut pool.queue.lock())
+}
+
+/// Queues a pressed body without starting a thread.
+fn list_pressed(pool: &HashPool) {
+    let state = BodyState {
+        hashes: Some(Box::new(Digester::new(None))),
+        waiting: [body(BLOCK_BYTES, 1)].into(),
+        waiting_bytes: BLOCK_BYTES,
+        waker: Some(Waker::noop().clone()),
+        ..BodyState::default()
+    };
+    pool.queue.lock().listed.push_back(Arc::new(Mutex::new(state)));
+}
+
 async fn upload(pool: &'static HashPool, body: Bytes) -> Box<Digester> {
     let pooled = PooledBody::within(pool, Box::new(Digester::new(None)));
     let mut rest = body;
@@ -25,7 +51,7 @@ async fn upload(pool: &'static HashPool, body: Bytes) -> Box<Digester> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_body_comes_home_with_its_own_hash() {
     for workers in [1, 3] {
-        let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(workers, 8)));
+        let pool = pool_of(packed(workers, 8));
         for count in [40, 1] {
             let given_up = PooledBody::within(pool, Box::new(Digester::new(None)));
             (0..20).for_each(|n| given_up.push(&body(100_000, n)));
@@ -51,13 +77,10 @@ async fn every_body_comes_home_with_its_own_hash() {
 /// When it stops, unhashed bytes return to their bodies. The test drives the worker by hand.
 #[tokio::test]
 async fn a_worker_goes_on_in_company_or_for_who_is_pressed() {
-    let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
+    let pool = pool_of(packed(0, 8));
     let bodies: Vec<_> =
         (0..8).map(|_| PooledBody::within(pool, Box::new(Digester::new(None)))).collect();
-    let begin = || {
-        pool.queue.lock().workers += 1;
-        HashWorker { pool, counted: true, others_wait: false }
-    };
+    let begin = || worker_of(pool);
     let mut lanes = Vec::new();
     bodies[..5].iter().for_each(|ripe| ripe.push(&body(RIPE_BYTES, 1)));
     bodies[5].push(&body(RIPE_BYTES - 1, 2));
@@ -88,7 +111,7 @@ async fn a_worker_goes_on_in_company_or_for_who_is_pressed() {
 /// have queued. Here it is the second of five waiting uploads, and there are two lanes.
 #[tokio::test]
 async fn who_has_ended_is_not_passed_over() {
-    let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 2)));
+    let pool = pool_of(packed(0, 2));
     let pooled = || PooledBody::within(pool, Box::new(Digester::new(None)));
     let (ended, others) = (pooled(), [pooled(), pooled(), pooled(), pooled()]);
     let context = Context::from_waker(Waker::noop());
@@ -100,9 +123,8 @@ async fn who_has_ended_is_not_passed_over() {
         other.push(&body(BACKLOG_BYTES_MAX + 1, 1));
         assert!(other.poll_room(&context).is_pending());
     }
-    pool.queue.lock().workers += 1;
     let mut lanes = Vec::new();
-    assert!(HashWorker { pool, counted: true, others_wait: false }.fill(&mut lanes));
+    assert!(worker_of(pool).fill(&mut lanes));
     assert_eq!(ended.inner.lock().waiting_bytes, 0, "a worker has them");
 }
 
@@ -110,7 +132,7 @@ async fn who_has_ended_is_not_passed_over() {
 /// `BACKLOG_BYTES_MIN`. The test pushes until the body is full, and hashes nothing.
 #[tokio::test]
 async fn many_bodies_let_less_wait() {
-    let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
+    let pool = pool_of(packed(0, 8));
     let piece = body(64 << 10, 1);
     for (bodies, each) in [(1, BACKLOG_BYTES_MAX), (32, 1 << 20), (128, BACKLOG_BYTES_MIN)] {
         let pooled = || PooledBody::within(pool, Box::new(Digester::new(None)));
@@ -126,7 +148,7 @@ async fn many_bodies_let_less_wait() {
 /// A worker that dies does not leave uploads waiting for ever.
 #[tokio::test]
 async fn a_lane_that_is_lost_says_so() {
-    let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
+    let pool = pool_of(packed(0, 8));
     let pooled = PooledBody::within(pool, Box::new(Digester::new(None)));
     pooled.push(&body(BACKLOG_BYTES_MAX, 2));
     let mut lane = HashLane::of(pooled.inner.clone()).expect("it has bytes");
@@ -139,12 +161,11 @@ async fn a_lane_that_is_lost_says_so() {
 /// one.
 #[tokio::test]
 async fn lanes_are_given_up_when_others_wait() {
-    let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 1)));
+    let pool = pool_of(packed(0, 1));
     let pooled = || PooledBody::within(pool, Box::new(Digester::new(None)));
     let (long, other) = (pooled(), pooled());
     long.push(&body(SLICE_BYTES + RIPE_BYTES, 1));
-    pool.queue.lock().workers += 1;
-    let mut worker = HashWorker { pool, counted: true, others_wait: false };
+    let mut worker = worker_of(pool);
     let mut lanes = Vec::new();
     assert!(worker.fill(&mut lanes) && !worker.others_wait);
     other.push(&body(RIPE_BYTES, 2));
@@ -163,7 +184,7 @@ async fn lanes_are_given_up_when_others_wait() {
 /// every other body in that worker's lanes.
 #[tokio::test]
 async fn a_body_may_be_given_up_while_it_is_hashed() {
-    let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
+    let pool = pool_of(packed(0, 8));
     let pooled = PooledBody::within(pool, Box::new(Digester::new(None)));
     pooled.push(&body(RIPE_BYTES, 1));
     let mut lane = HashLane::of(pooled.inner.clone()).expect("it has bytes");
@@ -174,17 +195,16 @@ async fn a_body_may_be_given_up_while_it_is_hashed() {
 /// The fewer lanes a worker has, the more workers a machine gets. A small machine gets one.
 #[test]
 fn narrow_workers_are_more() {
-    let of = |processors: usize| [16, 8, 1].map(|lanes| workers(processors, lanes));
-    assert_eq!((of(64), of(8)), ([8, 16, 32], [1, 2, 4]));
+    let of = |cores: usize| [16, 8, 1].map(|lanes| HashMachine::new(cores, lanes, 150).workers_max);
+    assert_eq!((of(64), of(8)), ([16, 16, 32], [2, 2, 4]));
     assert_eq!((of(2), of(1)), ([1; 3], [1; 3]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn few_bodies_have_a_worker_each_and_more_share_lanes() {
-    let pool = HashPool { lone_bodies_max: 3, ..HashPool::new(1, 8) };
-    let pool: &'static HashPool = Box::leak(Box::new(pool));
+    let pool = pool_of(HashMachine::new(12, 16, 150));
     let mut idle = Vec::new();
-    for (count, shape) in [(1, (1, 1)), (3, (3, 1)), (4, (3, 1)), (12, (3, 4)), (40, (3, 8))] {
+    for (count, shape) in [(1, (1, 1)), (3, (3, 1)), (4, (3, 1)), (5, (3, 8)), (48, (3, 16))] {
         idle.resize_with(count, || PooledBody::within(pool, Box::new(Digester::new(None))));
         assert_eq!(pool.shape(), shape);
     }
@@ -199,20 +219,69 @@ async fn few_bodies_have_a_worker_each_and_more_share_lanes() {
     }
 }
 
-/// The rates are MB/s on a Neoverse N1: 660 for a scalar worker, and 170 for each NEON lane.
+/// The rates are MB/s on a Neoverse N1: 660 for a lone body, 275 for each of 8 NEON lanes, and 170
+/// for each of 16.
 #[test]
 fn another_upload_never_lowers_the_total_rate_on_arm64() {
     for processors in [8, 64, 80, 128] {
-        let pool = HashPool::for_machine(processors, 16);
+        let machine = HashMachine::new(processors, 16, 250);
         let rate = |bodies: usize| -> usize {
-            pool.bodies.store(bodies, Relaxed);
-            let (workers, lanes) = pool.shape();
+            let (workers, lanes) = machine.shape(bodies);
             let filled = (0..bodies).step_by(lanes).map(|taken| lanes.min(bodies - taken));
-            filled.take(workers).map(|lanes| (lanes * 170).max(660)).sum()
+            let lane_rate = if lanes > FAST_LANES { 170 } else { 275 };
+            filled.take(workers).map(|lanes| (lanes * lane_rate).max(660)).sum()
         };
         let rates: Vec<usize> = (1..=512).map(rate).collect();
         // A worker's first lanes run as scalar code, so they add nothing, but never subtract.
         assert!(rates.is_sorted(), "{processors} processors: {rates:?}");
-        assert_eq!(pool.shape().0, processors / 4, "512 uploads keep all workers");
+        assert_eq!(machine.shape(512).0, processors / 4, "512 uploads keep all workers");
     }
+}
+
+/// Uploads get pressed one after the other, which must not give each a worker of its own. NEON
+/// needs five lanes, and AVX2 has eight. Only a few uploads on many cores are hashed alone.
+#[test]
+fn many_uploads_fill_the_vector_lanes() {
+    let arm64 = HashMachine::new(128, 16, 250);
+    let x86 = HashMachine::new(2, 8, 150);
+    let cases = [
+        (arm64, 100, [vec![8; 12], vec![4]].concat()),
+        (arm64, 20, vec![1; 20]),
+        (x86, 32, vec![8]),
+    ];
+    for (machine, uploads, expected) in cases {
+        let pool = pool_of(machine);
+        pool.bodies.store(uploads, Relaxed);
+        let mut workers = Vec::new();
+        for _ in 0..uploads {
+            list_pressed(pool);
+            if pool.lacks_worker(&pool.queue.lock(), true) {
+                workers.push((worker_of(pool), Vec::new()));
+            }
+            assert!(workers.iter_mut().all(|(worker, lanes)| worker.fill(lanes)));
+        }
+        let filled: Vec<usize> = workers.iter().map(|(_, lanes)| lanes.len()).collect();
+        assert_eq!(filled, expected);
+    }
+}
+
+/// A worker with few bodies ends, although they are pressed, once the other worker has room for
+/// them. The last worker goes on.
+#[test]
+fn half_empty_workers_merge() {
+    let pool = pool_of(packed(2, 8));
+    pool.bodies.store(11, Relaxed);
+    (0..11).for_each(|_| list_pressed(pool));
+    let [mut first, mut second] = [worker_of(pool), worker_of(pool)];
+    let [mut many, mut few] = [Vec::new(), Vec::new()];
+    assert!(first.fill(&mut many) && second.fill(&mut few));
+    many.truncate(6);
+    assert!(first.fill(&mut many) && second.fill(&mut few), "nine bodies need two workers");
+    few.truncate(2);
+    assert!(!second.fill(&mut few));
+    many.truncate(1);
+    assert!(first.fill(&mut many));
+    drop(first);
+    let queue = pool.queue.lock();
+    assert_eq!((queue.workers, queue.lanes_in_use), (0, 0));
 }

@@ -3,9 +3,9 @@
 //! The MD5 of a single body runs at 0.7 GB/s. If it ran on the request's own task, it would limit
 //! the speed of every PUT and account for half of the PUT's work. So only short bodies are hashed
 //! inline, which is cheaper than waking another thread. Longer ones are hashed together with other
-//! bodies in [`crate::body::hash_pool`], while the engine encodes and sends their bytes. If the
+//! bodies in the hash pool, while the engine encodes and sends their bytes. If the
 //! checksum is slower than the pool's MD5, the body is instead hashed in batches on a blocking
-//! thread.
+//! thread. A fast checksum without an MD5 is always computed inline.
 
 use std::{
     future::Future,
@@ -14,14 +14,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_engine_api::{
-    StoreError,
-    api::BodyDigest,
-    checksum::{Algorithm, Digester},
-};
 use tokio::task::JoinHandle;
 
-use crate::body::hash_pool::PooledBody;
+use crate::{
+    StoreError,
+    checksum::{Algorithm, BodyDigest, Digester},
+    hash_pool::PooledBody,
+};
 
 /// Up to this many bytes of a body are hashed inline, which takes about 400 us.
 const INLINE_BYTES: u64 = 256 << 10;
@@ -37,8 +36,10 @@ const BATCH_BYTES: usize = 512 << 10;
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 /// The hash state of one body, and the bytes that it has yet to hash.
-pub(crate) struct BodyHasher {
+pub struct BodyHasher {
     total: u64,
+    /// The hashing moves to another thread when `total` exceeds this.
+    inline_bytes: u64,
     state: HashingState,
 }
 
@@ -51,19 +52,35 @@ enum HashingState {
 
 impl BodyHasher {
     /// `length` is the declared length of the body, if it has one.
-    pub(crate) fn new(algorithm: Option<Algorithm>, length: Option<u64>) -> Self {
-        let mut lane =
-            Self { total: 0, state: HashingState::Here(Box::new(Digester::new(algorithm))) };
-        if length.is_some_and(|length| length >= LONG_BYTES) {
-            lane.offload_hashing();
+    #[must_use]
+    pub fn new(algorithm: Option<Algorithm>, length: Option<u64>) -> Self {
+        let inline_bytes = match length {
+            // Simulated nodes would otherwise share the process's pool.
+            _ if holdfast_blocking::is_simulated() => u64::MAX,
+            Some(LONG_BYTES..) => 0,
+            _ => INLINE_BYTES,
+        };
+        Self { inline_bytes, ..Self::inline(algorithm) }
+    }
+
+    /// A hasher that uses no other thread, however long the body is.
+    #[must_use]
+    pub fn inline(algorithm: Option<Algorithm>) -> Self {
+        let state = HashingState::Here(Box::new(Digester::new(algorithm)));
+        Self { total: 0, inline_bytes: u64::MAX, state }
+    }
+
+    /// Leaves the MD5 out if the additional checksum allows it. Call this before the first bytes.
+    pub fn skip_md5(&mut self) {
+        if let HashingState::Here(hashes) = &mut self.state {
+            hashes.skip_md5();
         }
-        lane
     }
 
     /// Adds the next bytes of the body. They are shared, not copied.
-    pub(crate) fn push(&mut self, bytes: &Bytes) {
+    pub fn push(&mut self, bytes: &Bytes) {
         self.total += bytes.len() as u64;
-        if self.total > INLINE_BYTES {
+        if self.total > self.inline_bytes {
             self.offload_hashing();
         }
         match &mut self.state {
@@ -75,7 +92,7 @@ impl BodyHasher {
     }
 
     /// Ready when more bytes may be pushed.
-    pub(crate) fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StoreError>> {
+    pub fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StoreError>> {
         match &mut self.state {
             HashingState::Pooled(body) => body.poll_room(context).map_err(|_| lost()),
             HashingState::Dedicated(alone) => alone.poll_room(context),
@@ -84,7 +101,7 @@ impl BodyHasher {
     }
 
     /// The hashes of everything pushed. Must not be called again after it has returned `Ready`.
-    pub(crate) fn poll_finish(
+    pub fn poll_finish(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<BodyDigest, StoreError>> {
@@ -107,15 +124,13 @@ impl BodyHasher {
 
     /// Moves the hashing to the pool or to a blocking thread, unless it has already moved.
     fn offload_hashing(&mut self) {
-        // Simulated nodes hash inline, because they would otherwise share the process's pool.
-        if holdfast_blocking::is_simulated() {
-            return;
-        }
         self.state = match std::mem::replace(&mut self.state, HashingState::Gone) {
             HashingState::Here(hashes) if hashes.is_slow() => {
                 HashingState::Dedicated(DedicatedHasher::new(hashes))
             }
-            HashingState::Here(hashes) => HashingState::Pooled(PooledBody::new(hashes)),
+            HashingState::Here(hashes) if hashes.has_md5() => {
+                HashingState::Pooled(PooledBody::new(hashes))
+            }
             elsewhere => elsewhere,
         };
     }
@@ -214,6 +229,26 @@ mod tests {
             let mut whole = Digester::new(Some(algorithm));
             whole.update(&body);
             assert_eq!(digest, whole.finish(), "{size}");
+        }
+    }
+
+    /// A body without an MD5 has the same checksum, and needs no other thread for a fast one: this
+    /// test has no runtime. The MD5 stays if it is the checksum.
+    #[test]
+    fn the_md5_can_be_left_out() {
+        for (algorithm, size) in [(Algorithm::DEFAULT, 3 << 20), (Algorithm::Md5, 100)] {
+            let body = Bytes::from(vec![7; size]);
+            let mut hasher = BodyHasher::new(Some(algorithm), Some(size as u64));
+            hasher.skip_md5();
+            hasher.push(&body);
+            let mut whole = Digester::new(Some(algorithm));
+            whole.update(&body);
+            let mut expected = whole.finish();
+            if algorithm != Algorithm::Md5 {
+                expected.etag.clear();
+            }
+            let digest = hasher.poll_finish(&mut Context::from_waker(std::task::Waker::noop()));
+            assert_eq!(digest, Poll::Ready(Ok(expected)));
         }
     }
 }

@@ -13,7 +13,10 @@
 //! them is pressed. It then returns the unhashed bytes to their bodies.
 //!
 //! A body is hashed more slowly beside others than alone. Each body therefore gets its own worker
-//! while there are several processors for each body.
+//! while there are several processors for each body. Bodies share a worker as soon as their lanes
+//! together are as fast as those lone workers ([`HashMachine::shape`]). They are then packed: a
+//! worker starts only if the others have no free lane, and a half-empty one leaves its bodies to
+//! them.
 
 use std::{
     cmp::Reverse,
@@ -26,8 +29,9 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use holdfast_engine_api::checksum::Digester;
 use parking_lot::{Mutex, MutexGuard};
+
+use crate::checksum::Digester;
 
 /// The longest slice. A turn then takes about 20 us with one lane and 50 us with all lanes, after
 /// which the worker checks the queue.
@@ -64,6 +68,13 @@ const LANES_A_PROCESSOR: usize = 2;
 
 /// Each body gets its own worker while there are at least this many processors for each body.
 const PROCESSORS_PER_LONE_BODY: usize = 4;
+
+/// How many lanes it takes to hash as fast as 100 lone bodies. On a Neoverse N1, a step takes 10
+/// cycles with NEON and 4.5 without. Vector instructions on x86 have half of NEON's latency.
+const LANES_PER_100_LONE: usize = if cfg!(target_arch = "aarch64") { 250 } else { 150 };
+
+/// Up to this many lanes, a turn takes no longer than one with fewer. More slow each body down.
+const FAST_LANES: usize = 8;
 
 const _: () = assert!(BACKLOG_BYTES_MIN <= BACKLOG_BYTES_MAX);
 
@@ -215,6 +226,8 @@ struct HashQueue {
     /// Ripe bodies, in order of arrival until [`HashWorker::fill`] sorts them.
     listed: VecDeque<SharedBody>,
     workers: usize,
+    /// The lanes of all workers that have a body.
+    lanes_in_use: usize,
 }
 
 /// The pool that all bodies of this process share. More bodies fill more lanes.
@@ -222,50 +235,64 @@ struct HashPool {
     queue: Mutex<HashQueue>,
     /// The number of bodies in the pool.
     bodies: AtomicUsize,
-    workers_max: usize,
-    /// The most lanes of a worker. One more lane would double the cost of a turn.
-    lanes_max: usize,
-    /// Up to this many bodies have a worker each.
-    lone_bodies_max: usize,
+    machine: HashMachine,
 }
 
 /// The pool of this process.
 static POOL: LazyLock<HashPool> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    HashPool::for_machine(processors, Digester::at_once())
+    HashPool::new(HashMachine::new(processors, Digester::at_once(), LANES_PER_100_LONE))
 });
 
-/// Computes [`HashPool::workers_max`]: at most half of the processors, rounded up, so that the rest
-/// are left for requests. [`HashPool::shape`] may allow more workers than this.
-fn workers(processors: usize, lanes: usize) -> usize {
-    assert!(lanes > 0, "a hash worker has at least one lane");
-    (processors * LANES_A_PROCESSOR).div_ceil(lanes).min(processors.div_ceil(2))
+/// The limits that follow from a machine's processors.
+#[derive(Clone, Copy)]
+struct HashMachine {
+    /// The most workers whose bodies share lanes.
+    workers_max: usize,
+    /// The most lanes of a worker. One more lane would double the cost of a turn.
+    lanes_max: usize,
+    /// The most workers that hash one body each.
+    lone_workers_max: usize,
+    /// From this many bodies on, they share workers.
+    packed_bodies_min: usize,
 }
 
-impl HashPool {
-    fn new(workers_max: usize, lanes_max: usize) -> Self {
-        let bodies = AtomicUsize::new(0);
-        Self { queue: Mutex::default(), bodies, workers_max, lanes_max, lone_bodies_max: 0 }
+impl HashMachine {
+    /// The workers get at most half of the processors, rounded up, so that the rest are left for
+    /// requests.
+    fn new(processors: usize, lanes_max: usize, lanes_per_100_lone: usize) -> Self {
+        assert!(lanes_max > 0, "a hash worker has at least one lane");
+        let lone_workers_max = processors / PROCESSORS_PER_LONE_BODY;
+        let workers = (processors * LANES_A_PROCESSOR).div_ceil(lanes_max);
+        Self {
+            workers_max: workers.min(processors.div_ceil(2)).max(lone_workers_max),
+            lanes_max,
+            lone_workers_max,
+            packed_bodies_min: (lone_workers_max * lanes_per_100_lone).div_ceil(100),
+        }
     }
 
-    fn for_machine(processors: usize, lanes: usize) -> Self {
-        let lone_bodies_max = processors / PROCESSORS_PER_LONE_BODY;
-        Self { lone_bodies_max, ..Self::new(workers(processors, lanes), lanes) }
-    }
-
-    /// Returns the most workers and the most lanes per worker, for the current number of bodies.
-    fn shape(&self) -> (usize, usize) {
-        let bodies = self.bodies.load(Relaxed);
-        if (1..=self.lone_bodies_max).contains(&bodies) {
-            (bodies, 1)
-        } else if bodies > 0 && self.lone_bodies_max > 0 {
-            // Packing these bodies into fewer workers would lower the total rate. Rounding the
-            // lanes down keeps every worker busy, and the remaining bodies wait for a free lane.
-            let lanes = (bodies / self.lone_bodies_max).min(self.lanes_max);
-            (self.lone_bodies_max.max(self.workers_max), lanes)
+    /// Returns the most workers and the most lanes per worker for this many bodies. Another body
+    /// never lowers their total rate.
+    fn shape(self, bodies: usize) -> (usize, usize) {
+        if bodies < self.packed_bodies_min {
+            (bodies.min(self.lone_workers_max), 1)
+        } else if bodies < self.lone_workers_max * self.lanes_max {
+            (self.workers_max, self.lanes_max.min(FAST_LANES))
         } else {
             (self.workers_max, self.lanes_max)
         }
+    }
+}
+
+impl HashPool {
+    fn new(machine: HashMachine) -> Self {
+        Self { queue: Mutex::default(), bodies: AtomicUsize::new(0), machine }
+    }
+
+    /// [`HashMachine::shape`] for the current number of bodies.
+    fn shape(&self) -> (usize, usize) {
+        self.machine.shape(self.bodies.load(Relaxed))
     }
 
     /// The number of lanes that make a turn worth its cost: three quarters of those that could be
@@ -280,20 +307,26 @@ impl HashPool {
         share.clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX)
     }
 
-    /// Queues the body if `list` is set. Starts a worker, within the limit, if the body is pressed
-    /// or enough bodies are queued.
+    /// Whether to start a worker: a body is pressed or enough bodies are queued, the running
+    /// workers have too few free lanes for them, and the limit allows it.
+    fn lacks_worker(&self, queue: &HashQueue, is_pressed: bool) -> bool {
+        let (workers_max, lanes_max) = self.shape();
+        (is_pressed || queue.listed.len() >= self.enough())
+            && queue.listed.len() + queue.lanes_in_use > queue.workers * lanes_max
+            && queue.workers < workers_max
+    }
+
+    /// Queues the body if `list` is set, and starts a worker if one is needed.
     fn note(&'static self, body: &SharedBody, list: bool, is_pressed: bool) {
         let mut queue = self.queue.lock();
         if list {
             queue.listed.push_back(body.clone());
         }
-        let is_worth = is_pressed || queue.listed.len() >= self.enough();
-        if is_worth && queue.workers < self.shape().0 {
-            queue.workers += 1;
-            drop(queue);
+        if self.lacks_worker(&queue, is_pressed) {
             // Create the worker outside the closure, so that dropping it corrects the count even if
             // it never runs. A worker that panics marks the bodies in its lanes as lost.
-            let worker = HashWorker { pool: self, counted: true, others_wait: false };
+            let worker = HashWorker::new(self, &mut queue);
+            drop(queue);
             drop(holdfast_blocking::spawn(move || worker.run()));
         }
     }
@@ -390,6 +423,8 @@ struct HashWorker {
     /// Whether the worker is included in [`HashQueue::workers`]. A worker that panics stays
     /// included until it is dropped.
     counted: bool,
+    /// Its share of [`HashQueue::lanes_in_use`].
+    lanes_in_use: usize,
     /// Whether queued bodies are waiting for a lane. Bodies then use the lanes in rotation.
     others_wait: bool,
 }
@@ -397,15 +432,27 @@ struct HashWorker {
 impl Drop for HashWorker {
     fn drop(&mut self) {
         if self.counted {
-            self.pool.queue.lock().workers -= 1;
+            self.leave(&mut self.pool.queue.lock());
         }
     }
 }
 
 impl HashWorker {
+    const fn new(pool: &'static HashPool, queue: &mut HashQueue) -> Self {
+        queue.workers += 1;
+        Self { pool, counted: true, lanes_in_use: 0, others_wait: false }
+    }
+
+    /// Removes the worker from the queue's counts.
+    const fn leave(&mut self, queue: &mut HashQueue) {
+        queue.workers -= 1;
+        queue.lanes_in_use -= self.lanes_in_use;
+        self.counted = false;
+    }
+
     /// Hashes turn after turn, until [`Self::fill`] finds too little work.
     fn run(mut self) {
-        let mut lanes: Vec<HashLane> = Vec::with_capacity(self.pool.lanes_max);
+        let mut lanes: Vec<HashLane> = Vec::with_capacity(self.pool.machine.lanes_max);
         while self.fill(&mut lanes) {
             let others_wait = self.others_wait;
             lanes.retain_mut(|lane| lane.has_block(others_wait));
@@ -420,9 +467,9 @@ impl HashWorker {
     }
 
     /// Fills the free lanes. Returns false if the worker must end, because too few bodies have
-    /// bytes and none is pressed. In that case, the worker is subtracted from
-    /// [`HashQueue::workers`] under the lock that [`HashPool::note`] takes, so that `note` never
-    /// relies on a worker that is ending.
+    /// bytes, and either none is pressed or the other workers have lanes for them. In that case,
+    /// the worker is subtracted from [`HashQueue::workers`] under the lock that [`HashPool::note`]
+    /// takes, so that `note` never relies on a worker that is ending.
     ///
     /// Pressed bodies come first, followed by those with the most bytes. Pressed bodies are not
     /// ranked by size, because one that has ended has few bytes and would wait the longest.
@@ -444,11 +491,13 @@ impl HashWorker {
             lanes.extend(HashLane::of(body));
         }
         self.others_wait = !queue.listed.is_empty();
+        queue.lanes_in_use = queue.lanes_in_use - self.lanes_in_use + lanes.len();
+        self.lanes_in_use = lanes.len();
+        let is_spare = queue.lanes_in_use <= (queue.workers - 1) * lanes_max;
         let is_pressed = || lanes.iter().any(|lane| lane.body.lock().is_pressed());
         let enough = pool.enough().min(lanes_max);
-        if lanes.is_empty() || !(lanes.len() >= enough || is_pressed()) {
-            queue.workers -= 1;
-            self.counted = false;
+        if lanes.is_empty() || (lanes.len() < enough && (is_spare || !is_pressed())) {
+            self.leave(&mut queue);
             drop(queue);
             lanes.clear();
         }
