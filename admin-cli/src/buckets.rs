@@ -61,7 +61,7 @@ pub(crate) enum QuotaCommand {
 }
 
 /// The node checks the other rules. A slash would turn CreateBucket into the upload of an object.
-fn parse_name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
     let is_allowed = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '.' | '-');
     let is_valid = (3..=63).contains(&text.len()) && text.chars().all(is_allowed);
     let rule = "a bucket name has 3 to 63 lower-case letters, digits, dots and hyphens";

@@ -72,6 +72,9 @@ pub(crate) enum ClientError {
     InvalidFile(String),
     #[error("nothing was changed, because {0}")]
     KeyInUse(String),
+    /// The name of a new application is in use.
+    #[error("nothing was changed, because {0}")]
+    NameTaken(String),
     #[error("cannot raise the cluster level:\n{0}")]
     LevelBlocked(String),
     #[error("nothing was changed, because the command was not confirmed")]
@@ -152,6 +155,10 @@ impl ClientError {
                  `adminctl status problems` to list current problems"
             }
             Self::KeyInUse(_) => "pass --force to remove the key anyway",
+            Self::NameTaken(_) => {
+                "choose another name; for an existing application, `adminctl app rotate NAME` \
+                 prints its settings with a new key, and `adminctl app remove NAME` frees its name"
+            }
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
             Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
@@ -171,6 +178,7 @@ impl ClientError {
             Self::Interrupted(_) => "run the command again, and redirect its output to a file",
             Self::FailedOnSomeNodes(_) => "run the command again when all nodes are online",
             Self::Missing("user", _) => "run `adminctl user list` to see all users",
+            Self::Missing("application", _) => "run `adminctl app list` to see all applications",
             Self::Missing("group", _) => "run `adminctl group list` to see all groups",
             Self::Missing("policy", _) => "run `adminctl policy list` to see all policies",
             Self::Missing("target", _) => "run `adminctl events list` to see all targets",
@@ -269,6 +277,11 @@ impl Client {
 
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
+    }
+
+    /// A PEM file, or a node's certificates directory.
+    pub(crate) fn ca(&self) -> Option<&Path> {
+        self.ca.as_deref()
     }
 
     /// Redacts the client's secret key in `text`.

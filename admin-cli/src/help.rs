@@ -13,7 +13,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Keep copies elsewhere", &["backup", "replicate", "site"]),
     ("Manage buckets", &["bucket", "events", "jobs"]),
     ("Serve models", &["hub", "cache"]),
-    ("Control access and encryption", &["user", "group", "policy", "accesskey", "kms"]),
+    ("Control access and encryption", &["app", "user", "group", "policy", "accesskey", "kms"]),
     ("Get help", &["help"]),
 ];
 

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `accept` | continuing with drives that have lost writes |
 //! | `anonymous` | bucket policies for the image's `mc anonymous set` |
+//! | `applications` | a bucket and a key for an application |
 //! | `apply` | buckets and users from a provisioning file |
 //! | `backup` | making sure that copies of the drives are consistent with each other |
 //! | `buckets` | creating buckets, and their usage and quotas |
@@ -51,6 +52,7 @@
 
 mod accept;
 mod anonymous;
+mod applications;
 mod apply;
 mod backup;
 mod buckets;
@@ -240,6 +242,9 @@ enum AdminCommand {
     /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),
+    /// Give an application its bucket and a key that is limited to it.
+    #[command(subcommand)]
+    App(applications::AppCommand),
     /// Manage users.
     #[command(subcommand)]
     User(users::UserCommand),
@@ -621,6 +626,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         AdminCommand::Scrub(command) => scrub::scrub(client, &command, json).await,
         AdminCommand::Quarantine(command) => quarantine::quarantine(client, &command, json).await,
         AdminCommand::Heal(command) => members::heal(client, &command, json).await,
+        AdminCommand::App(command) => Box::pin(applications::run(client, command, json)).await,
         AdminCommand::User(command) => users::user(client, command, json).await,
         AdminCommand::Group(command) => users::group(client, command, json).await,
         AdminCommand::Policy(command) => users::policy(client, command, json).await,

@@ -309,7 +309,7 @@ fn describe_change(response: &[u8], json: bool) -> Result<String, ClientError> {
 }
 
 /// Waits for a response, and explains the wait if it takes longer than [`QUIET_MAX`].
-async fn waiting<T>(answer: impl Future<Output = T>) -> T {
+pub(crate) async fn waiting<T>(answer: impl Future<Output = T>) -> T {
     let mut answer = std::pin::pin!(answer);
     match tokio::time::timeout(QUIET_MAX, &mut answer).await {
         Ok(answer) => answer,

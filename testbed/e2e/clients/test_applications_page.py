@@ -51,7 +51,7 @@ def test_every_block_and_sdk_is_run_or_named() -> None:
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_a_tool_uploads_with_the_minimal_policy(terminal: Terminal, tool: str) -> None:
+def test_a_tool_uploads_with_the_applications_key(terminal: Terminal, tool: str) -> None:
     if not shutil.which(tool, path=terminal.env["PATH"]):
         pytest.skip(f"{tool} is not installed")
     assert_uploads(terminal, commands_by_tool()[tool])
@@ -83,6 +83,16 @@ url = default_storage.url(default_storage.save("cat.jpg", open("cat.jpg", "rb"))
 assert "AWS4-HMAC-SHA256" in url and urllib.request.urlopen(url).read() == open("cat.jpg", "rb").read()
 """
     assert_uploads(terminal, f"{python} -c '{program}'")
+
+
+@pytest.mark.long("CI runs mc, which has the same library")
+def test_restic_backs_up_and_prunes_with_only_the_printed_variables(terminal: Terminal) -> None:
+    restic = ROOT / "target/ci-restic/bin/restic"
+    if not restic.exists():
+        pytest.skip("restic is not installed; run .ci/install-tools --long")
+    command = f"RESTIC_PASSWORD=secret {restic} --repo s3:$AWS_ENDPOINT_URL/$S3_BUCKET/backups"
+    steps = ["init", "backup cat.jpg", "restore latest --target restored", "forget latest --prune"]
+    terminal.run("\n".join([*(f"{command} {step}" for step in steps), "cmp cat.jpg restored/cat.jpg"]))
 
 
 @pytest.mark.long("CI replays the requests of the Java clients")
