@@ -11,11 +11,13 @@ const NAME: &str = "HOLDFAST_WEBSITE_DOMAIN";
 pub(super) fn parse(text: &str) -> Result<WebsiteDomain, FatalError> {
     match domains::parse([text]).as_deref() {
         // S3 and the console are always served at `localhost` and `s3.localhost`.
-        Ok([name]) if name != "localhost" && name != "s3.localhost" => {
-            Ok(WebsiteDomain::new(name.clone()))
+        Ok(names @ [_, ..])
+            if !names.iter().any(|it| it == "localhost" || it == "s3.localhost") =>
+        {
+            Ok(WebsiteDomain::new(names.join(",")))
         }
         _ => Err(FatalError::new(
-            format!("invalid {NAME}: {text} is not one DNS name that only websites use"),
+            format!("invalid {NAME}: {text} is not a list of DNS names that only websites use"),
             "use a name such as sites.example, or web.localhost for a trial",
         )
         .in_setting(NAME)),
@@ -29,7 +31,9 @@ pub(super) fn check_apart<'a>(
     mut urls: impl Iterator<Item = &'a String>,
 ) -> Result<(), FatalError> {
     let is_inside = |host: &str| website.bucket_in(host).is_some();
-    let is_above = |domain: &String| website.as_str().ends_with(&format!(".{domain}"));
+    let is_above = |domain: &String| {
+        website.as_str().split(',').any(|name| name.ends_with(&format!(".{domain}")))
+    };
     let has_host_inside =
         |url: &&String| web_url(url).is_some_and(|url| url.host().is_some_and(is_inside));
     let domain = s3_domains.iter().find(|domain| is_inside(domain) || is_above(domain));

@@ -39,10 +39,18 @@ pub(crate) async fn get(
     let missing = || coded("NoSuchWebsiteConfiguration", StatusCode::NOT_FOUND, "");
     let website = Website::of(&settings).ok_or_else(missing)?;
     let mut response = setting_version::response(website.into(), settings.get(SETTING));
-    if let Some(domain) = &gateway.names.website_domain
-        && let Ok(host) = HeaderValue::try_from(format!("{bucket}.{domain}"))
+    if let Some(domains) = &gateway.names.website_domain
+        && let Ok(host) = HeaderValue::try_from(host_of(bucket, domains))
     {
         response.headers.insert(HOST, host);
     }
     Ok(response)
+}
+
+/// The bucket's name if that is one of `domains`, and otherwise a host below the first of them.
+fn host_of(bucket: &str, domains: &str) -> String {
+    match domains.split(',').any(|domain| domain == bucket) {
+        true => bucket.to_owned(),
+        false => format!("{bucket}.{}", domains.split(',').next().unwrap_or_default()),
+    }
 }

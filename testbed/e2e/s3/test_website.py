@@ -18,7 +18,7 @@ from support.replication import two_clusters
 from support.sites import Sites
 
 DOMAIN = "web.localhost"
-SETTINGS = {"HOLDFAST_WEBSITE_DOMAIN": DOMAIN, "HOLDFAST_HUB_BUCKET": "hub"}
+SETTINGS = {"HOLDFAST_WEBSITE_DOMAIN": f"{DOMAIN},www.example.test", "HOLDFAST_HUB_BUCKET": "hub"}
 INDEX = {"IndexDocument": {"Suffix": "index.html"}}
 DOCUMENTS = INDEX | {"ErrorDocument": {"Key": "404.html"}}
 PAGES = {"index.html": "0123456789", "guide/index.html": "guide", "404.html": "lost"}
@@ -145,12 +145,24 @@ def test_ranges_conditions_head_and_cors(cluster: Cluster) -> None:
     ]:
         assert visit(url, "ranges", "/", **headers)[:2] == expected, headers
 
+    expires = "Thu, 01 Jan 2099 00:00:00 GMT"
+    s3.put_object(Bucket="ranges", Key="dated", CacheControl="max-age=5", Expires=expires)
+    status, _, unchanged = visit(url, "ranges", "/dated", If_None_Match="*")
+    assert (status, unchanged["cache-control"], unchanged["expires"]) == (304, "max-age=5", expires)
+
     origin = "https://a.example"
     rule = {"AllowedOrigins": [origin], "AllowedMethods": ["GET"]}
     s3.put_bucket_cors(Bucket="ranges", CORSConfiguration={"CORSRules": [rule]})
     for method in ("GET", "OPTIONS"):
         status, _, headers = visit(url, "ranges", "/", method, Origin=origin, Access_Control_Request_Method="GET")
         assert (status, headers["access-control-allow-origin"]) == (200, origin)
+
+
+def test_a_listed_domain_serves_the_bucket_of_its_name(cluster: Cluster) -> None:
+    s3 = publish(cluster, "www.example.test")
+    assert visit(cluster.endpoints[0], "", "/guide/", Host="www.example.test")[:2] == (200, "guide")
+    headers = s3.get_bucket_website(Bucket="www.example.test")["ResponseMetadata"]["HTTPHeaders"]
+    assert headers["x-holdfast-website-host"] == "www.example.test"
 
 
 def test_visitors_are_anonymous_s3_clients(cluster: Cluster) -> None:
@@ -216,7 +228,8 @@ def test_a_configuration_that_is_not_served_is_refused(cluster: Cluster) -> None
     ("domain", "other"),
     [
         ("localhost", {}),
-        ("a.example,b.example", {}),
+        ("a.example,localhost", {}),
+        ("b.example,web.a.example", {"HOLDFAST_DOMAIN": "a.example"}),
         ("a.example", {"HOLDFAST_DOMAIN": "A.example"}),
         ("a.example", {"HOLDFAST_DOMAIN": "store.a.example"}),
         ("web.a.example", {"HOLDFAST_DOMAIN": "a.example"}),
@@ -250,6 +263,33 @@ def test_the_console_sets_and_removes_a_website(cluster: Cluster, tabs: Any) -> 
         tab.submit("Save")
         tab.sees(shown)
         assert stored is None or stored.items() <= s3.get_bucket_website(Bucket="edited").items()
+
+
+def test_the_console_shows_what_visitors_get(cluster: Cluster, tabs: Any) -> None:
+    s3 = cluster.s3()
+    s3.create_bucket(Bucket="shown")
+    s3.put_bucket_website(Bucket="shown", WebsiteConfiguration=DOCUMENTS)
+    tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
+    website = tab.page.locator("section", has=tab.page.get_by_role("heading", name="Website"))
+
+    def check(state: str, text: str) -> None:
+        tab.open("settings", bucket="shown")
+        expect(website.locator(".badge")).to_have_text(state)
+        expect(website).to_contain_text(text)
+        assert (visit(cluster.endpoints[0], "shown", "/")[0] == 200) == (state == "On")
+
+    s3.put_object(Bucket="shown", Key="site/index.html")
+    check("Failing", "index.html does not exist. There is site/index.html")
+    s3.put_object(Bucket="shown", Key="index.html")
+    check("Failing", "index.html is not public")
+    allow_everyone(s3, "shown")
+    check("On", "do not get the error document: 404.html does not exist")
+    url = cluster.endpoints[0].replace("127.0.0.1", f"shown.{DOMAIN}")
+    expect(website.get_by_role("link")).to_have_attribute("href", f"{url}/")
+    tab.click("Change website")
+    tab.field("Error document").fill("/404.html")
+    tab.click("Save")
+    tab.sees("Write 404.html")
 
 
 def test_a_website_is_served_over_tls() -> None:

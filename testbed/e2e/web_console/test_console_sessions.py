@@ -103,7 +103,9 @@ def test_routes_need_a_session_and_its_csrf_token(cluster, urls):
     session = sign_in(urls[0], *root_keys(cluster))
     other = sign_in(urls[0], *root_keys(cluster))
     routes = [("GET", "request?path=/"), ("DELETE", "request?path=/docs/read.txt"), ("GET", "overview")]
-    routes += [("POST", name) for name in ("permissions", "policy-check", "share", "zip", "sign-out")]
+    routes += [
+        ("POST", name) for name in ("anonymous-status", "permissions", "policy-check", "share", "zip", "sign-out")
+    ]
     for method, route in routes:
         url = f"{urls[0]}api/{route}"
         assert send(url, method, headers={"x-csrf-token": session["x-csrf-token"]}).status == 401, route

@@ -1,26 +1,27 @@
-//! The domain whose hosts serve websites and nothing else.
+//! The domains whose hosts serve websites and nothing else.
 
 use http::{HeaderValue, Request, header};
 
-/// The domain below which each bucket has its website.
+/// The domains below which each bucket has its website. A domain itself serves the bucket that has
+/// its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebsiteDomain(String);
 
 impl WebsiteDomain {
-    /// `name` is a DNS name in lower case, without a port or a trailing dot.
+    /// `names` has DNS names between commas, in lower case, without a port or a trailing dot.
     #[must_use]
-    pub const fn new(name: String) -> Self {
-        Self(name)
+    pub const fn new(names: String) -> Self {
+        Self(names)
     }
 
-    /// The DNS name.
+    /// The DNS names, between commas.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The part of a request's host before the domain, which need not be a valid bucket name. It is
-    /// empty for the domain itself, and `None` for a host outside the domain.
+    /// The bucket that a request's host names, which need not be a valid bucket name; `None` for a
+    /// host outside the domains.
     pub fn bucket_of<B>(&self, request: &Request<B>) -> Option<String> {
         let host = request.headers().get(header::HOST).map(HeaderValue::as_bytes);
         // HTTP/2 carries the host in the URI instead of a header.
@@ -32,10 +33,11 @@ impl WebsiteDomain {
     #[must_use]
     pub fn bucket_in(&self, host: &str) -> Option<String> {
         let name = host.split(':').next()?.trim_end_matches('.').to_ascii_lowercase();
-        match name.strip_suffix(&self.0)? {
-            "" => Some(String::new()),
-            front => front.strip_suffix('.').map(str::to_owned),
+        if self.0.split(',').any(|domain| domain == name) {
+            return Some(name);
         }
+        let fronts = self.0.split(',').filter_map(|it| name.strip_suffix(it)?.strip_suffix('.'));
+        fronts.min_by_key(|front| front.len()).map(str::to_owned)
     }
 }
 
@@ -45,11 +47,14 @@ mod tests {
 
     #[test]
     fn every_spelling_of_a_host_below_the_domain_is_a_website() {
-        let domain = WebsiteDomain::new("web.example".to_owned());
+        let domain = WebsiteDomain::new("web.example,www.web.example,shop.test".to_owned());
         let rows = [
             ("docs.web.example", Some("docs")),
             ("A.Docs.WEB.example.:9000", Some("a.docs")),
-            ("web.example:443", Some("")),
+            ("web.example:443", Some("web.example")),
+            ("www.web.example", Some("www.web.example")),
+            ("docs.www.web.example", Some("docs")),
+            ("Shop.test", Some("shop.test")),
             ("cobweb.example", None),
             ("docs.web.example.org", None),
             ("[::1]:9000", None),

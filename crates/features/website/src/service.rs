@@ -108,8 +108,15 @@ async fn read_object(site: &SiteObjects<'_>, key: &str) -> PageResult {
     // These responses lack the object's metadata. A page that a copy turned into a redirect keeps
     // its ETag, so browsers that have cached it would never be redirected.
     let mut unmet = response::without_body(response::object(object));
-    if let Some(location) = location_of(site.plain(&Method::HEAD, key).await?.headers()) {
+    let head = site.plain(&Method::HEAD, key).await?;
+    if let Some(location) = location_of(head.headers()) {
         return Ok(moved(location));
+    }
+    // RFC 9110, 15.4.5: a 304 says how long the cached page stays fresh.
+    for name in [header::CACHE_CONTROL, header::EXPIRES] {
+        if let Some(value) = head.headers().get(&name).filter(|_| status.as_u16() == 304) {
+            unmet.headers_mut().insert(name, value.clone());
+        }
     }
     unmet.headers_mut().remove(header::CONTENT_LENGTH);
     unmet.headers_mut().remove(header::CONTENT_TYPE);

@@ -87,6 +87,22 @@ pub(crate) async fn share(
     Ok(json_response(&json!({ "url": url, "expires_at": now + seconds })))
 }
 
+/// An object that a page asks about.
+#[derive(Deserialize)]
+pub(crate) struct NamedObject {
+    bucket: String,
+    key: String,
+}
+
+/// Responds with the status that `client` gets for an object. For an anonymous client, that shows
+/// whether a website's visitors get it.
+pub(crate) async fn status(client: &UserClient, object: &NamedObject) -> ConsoleResult {
+    let request = StoreRequest::new(Method::HEAD, &object_path(&object.bucket, &object.key)?, &[]);
+    let request = request.with_body(Bytes::new())?;
+    let status = client.config.gateway.call_as(&client.caller, request).await.status();
+    Ok(json_response(&json!({ "status": status.as_u16() })))
+}
+
 /// The path of an object. It must not be an admin path, because downloads need no CSRF token.
 pub(crate) fn object_path(bucket: &str, key: &str) -> ConsoleResult<String> {
     let path = format!("/{bucket}/{key}");

@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 
 use crate::{
     archive, assets, bridge,
-    client::UserClient,
+    client::{UserClient, UserKeys},
     config::ConsoleConfig,
     history::TrafficHistory,
     hub, interrupt,
@@ -173,6 +173,10 @@ impl Console {
             ("POST", "share") => {
                 let form = read_json(body, BODY_BYTES_MAX).await?;
                 objects::share(&client, &form, session.expires_at).await
+            }
+            ("POST", "anonymous-status") => {
+                let anonymous = UserClient::new(&self.config, UserKeys::default(), &parts);
+                objects::status(&anonymous, &read_json(body, BODY_BYTES_MAX).await?).await
             }
             ("GET", "hub-repository") => hub::describe_repository(&client, &parts).await,
             ("GET", "hub-files") => hub::list_files(&client, &parts).await,
