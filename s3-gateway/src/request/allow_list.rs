@@ -334,11 +334,9 @@ fn check_header(operation: &str, is_replica: bool, name: &str) -> S3Result<()> {
         return Ok(());
     }
     if name.starts_with("x-amz-checksum-") {
-        // Copies and new uploads have no body to compare with a checksum. The exception is MinIO's
-        // replica write, which sends the object's checksum to name a new upload's algorithm. For
-        // other operations, [`crate::body::integrity_headers`] refuses unknown algorithms.
-        let is_unverified = matches!(operation, "CopyObject" | "UploadPartCopy")
-            || (operation == "CreateMultipartUpload" && !is_replica);
+        // Copies have no body to compare with a checksum. For other operations,
+        // [`crate::body::integrity_headers`] refuses unknown algorithms.
+        let is_unverified = matches!(operation, "CopyObject" | "UploadPartCopy");
         return if is_unverified { Err(misplaced(operation, "header", name)) } else { Ok(()) };
     }
     let rows = OF_WRITES.iter().chain(if is_replica { OF_REPLICAS } else { OF_CLIENTS });

@@ -7,9 +7,11 @@
 //! What remains is checked by [`crate::request::allow_list`], which refuses a write if ignoring a
 //! name could change its meaning (INV-GATE-3).
 
+use holdfast_engine_api::checksum::Algorithm;
 use http::{HeaderName, HeaderValue, Method, request::Parts};
 
 use crate::{
+    body::integrity_headers::header_name,
     context::Resource,
     headers::{minio_extensions::is_replica_write, original_headers::COPY_SOURCE},
     query::{Pair, value},
@@ -38,8 +40,10 @@ const OF_LISTINGS: [&str; 14] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RequestKind {
     Read,
-    /// Creates an object, or starts or completes a multipart upload.
+    /// Creates an object, or completes a multipart upload.
     Upload,
+    /// Starts a multipart upload.
+    Start,
     Part,
     Abort,
     CreateBucket,
@@ -84,6 +88,7 @@ impl RequestKind {
             Method::PUT if has("acl") => Self::SetAcl,
             Method::PUT if is_plain && has_key => Self::Upload,
             Method::PUT if is_plain => Self::CreateBucket,
+            Method::POST if has_key && has("uploads") => Self::Start,
             Method::POST if !has("delete") => Self::Upload,
             _ => Self::OtherWrite,
         }
@@ -108,9 +113,14 @@ fn is_ignored_parameter(method: &Method, has_key: bool, (name, value): &Pair<'_>
 fn is_unset_if_empty(name: &str) -> bool {
     ACL.contains(&name)
         || BUCKET.contains(&name)
+        || name.starts_with("x-amz-checksum-")
+        || name.starts_with("x-amz-object-lock-event-hold")
         || matches!(
             name,
             "x-amz-storage-class"
+                | "x-amz-decoded-content-length"
+                | "x-amz-mp-object-size"
+                | "x-amz-object-annotation-directive"
                 | "x-amz-expected-bucket-owner"
                 | "x-amz-source-expected-bucket-owner"
         )
@@ -118,15 +128,19 @@ fn is_unset_if_empty(name: &str) -> bool {
 
 /// Whether a header describes something that this kind of request does not create or read.
 fn is_of_other_operations(name: &str, kind: RequestKind, is_copy: bool) -> bool {
-    use RequestKind::{Abort, CreateBucket, Part, Read, SetAcl, Upload};
+    use RequestKind::{Abort, CreateBucket, Part, Read, SetAcl, Start, Upload};
 
-    let stores_data = matches!(kind, Upload | Part);
+    let stores_data = matches!(kind, Upload | Start | Part);
     match name {
         "x-amz-storage-class" => !stores_data,
         // Reads ignore the other headers anyway.
         _ if kind == Read => false,
         // These concern the object, which only the completion of the upload changes.
         "if-match" | "if-none-match" | "if-unmodified-since" => matches!(kind, Part | Abort),
+        "x-amz-mp-object-size" => matches!(kind, Part | Abort),
+        // SDKs repeat the digest of the whole file here, although the request has none of its data.
+        "content-md5" => kind == Start,
+        _ if kind == Start && Algorithm::ALL.map(header_name).contains(&name) => true,
         _ if ACL.contains(&name) => !(stores_data || kind == CreateBucket || kind == SetAcl),
         _ if BUCKET.contains(&name) => kind != CreateBucket,
         _ if OBJECT.contains(&name) => !stores_data,
@@ -148,6 +162,11 @@ mod tests {
             ("PUT /b/k?prefix=", key, true),
             ("PUT /b/k?uploadId=u&partNumber=1", key, true),
             ("POST /b/k?uploads", key, true),
+            ("POST /b/k?uploads", "content-md5", false),
+            ("POST /b/k?uploads", "x-amz-checksum-crc32", false),
+            ("POST /b/k?uploads", "x-amz-checksum-type", true),
+            ("POST /b/k?uploadId=u", "x-amz-checksum-crc32", true),
+            ("POST /b/?delete&uploads", "content-md5", true),
             ("GET /b/k", key, true),
             ("DELETE /b/k", key, false),
             ("POST /b/?delete", key, false),

@@ -53,9 +53,10 @@ const MOVED: [&str; 7] = [
 ];
 
 /// Headers with values that MinIO accepts in any letter case, each with the spelling of S3.
-const KEYWORDS: [(&str, &[&str]); 3] = [
+const KEYWORDS: [(&str, &[&str]); 4] = [
     ("x-amz-bucket-object-lock-enabled", &["true", "false"]),
     ("x-amz-bypass-governance-retention", &["true", "false"]),
+    ("x-amz-checksum-type", &["COMPOSITE", "FULL_OBJECT"]),
     ("x-amz-server-side-encryption", &["AES256", "aws:kms"]),
 ];
 
@@ -82,7 +83,7 @@ pub(crate) fn check(
     move_query_to_headers(parts, query, identity)?;
     // The checksum is signed like every `x-amz-*` header. Admin requests verify neither digest.
     let has_digest = (signs_md5 && parts.headers.contains_key("content-md5"))
-        || parts.headers.contains_key("x-amz-checksum-sha256");
+        || parts.headers.get("x-amz-checksum-sha256").is_some_and(|sum| !sum.is_empty());
     if address.resource.is_admin() || (!has_digest && has_decisive_body(&address.resource, query)) {
         refuse_unsigned_body(parts, identity)?;
     }

@@ -7,7 +7,7 @@
 use std::{ops::Range, sync::LazyLock};
 
 use holdfast_engine_api::StoreError;
-use quick_xml::{Reader, events::Event};
+use quick_xml::{Reader, events::Event, name::QName};
 
 use crate::headers::significance::is_significant;
 
@@ -69,6 +69,11 @@ const COMPLETE: [(&str, &str); 6] = [
     ("Tagging", "TagSet"),
     ("Tags", "Tag"),
 ];
+
+/// The element that blocks types of encryption, and its only content that blocks none. Holdfast
+/// cannot block one, so this content is all that it can honour.
+const BLOCKS_NOTHING: (&str, &str) =
+    ("BlockedEncryptionTypes", "<EncryptionType>NONE</EncryptionType>");
 
 /// Elements that select objects. Every child narrows the selection, so no unknown child is
 /// harmless.
@@ -233,12 +238,25 @@ fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<
             }
             found(start..reader.buffer_position() as usize);
             ignored = Some(name.into_owned());
+        } else if schema.root == "ServerSideEncryptionConfiguration"
+            && name == BLOCKS_NOTHING.0
+            && (!is_open || blocks_nothing(xml, &mut reader, element.name()))
+        {
+            found(start..reader.buffer_position() as usize);
         } else {
             return Err(unknown(schema, &name));
         }
     }
     let clearing = schema.filter(|it| !has_value && lists(CLEARING, it.root));
     clearing.zip(ignored).map_or(Ok(()), |(schema, name)| Err(unknown(schema, &name)))
+}
+
+/// Reads to the end of `BlockedEncryptionTypes`, and returns whether it names no type.
+fn blocks_nothing(xml: &[u8], reader: &mut Reader<&[u8]>, element: QName<'_>) -> bool {
+    let Ok(span) = reader.read_to_end(element) else { return false };
+    let mut content = xml[span.start as usize..span.end as usize].to_vec();
+    content.retain(|byte| !byte.is_ascii_whitespace());
+    content.is_empty() || content == BLOCKS_NOTHING.1.as_bytes()
 }
 
 /// Refuses a child that one of the [`COMPLETE`] elements cannot have.
@@ -311,6 +329,11 @@ fn unknown(schema: &Schema, name: &str) -> StoreError {
             "routing rules are not implemented; set x-amz-website-redirect-location on objects"
                 .to_owned()
         }
+        "ServerSideEncryptionConfiguration" if name == BLOCKS_NOTHING.0 => {
+            "blocking a type of encryption is not implemented; use NONE, and deny SSE-C in the \
+             bucket policy"
+                .to_owned()
+        }
         root => format!("element {name:?} of {root} is not implemented"),
     };
     StoreError::BodyRejected { code: "NotImplemented", message }
@@ -350,6 +373,21 @@ mod tests {
             assert_eq!(check(xml.as_bytes()).expect("harmless"), Some(with("").into_bytes()));
         }
         assert_eq!(check(with("").as_bytes()).expect("known"), None);
+    }
+
+    #[test]
+    fn blocked_encryption_types_are_accepted_if_they_block_nothing() {
+        let rule = |inner: &str| format!("<ServerSideEncryptionConfiguration><Rule>{inner}</Rule>");
+        let blocking = |types: &[&str]| {
+            let types = types.iter().map(|it| ["\n<EncryptionType>", it, "</EncryptionType>"]);
+            let types: String = types.flatten().collect();
+            let xml = rule(&format!("<BlockedEncryptionTypes>{types}</BlockedEncryptionTypes>"));
+            check(xml.as_bytes())
+        };
+        for types in [&["NONE"][..], &[]] {
+            assert_eq!(blocking(types).expect("nothing is blocked"), Some(rule("").into_bytes()));
+        }
+        assert!(blocking(&["SSE-C"]).is_err() && blocking(&["NONE", "SSE-C"]).is_err());
     }
 
     /// Goal: exactly the elements that must not be ignored are refused. Method: a table.

@@ -130,3 +130,18 @@ def test_mc_uploads_in_parts_only_if_the_object_does_not_exist(checked, tmp_path
         assert (done.returncode == 0) == is_stored, done.stdout + done.stderr
     stored = cluster.s3().head_object(Bucket="sums", Key="once")
     assert stored["ContentLength"] == 17 << 20 and "-" in stored["ETag"]
+
+
+def test_blocked_encryption_types_are_accepted_only_if_they_block_nothing(checked):
+    s3 = checked[0].s3(1)
+    s3.create_bucket(Bucket="unblocked")
+
+    def put(kind):
+        rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+        rules = [rule | {"BlockedEncryptionTypes": {"EncryptionType": [kind]}}]
+        s3.put_bucket_encryption(Bucket="unblocked", ServerSideEncryptionConfiguration={"Rules": rules})
+
+    with pytest.raises(ClientError, match="NotImplemented"):
+        put("SSE-C")
+    put("NONE")
+    assert s3.put_object(Bucket="unblocked", Key="k")["ServerSideEncryption"] == "AES256"
