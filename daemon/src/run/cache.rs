@@ -12,9 +12,9 @@ use holdfast_node::{
     system::{open_files, sizing::TransferSizes},
 };
 use holdfast_placement::Scheme;
+use holdfast_tls_stream::TlsAcceptor;
 use holdfast_types::amount::show_bytes;
 use tokio::{runtime::Handle, sync::watch};
-use tokio_rustls::TlsAcceptor;
 
 use super::{StopSignal, cache_peers, disk_cache, sizes};
 use crate::{

@@ -16,10 +16,10 @@ use holdfast_macros::dyn_async;
 use holdfast_node::system::open_files;
 use holdfast_remote::{Connector, HttpClient, TlsSettings};
 use holdfast_tls::{Certs, HTTP_1};
+use holdfast_tls_stream::TlsAcceptor;
 use http::{Request, StatusCode};
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
-use tokio_rustls::TlsAcceptor;
 
 use crate::{
     config::{

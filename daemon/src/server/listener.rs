@@ -10,6 +10,7 @@ use std::{
 use futures::TryFutureExt as _;
 use holdfast_fabric::{Connection, client::reads::READ_SHARDS_PATH, settings};
 use holdfast_node::{failure::FatalError, system::sizing::TransferSizes};
+use holdfast_tls_stream::TlsAcceptor;
 use holdfast_types::limits;
 use hyper::{
     body::Incoming,
@@ -24,7 +25,6 @@ use tokio::{
     sync::watch,
     time::Instant,
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
 use crate::{

@@ -12,12 +12,12 @@ use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_node::system::sizing::TransferSizes;
 use holdfast_tls::{Certs, TlsError, peer::explain, roots::server_name};
+use holdfast_tls_stream::{TlsAcceptor, TlsStream};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     signal::unix::{Signal, SignalKind, signal},
 };
-use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 /// A client has this long for its handshake, so that silent connections do not pile up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,9 +31,9 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// How often the log warns of a certificate that expires soon.
 const REMIND: Duration = Duration::from_secs(86_400);
 
-/// Bytes that a connection to a peer reads or writes with one system call. By itself, rustls reads
-/// a few KiB and writes 64 KiB. A node has only a few such connections for each peer.
-const PEER_BUFFER_BYTES: usize = 256 << 10;
+/// Bytes that a connection to a peer encrypts for one system call. A node has only a few such
+/// connections for each peer.
+const PEER_WRITE_BYTES: usize = 256 << 10;
 
 /// The first byte of a TLS connection: a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -46,15 +46,14 @@ pub async fn accept(
     acceptor: &TlsAcceptor,
     mut stream: TcpStream,
     sizes: TransferSizes,
-) -> io::Result<server::TlsStream<BufReader<TcpStream>>> {
+) -> io::Result<TlsStream<TcpStream>> {
     let shaken = async {
         let mut first = [0];
         if stream.peek(&mut first).await? > 0 && first[0] != HANDSHAKE_RECORD {
             let _ = tokio::time::timeout(FAREWELL_TIMEOUT, reject_plaintext(&mut stream)).await;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
         }
-        let stream = BufReader::with_capacity(sizes.tls_read_bytes, stream);
-        acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(sizes.tls_write_bytes))).await
+        acceptor.accept(stream, sizes.tls_write_bytes).await
     };
     let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"));
     tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await.unwrap_or_else(late)
@@ -122,19 +121,13 @@ impl Dialer for TlsDialer {
 ///
 /// # Errors
 /// When the connection or handshake fails. The message includes a fix if one is known.
-async fn connect(
-    certs: &Certs,
-    uri: &http::Uri,
-) -> io::Result<client::TlsStream<BufReader<TcpStream>>> {
+async fn connect(certs: &Certs, uri: &http::Uri) -> io::Result<TlsStream<TcpStream>> {
     let wrong = |error: TlsError| io::Error::other(format!("{error}: {}", error.cure()));
     let authority = uri.authority().map_or("", |authority| authority.as_str());
     let config = certs.client_config().map_err(wrong)?;
     let name = server_name(authority).map_err(wrong)?;
-    let stream = BufReader::with_capacity(PEER_BUFFER_BYTES, connect_tcp(uri).await?);
-    let connector = TlsConnector::from(config);
-    let connected = connector
-        .connect_with(name, stream, |tls| tls.set_buffer_limit(Some(PEER_BUFFER_BYTES)))
-        .await;
+    let stream = connect_tcp(uri).await?;
+    let connected = holdfast_tls_stream::connect(config, name, stream, PEER_WRITE_BYTES).await;
     let authorities = certs.dir().join(holdfast_tls::certs::CA_DIRECTORY);
     connected.map_err(|error| {
         let url = format!("https://{authority}");

@@ -32,6 +32,7 @@ use holdfast_providers::{
     vault::fuzzing::parse_response,
 };
 use holdfast_remote::OutboundGuard;
+use holdfast_tls_stream::fuzzing::parse_records;
 use holdfast_trace::{Context, tracing::Span};
 use holdfast_types::seam::SeededRandom;
 use holdfast_website::fuzzing::parse_visit;
@@ -73,6 +74,7 @@ pub(crate) fn parse(input: &[u8]) -> bool {
         b"login" => parse_login_names(&a, &b),
         b"vault" => parse_response(&parse_headers(first), json()),
         b"x509" => CertificateFields::parse(first).is_some_and(|it| !it.issuer_name().is_empty()),
+        b"tls" => parse_records(first == b"1.3", second),
         b"trace" => is_sampled(&Context::of(&parse_headers(first))),
         b"import" => import::parse_details(&parse_headers(first), &b),
         b"rows" => import::parse_rows(first),
@@ -138,6 +140,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = text_seeds(include_str!("../seeds/services.txt"));
     seeds.push(join(&[b"cookie", cookies.as_bytes()]));
     seeds.push(join(&[b"x509", &sample_certificate()]));
+    seeds.push(join(&[b"tls", b"1.2", b"\x17\x01a\x15\x02\x01\0"]));
+    let ticket_and_key_update = b"\x16\x09\x04\0\0\0\x18\0\0\x01\x01\xfe\0\x17\x01a\x15\x02\x01\0";
+    seeds.push(join(&[b"tls", b"1.3", ticket_and_key_update]));
     seeds.push(join(&[b"meta", &ObjectMeta::default().to_bytes()]));
     seeds.extend(xet_seeds());
     seeds
