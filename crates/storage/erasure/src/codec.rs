@@ -8,6 +8,7 @@
 
 use std::sync::OnceLock;
 
+use bytes::BufMut;
 use reed_solomon_erasure::galois_8::{self, ReedSolomon};
 
 use crate::product::{SHARDS_MAX, multiply_rows};
@@ -50,32 +51,27 @@ impl Codec {
         Self { k, n, rows }
     }
 
-    /// Computes the parity payloads, each as long as the data payloads, which must not be empty.
-    pub(crate) fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) {
+    /// Appends the parity of `data`, which must not be empty, to buffers with enough capacity.
+    pub(crate) fn encode(&self, data: &[&[u8]], parity: &mut [impl BufMut]) {
         assert!(data.len() == self.k && parity.len() == self.n - self.k);
         let len = data[0].len();
         for start in (0..len).step_by(SLICE_BYTES) {
             let range = start..len.min(start + SLICE_BYTES);
             let mut input: [&[u8]; SHARDS_MAX] = [&[]; SHARDS_MAX];
-            let mut output: [&mut [u8]; SHARDS_MAX] = std::array::from_fn(|_| &mut [][..]);
             for (slot, payload) in input.iter_mut().zip(data) {
                 *slot = &payload[range.clone()];
             }
-            for (slot, payload) in output.iter_mut().zip(parity.iter_mut()) {
-                *slot = &mut payload[range.clone()];
-            }
-            let (rows, output) = (&self.rows[self.k..self.n], &mut output[..self.n - self.k]);
-            multiply_rows(rows, &input[..self.k], output);
+            multiply_rows(&self.rows[self.k..self.n], &input[..self.k], parity);
         }
     }
 
-    /// Computes the `wanted` shards in one pass over `present`, which has exactly k payloads with
-    /// their shard indexes.
+    /// Appends the `wanted` shards to `out`, in one pass over `present`, which has exactly k
+    /// payloads with their shard indexes.
     pub(crate) fn restore(
         &self,
         present: &[(usize, &[u8])],
         wanted: &[usize],
-        out: &mut [&mut [u8]],
+        out: &mut [Vec<u8>],
     ) {
         assert!(present.len() == self.k && wanted.len() == out.len());
         let equations = self.solve(present);
@@ -154,7 +150,7 @@ mod tests {
         for n in 1..=SHARDS_MAX as u8 {
             let replicas = Codec::of(1, n);
             assert!(replicas.rows[..usize::from(n)].iter().all(|row| row[0] == 1));
-            Codec::of(n, n).encode(&vec![&[1][..]; usize::from(n)], &mut []);
+            Codec::of(n, n).encode(&vec![&[1][..]; usize::from(n)], &mut [Vec::new(); 0]);
         }
     }
 }

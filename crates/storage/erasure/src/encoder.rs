@@ -106,13 +106,12 @@ impl<'a> StripeEncoder<'a> {
         let start = std::mem::replace(&mut self.encoded_len, end);
         for (source, block) in self.sources.iter_mut().zip(&mut self.blocks) {
             source.take(end - start, |bytes| block.extend_from_slice(bytes));
+            // Pad the end of the body.
+            block.resize(end, 0);
         }
-        // This pads the data, and brings the parity's memory into the cache just before its use.
-        self.blocks.iter_mut().for_each(|block| block.resize(end, 0));
         let (data, parity) = self.blocks.split_at_mut(self.sources.len());
         let data: Vec<&[u8]> = data.iter().map(|block| &block[start..]).collect();
-        let mut parity: Vec<_> = parity.iter_mut().map(|block| &mut block[start..]).collect();
-        self.codec.encode(&data, &mut parity);
+        self.codec.encode(&data, parity);
         for (hasher, block) in self.hashers.iter_mut().zip(&self.blocks) {
             hasher.write(&block[start..]);
         }

@@ -16,6 +16,9 @@ mod aarch64;
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
+use std::mem::MaybeUninit;
+
+use bytes::BufMut;
 use holdfast_types::quorum::DRIVES_MAX;
 
 /// The most shards that a stripe can have.
@@ -70,39 +73,55 @@ const fn products() -> [NibbleTables; 256] {
 /// The number of rows that are computed together, which is limited by the CPU's registers.
 const ROWS_AT_ONCE: usize = 4;
 
-/// A vector loop for `M` rows. Its arguments are the factors for each payload, the payloads and the
-/// results. It processes whole vectors from the start, and returns the number of bytes processed.
-type Loop<const M: usize> = fn(&[[&NibbleTables; M]], &[&[u8]], &mut [&mut [u8]; M]) -> usize;
+/// The memory for `M` results, which need not be initialized.
+type Results<'a, const M: usize> = [&'a mut [MaybeUninit<u8>]; M];
 
-/// Sets `results[r]` to the sum of `rows[r][p] * payloads[p]` over all payloads p. All payloads and
-/// results must have the same length.
+/// A vector loop for `M` rows. Its arguments are the factors for each payload, the payloads and the
+/// results. It writes whole vectors from the start, and returns the number of bytes written.
+type Loop<const M: usize> = fn(&[[&NibbleTables; M]], &[&[u8]], &mut Results<'_, M>) -> usize;
+
+/// Appends to `results[r]` the sum of `rows[r][p] * payloads[p]` over all payloads p. All payloads
+/// must have the same length, and each result must have that much spare capacity.
 pub(crate) fn multiply_rows(
     rows: &[[u8; SHARDS_MAX]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]],
+    results: &mut [impl BufMut],
 ) {
-    assert!(rows.len() == results.len() && payloads.len() <= SHARDS_MAX);
-    let len = payloads.first().map_or(0, |payload| payload.len());
-    let lengths = payloads.iter().map(|payload| payload.len());
-    assert!(lengths.chain(results.iter().map(|result| result.len())).all(|each| each == len));
+    assert!(rows.len() == results.len() && (1..=SHARDS_MAX).contains(&payloads.len()));
+    assert!(payloads.iter().all(|payload| payload.len() == payloads[0].len()));
     for (rows, results) in rows.chunks(ROWS_AT_ONCE).zip(results.chunks_mut(ROWS_AT_ONCE)) {
         match rows.len() {
-            4 => multiply_some::<4>(rows, payloads, results),
-            3 => multiply_some::<3>(rows, payloads, results),
-            2 => multiply_some::<2>(rows, payloads, results),
-            _ => multiply_some::<1>(rows, payloads, results),
+            4 => append_some::<4>(rows, payloads, results),
+            3 => append_some::<3>(rows, payloads, results),
+            2 => append_some::<2>(rows, payloads, results),
+            _ => append_some::<1>(rows, payloads, results),
         }
     }
 }
 
-/// Computes `M` rows: whole vectors with the fastest loop, and the rest byte by byte.
+#[expect(unsafe_code, reason = "results are written to spare capacity, which is not zeroed first")]
+fn append_some<const M: usize>(
+    rows: &[[u8; SHARDS_MAX]],
+    payloads: &[&[u8]],
+    results: &mut [impl BufMut],
+) {
+    assert_eq!(results.len(), M);
+    let len = payloads[0].len();
+    // SAFETY: nothing reads this memory, and only initialized bytes are written to it.
+    let spare = results.iter_mut().map(|to| unsafe { to.chunk_mut()[..len].as_uninit_slice_mut() });
+    multiply_some::<M>(rows, payloads, &mut collect(spare));
+    for result in results {
+        // SAFETY: `multiply_some` has written all `len` bytes.
+        unsafe { result.advance_mut(len) };
+    }
+}
+
+/// Writes every byte of `M` results: whole vectors with the fastest loop, and the rest one by one.
 fn multiply_some<const M: usize>(
     rows: &[[u8; SHARDS_MAX]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]],
+    results: &mut Results<'_, M>,
 ) {
-    let results = results.iter_mut().map(|result| &mut **result);
-    let mut results: [&mut [u8]; M] = collect(results);
     let factor_of =
         |payload: usize| collect(rows.iter().map(|row| &PRODUCTS[usize::from(row[payload])]));
     let mut factors: [[&NibbleTables; M]; SHARDS_MAX] = [[&PRODUCTS[0]; M]; SHARDS_MAX];
@@ -110,8 +129,8 @@ fn multiply_some<const M: usize>(
         *slot = factor_of(payload);
     }
     let factors = &factors[..payloads.len()];
-    let done = fastest::<M>()(factors, payloads, &mut results);
-    by_bytes(factors, payloads, &mut results, done);
+    let done = fastest::<M>()(factors, payloads, results);
+    by_bytes(factors, payloads, results, done);
 }
 
 /// Collects the first `M` items into an array.
@@ -145,7 +164,7 @@ fn fastest<const M: usize>() -> Loop<M> {
 
 /// The loop for a CPU without vector instructions, which leaves all the work to [`by_bytes`].
 #[cfg_attr(target_arch = "aarch64", allow(dead_code))]
-fn none<const M: usize>(_: &[[&NibbleTables; M]], _: &[&[u8]], _: &mut [&mut [u8]; M]) -> usize {
+fn none<const M: usize>(_: &[[&NibbleTables; M]], _: &[&[u8]], _: &mut Results<'_, M>) -> usize {
     0
 }
 
@@ -153,16 +172,16 @@ fn none<const M: usize>(_: &[[&NibbleTables; M]], _: &[&[u8]], _: &mut [&mut [u8
 fn by_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
     start: usize,
 ) {
     for (row, result) in results.iter_mut().enumerate() {
-        result[start..].fill(0);
-        for (factors, payload) in factors.iter().zip(payloads) {
-            let NibbleTables { low, high } = factors[row];
-            for (sum, byte) in result[start..].iter_mut().zip(&payload[start..]) {
-                *sum ^= low[usize::from(byte & 15)] ^ high[usize::from(byte >> 4)];
-            }
+        for (at, sum) in result.iter_mut().enumerate().skip(start) {
+            let product = |(factors, payload): (&[&NibbleTables; M], &&[u8])| {
+                let (NibbleTables { low, high }, byte) = (factors[row], payload[at]);
+                low[usize::from(byte & 15)] ^ high[usize::from(byte >> 4)]
+            };
+            sum.write(factors.iter().zip(payloads).map(product).fold(0, |sum, term| sum ^ term));
         }
     }
 }
@@ -198,20 +217,26 @@ mod tests {
         let factor_of = |at: usize| collect(rows.iter().map(|row| &PRODUCTS[usize::from(row[at])]));
         let factors: Vec<[&NibbleTables; M]> = (0..payloads.len()).map(factor_of).collect();
         let len = payloads[0].len();
-        let mut expected = vec![vec![0xaa; len]; M];
-        by_bytes(&factors, payloads, &mut collect(expected.iter_mut().map(|v| &mut v[..])), 0);
-        for (name, vectors) in loops::<M>() {
-            let mut found = vec![vec![0x55; len]; M];
+        let compute = |vectors: Loop<M>, earlier: u8| {
+            let mut found = vec![vec![MaybeUninit::new(earlier); len]; M];
             let mut results = collect(found.iter_mut().map(|v| &mut v[..]));
             let done = vectors(&factors, payloads, &mut results);
             assert!(done <= len);
             by_bytes(&factors, payloads, &mut results, done);
+            #[expect(unsafe_code, reason = "the loops' results may be uninitialized by type")]
+            // SAFETY: every byte was initialized to `earlier`.
+            let read = |byte: &MaybeUninit<u8>| unsafe { byte.assume_init() };
+            found.iter().flatten().map(read).collect::<Vec<u8>>()
+        };
+        let expected = compute(none, 0xaa);
+        for (name, vectors) in loops::<M>() {
+            let found = compute(vectors, 0x55);
             assert!(found == expected, "{name}: {M} rows of {} payloads of {len}", payloads.len());
         }
     }
 
     /// Every vector implementation gives the same result as the byte-wise one, at lengths around
-    /// the vector sizes and at unaligned addresses.
+    /// the vector sizes and at unaligned addresses. No byte of the memory's earlier content stays.
     #[test]
     fn loops_agree() {
         let bytes: Vec<u8> =

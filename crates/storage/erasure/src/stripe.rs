@@ -62,15 +62,15 @@ pub fn decode_stripe(
     // Data shards entirely past the end of the body are padding, and need not be restored.
     let needed = &payloads[..rest.div_ceil(len)];
     let missing: Vec<usize> = (0..needed.len()).filter(|shard| needed[*shard].is_none()).collect();
-    let mut restored = vec![0; missing.len() * len];
+    let mut restored: Vec<_> = missing.iter().map(|_| Vec::with_capacity(len)).collect();
     if !missing.is_empty() {
-        let mut outputs: Vec<&mut [u8]> = restored.chunks_mut(len).collect();
-        restore_into(geometry, payloads, &missing, &mut outputs);
+        restore_into(geometry, payloads, &missing, &mut restored);
     }
-    let mut restored = Bytes::from(restored);
+    let mut restored = restored.into_iter().map(Bytes::from);
     let mut pieces = Vec::with_capacity(needed.len());
     for payload in needed {
-        let mut piece = payload.clone().unwrap_or_else(|| restored.split_to(len));
+        let piece = payload.clone().or_else(|| restored.next());
+        let mut piece = piece.expect("each missing payload was restored");
         piece.truncate(rest);
         rest -= piece.len();
         pieces.push(piece);
@@ -137,18 +137,11 @@ fn append_stripe(
 
 /// Appends the parity of the data shards' bytes from `start` on.
 fn append_parity(codec: &Codec, data: &[Vec<u8>], parity: &mut [Vec<u8>], start: usize) {
-    let end = data[0].len();
     let mut input: [&[u8]; SHARDS_MAX] = [&[]; SHARDS_MAX];
     for (slot, shard) in input.iter_mut().zip(data) {
         *slot = &shard[start..];
     }
-    let count = parity.len();
-    let mut output: [&mut [u8]; SHARDS_MAX] = std::array::from_fn(|_| &mut [][..]);
-    for (slot, shard) in output.iter_mut().zip(parity) {
-        shard.resize(end, 0);
-        *slot = &mut shard[start..];
-    }
-    codec.encode(&input[..data.len()], &mut output[..count]);
+    codec.encode(&input[..data.len()], parity);
 }
 
 /// Checks that `payloads` can restore the stripe, and returns their common length.
@@ -184,17 +177,16 @@ fn restore(geometry: &Geometry, payloads: &[Option<Bytes>], wanted: usize, len: 
         out.extend_from_slice(payload);
         return out;
     }
-    out.resize(len, 0);
-    restore_into(geometry, payloads, &[wanted], &mut [&mut out]);
+    restore_into(geometry, payloads, &[wanted], std::slice::from_mut(&mut out));
     out
 }
 
-/// Computes the `wanted` shards from the first k payloads that are present.
+/// Appends the `wanted` shards to `out`, computed from the first k payloads that are present.
 fn restore_into(
     geometry: &Geometry,
     payloads: &[Option<Bytes>],
     wanted: &[usize],
-    out: &mut [&mut [u8]],
+    out: &mut [Vec<u8>],
 ) {
     let mut present: [(usize, &[u8]); SHARDS_MAX] = [(0, &[]); SHARDS_MAX];
     let there = payloads.iter().enumerate().filter_map(|(i, p)| Some((i, p.as_deref()?)));

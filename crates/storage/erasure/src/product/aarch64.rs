@@ -5,13 +5,13 @@ use std::arch::aarch64::{
     uint8x16_t, vandq_u8, vdupq_n_u8, veorq_u8, vld1q_u8, vqtbl1q_u8, vshrq_n_u8, vst1q_u8,
 };
 
-use super::NibbleTables;
+use super::{NibbleTables, Results};
 
 /// The [`super::Loop`] that uses NEON.
 pub(super) fn by_16_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
 ) -> usize {
     assert!(std::arch::is_aarch64_feature_detected!("neon"));
     // SAFETY: the processor has NEON.
@@ -22,7 +22,7 @@ pub(super) fn by_16_bytes<const M: usize>(
 fn vectors<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
 ) -> usize {
     // Four vectors share each load of a factor's tables, and their sums still fit the registers.
     let done = groups::<M, 4>(factors, payloads, results, 0);
@@ -35,7 +35,7 @@ fn vectors<const M: usize>(
 fn groups<const M: usize, const N: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
     start: usize,
 ) -> usize {
     let lengths = payloads.iter().map(|payload| payload.len());
@@ -64,7 +64,7 @@ fn groups<const M: usize, const N: usize>(
         for (result, sums) in results.iter_mut().zip(&sums) {
             for (index, sum) in sums.iter().enumerate() {
                 // SAFETY: `at + 16 * N` is at most the result's length.
-                unsafe { vst1q_u8(result.as_mut_ptr().add(at + 16 * index), *sum) };
+                unsafe { vst1q_u8(result.as_mut_ptr().add(at + 16 * index).cast(), *sum) };
             }
         }
     }

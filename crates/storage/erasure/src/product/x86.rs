@@ -9,7 +9,7 @@ use std::arch::x86_64::{
     _mm256_xor_si256,
 };
 
-use super::NibbleTables;
+use super::{NibbleTables, Results};
 
 /// The bytes in one iteration of the AVX2 loop. Two vectors share each load of a factor's tables.
 const PAIR: usize = 64;
@@ -18,7 +18,7 @@ const PAIR: usize = 64;
 pub(super) fn by_32_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
 ) -> usize {
     assert!(is_x86_feature_detected!("avx2"));
     // SAFETY: the processor has AVX2.
@@ -29,7 +29,7 @@ pub(super) fn by_32_bytes<const M: usize>(
 pub(super) fn by_16_bytes<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
 ) -> usize {
     assert!(is_x86_feature_detected!("ssse3"));
     // SAFETY: the processor has SSSE3.
@@ -37,7 +37,7 @@ pub(super) fn by_16_bytes<const M: usize>(
 }
 
 /// The shortest length among the payloads and results, which no loop may read or write beyond.
-fn common_len<const M: usize>(payloads: &[&[u8]], results: &[&mut [u8]; M]) -> usize {
+fn common_len<const M: usize>(payloads: &[&[u8]], results: &Results<'_, M>) -> usize {
     let payloads = payloads.iter().map(|payload| payload.len());
     payloads.chain(results.iter().map(|result| result.len())).min().unwrap_or(0)
 }
@@ -63,7 +63,7 @@ fn split(bytes: __m256i, mask: __m256i) -> (__m256i, __m256i) {
 fn long<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
 ) -> usize {
     let whole = common_len(payloads, results) / PAIR * PAIR;
     let mask = _mm256_set1_epi8(15);
@@ -103,7 +103,7 @@ fn long<const M: usize>(
 fn short<const M: usize>(
     factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
-    results: &mut [&mut [u8]; M],
+    results: &mut Results<'_, M>,
 ) -> usize {
     let whole = common_len(payloads, results) / 16 * 16;
     let mask = _mm_set1_epi8(15);
