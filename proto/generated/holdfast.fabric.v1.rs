@@ -1049,6 +1049,9 @@ pub struct ShardRead {
     pub excerpt_offset: u32,
     #[prost(uint32, tag = "9")]
     pub excerpt_len: u32,
+    /// The reader has memory for large chunks. The node may ignore this, as older releases do.
+    #[prost(bool, tag = "10")]
+    pub large_chunks: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadCommand {

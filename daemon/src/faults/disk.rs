@@ -3,6 +3,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use bytes::Bytes;
 use holdfast_drive::device::{
     Access, DeviceHealth, Disk, DiskError, DiskFile, Space, delay::Delay,
 };
@@ -119,11 +120,15 @@ impl DiskFile for HangingFile {
         self.now().read_medium(offset, buf)
     }
 
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
-        // This method must not block, so a hanging or delayed disk returns `false`, which means
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.now().read_medium_new(offset, len)
+    }
+
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        // This method must not block, so a hanging or delayed disk returns `None`, which means
         // that the read would block.
         let would_wait = self.hang.is_on() || self.delay.is_on();
-        if would_wait { Ok(false) } else { self.inner.try_read_at(offset, buf) }
+        if would_wait { Ok(None) } else { self.inner.try_read_new(offset, len) }
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

@@ -250,8 +250,7 @@ mod tests {
             (control.path().join("hang-%mnt%d1"), control.path().join("hang-%mnt%d1.on"));
         fs::write(&asked, "").unwrap();
         until("the fault is seen", || seen.exists());
-        let mut buf = [0; 5];
-        assert_eq!(file.try_read_at(0, &mut buf), Ok(false), "it would have to wait");
+        assert_eq!(file.try_read_new(0, 5), Ok(None), "it would have to wait");
         let reader = std::thread::spawn(move || read_file(&*disk, "f", 100));
         std::thread::sleep(Duration::from_millis(60));
         assert!(!reader.is_finished());

@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use holdfast_drive::device::{
     Access, DeviceHealth, Disk, DiskError, DiskFile, Space, delay::Delay,
 };
@@ -142,8 +143,12 @@ impl DiskFile for Unsynced {
         self.file.read_medium(offset, buf)
     }
 
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
-        self.file.try_read_at(offset, buf)
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.file.read_medium_new(offset, len)
+    }
+
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        self.file.try_read_new(offset, len)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

@@ -289,6 +289,7 @@ impl Subject {
             block_count: entry.geometry.stripe_count(),
             verify: false,
             excerpt: None,
+            flow: Default::default(),
         };
         let mut stream = self.node.read_shard(read).await.ok()?;
         let mut bytes = BytesMut::new();

@@ -48,4 +48,4 @@ pub use request::{
 };
 pub use rollup::{ListingKind, Rollup};
 pub use scrub::ScrubStatus;
-pub use stream::{Excerpt, ShardRead, UploadTarget};
+pub use stream::{Excerpt, ReadFlow, ShardRead, UploadTarget};

@@ -115,6 +115,9 @@ pub trait ShardUpload: Send {
     /// Sends the next block of each of `targets`. `blocks` holds them in that order, and all have
     /// the same length.
     ///
+    /// This is only for blocks that this process has just encoded, with the salts of the targets.
+    /// Its own drives write them without computing their checksums again.
+    ///
     /// # Errors
     /// As [`Self::send`].
     async fn send_joined(

@@ -47,6 +47,18 @@ pub struct ShardRead {
     /// The bytes that are needed, if the read is for a single block. The node may still send the
     /// whole block, as it does if the block is corrupt.
     pub excerpt: Option<Excerpt>,
+    /// How much is sent at a time.
+    pub flow: ReadFlow,
+}
+
+/// A reader's wishes about the units in which a shard is sent. They never change its bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReadFlow {
+    /// How far another node may send ahead of the reader, if that is to be less than usual. It is
+    /// not sent to that node, which is only given less credit.
+    pub window_bytes: Option<u64>,
+    /// Whether the reader has memory for large chunks. Nodes with much memory always send those.
+    pub has_room_for_large_chunks: bool,
 }
 
 /// A range of one block's payload. The drive's node verifies the block, and sends the range with a

@@ -54,6 +54,8 @@ pub struct Knobs {
     pub body_bytes_max: usize,
     /// The bytes that a shard stream may have in flight beyond two chunks of the usual size.
     pub extra_window_bytes: u64,
+    /// How many shard streams at a time may ask nodes with little memory for large chunks.
+    pub large_chunk_streams: u64,
     /// Stripes from this size on go to the client block by block. A smaller first stripe is read
     /// whole before the response begins, so that a failure to read it is reported in the HTTP
     /// status.
@@ -158,6 +160,7 @@ impl Default for Knobs {
             client_pause: Duration::from_secs(1),
             body_bytes_max: 1 << 30,
             extra_window_bytes: 0,
+            large_chunk_streams: 0,
             large_stripe_bytes: 4 << 20,
             read_cache_bytes: 0,
             streams_waiting_max: 512,

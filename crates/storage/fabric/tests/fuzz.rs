@@ -290,6 +290,7 @@ fn harmful_streams_are_errors() {
         block_count: 2,
         verify: false,
         excerpt: None,
+        flow: Default::default(),
     };
     let read = wire::shard_read(&read).encode_to_vec();
     let openings = [open(1), open(4), open(16)].map(|open| open.encode_to_vec());

@@ -17,6 +17,7 @@
 //! | 4 | the read cache, from 2 GiB of memory on; an operator may give it up to 16 |
 //! | 4 | the payloads of calls from other nodes |
 //! | 2 | request data that is buffered before it can be processed |
+//! | 2 | below 16 GiB of memory, large chunks for a few GETs and for the drives that they read |
 //!
 //! The sizes of a drive's files follow from its capacity, so that a large drive has tens of
 //! thousands of log segments and a few hundred volumes.
@@ -45,7 +46,7 @@ const GIB: u64 = 1 << 30;
 
 /// The most parts out of 64 that all limits take together, on machines of 1 GiB and more.
 #[cfg(test)]
-pub(crate) const BOUNDED_PARTS: u64 = 51;
+pub(crate) const BOUNDED_PARTS: u64 = 53;
 
 /// The ratio of a memtable's memory to the size of its records. It includes the second memtable
 /// that fills while the first is written.
@@ -53,6 +54,9 @@ const MEMTABLE_FACTOR: u64 = 3;
 
 /// The memory for one Accept that a drive remembers.
 const ACCEPT_BYTES: u64 = 176;
+
+/// The further memory that a shard stream takes with large chunks, at its reader and at its drive.
+const LARGE_CHUNKS_BYTES: [u64; 2] = [512 * KIB, 768 * KIB];
 
 /// The time from the start of one scrub to the start of the next: a week, as usual for disk arrays.
 const SCRUB_EVERY_MICROS: u64 = 7 * 24 * 3600 * 1_000_000;
@@ -165,7 +169,16 @@ impl TransferSizes {
         // A frame is half of an upload's HTTP/2 flow-control window, so that the client can send
         // the next frame while this node reads the current one.
         let frame_bytes = UPLOAD_WINDOW_BYTES / 2;
-        Self { body_read_bytes: 512 << 10, frame_bytes, tls_read_bytes: 256 << 10, ..self }
+        // A paused client keeps the chunks of one write, so fewer connections get large writes.
+        let is_few = connections <= self.large_connections / 2;
+        let chunk_bytes = if is_few { CHUNK_BYTES_LARGE } else { self.chunk_bytes };
+        Self {
+            chunk_bytes,
+            body_read_bytes: 512 << 10,
+            frame_bytes,
+            tls_read_bytes: 256 << 10,
+            ..self
+        }
     }
 }
 
@@ -248,7 +261,13 @@ impl Sizes {
         // to be sent again.
         let bodies = self.body_bytes / 8 * 11 + self.read_cache_bytes;
         let shards = self.log_bytes + self.stream_bytes + self.straggler_bytes;
-        bodies + self.restored_bytes + shards + drives + self.peer_bytes + self.held_bytes / 8 * 9
+        let peers = self.peer_bytes + 2 * self.large_chunks_bytes();
+        bodies + self.restored_bytes + shards + drives + peers + self.held_bytes / 8 * 9
+    }
+
+    /// The memory for large chunks at each end of the streams, unless all chunks are large anyway.
+    const fn large_chunks_bytes(&self) -> u64 {
+        if self.chunk_bytes() < CHUNK_BYTES_LARGE { self.machine.memory_bytes / 64 } else { 0 }
     }
 
     const fn chunk_bytes(&self) -> usize {
@@ -269,6 +288,7 @@ impl Sizes {
             read_cache_bytes: self.read_cache_bytes,
             // A stream's flow-control window is two chunks.
             extra_window_bytes: 2 * (self.chunk_bytes() - CHUNK_BYTES) as u64,
+            large_chunk_streams: self.large_chunks_bytes() / LARGE_CHUNKS_BYTES[0],
             // The other half of the request permits is for requests that need little memory.
             streams_waiting_max: self.requests / 2,
             restored_bytes_max: count(self.restored_bytes),
@@ -298,6 +318,7 @@ impl Sizes {
             inline_bytes: count(self.log_bytes),
             bulk_bytes: count(self.stream_bytes),
             read_chunk_bytes: self.chunk_bytes(),
+            large_chunk_reads: count(self.large_chunks_bytes() / LARGE_CHUNKS_BYTES[1]),
             io_threads: self.io_threads,
             ..NodeLimits::default()
         }
@@ -506,6 +527,17 @@ mod tests {
             assert_eq!(sizes.knobs(1).read_cache_bytes, expected);
             assert!(sizes.bounded_bytes() < 8 * GIB);
         }
+    }
+
+    #[test]
+    fn a_small_node_has_large_chunks_for_a_few_streams_and_connections() {
+        let streams = |memory| {
+            let sizes = sizes(memory, 2, &[TB]);
+            (sizes.knobs(4).large_chunk_streams, sizes.limits().large_chunk_reads)
+        };
+        assert_eq!([GIB, 4 * GIB, 16 * GIB].map(streams), [(32, 21), (128, 85), (0, 0)]);
+        let write = |count| TransferSizes::of(4 * GIB).for_connection(count).chunk_bytes;
+        assert_eq!([64, 65].map(write), [CHUNK_BYTES_LARGE, CHUNK_BYTES]);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::device::{
@@ -205,6 +206,11 @@ impl<F: RawFile> Salvaged<F> {
         Ok(())
     }
 
+    fn salvage_new(&self, offset: u64, len: usize, error: DiskError) -> Result<Vec<u8>, DiskError> {
+        let mut bytes = vec![0; len];
+        self.salvage(offset, &mut bytes, error).map(|()| bytes)
+    }
+
     /// Reads bytes within one block. Returns false if the block is unreadable.
     fn read_block(&self, at: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         let file = &self.0;
@@ -255,10 +261,7 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
 
     fn read_new(&self, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
         self.0.traffic().read(len);
-        self.0.read_new(offset, len).or_else(|error| {
-            let mut bytes = vec![0; len];
-            self.salvage(offset, &mut bytes, error).map(|()| bytes)
-        })
+        self.0.read_new(offset, len).or_else(|error| self.salvage_new(offset, len, error))
     }
 
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
@@ -266,13 +269,19 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
         self.0.read_medium(offset, buf).or_else(|error| self.salvage(offset, buf, error))
     }
 
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
-        match self.0.try_read_at(offset, buf) {
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.0.traffic().read(len);
+        let salvage = |error| self.salvage_new(offset, len, error).map(Bytes::from);
+        self.0.read_medium_new(offset, len).or_else(salvage)
+    }
+
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        match self.0.try_read_new(offset, len) {
             // Finding the bad sectors is slow, so leave that to a read that may block.
-            Err(error) if error.kind == DiskErrorKind::Unreadable => Ok(false),
-            Ok(true) => {
-                self.0.traffic().read(buf.len());
-                Ok(true)
+            Err(error) if error.kind == DiskErrorKind::Unreadable => Ok(None),
+            Ok(Some(bytes)) => {
+                self.0.traffic().read(len);
+                Ok(Some(bytes))
             }
             other => other,
         }
@@ -334,10 +343,9 @@ mod tests {
         let lost = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == LOST).count();
         file.read_at(100, &mut read).unwrap();
         assert_eq!((lost(&read), read[5 * BLOCK - 101], read[6 * BLOCK - 100]), (BLOCK, 7, 7));
-        file.read_medium(5 * BLOCK_U64 + 1, &mut read[..10]).unwrap();
-        assert_eq!(read[..10], [LOST; 10]);
+        assert_eq!(file.read_medium_new(5 * BLOCK_U64 + 1, 10).unwrap()[..], [LOST; 10]);
         assert_eq!(lost(&file.read_new(0, right.len()).unwrap()), BLOCK);
-        assert_eq!(file.try_read_at(5 * BLOCK_U64, &mut read[..10]), Ok(false));
+        assert_eq!(file.try_read_new(5 * BLOCK_U64, 10), Ok(None));
         let health =
             DeviceHealth { failure: None, bad_sectors: 1, bad_sectors_found: 1, errors: 3 };
         assert_eq!(disk.health(), health);

@@ -40,6 +40,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use holdfast_types::DriveIo;
 use parking_lot::Mutex;
 
@@ -205,12 +206,17 @@ pub trait DiskFile: Send + Sync {
     /// As [`Self::read_at`].
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError>;
 
-    /// Fills `buf` from `offset` if that is possible without waiting for the device. Returns
-    /// whether it did.
+    /// As [`Self::read_medium`], into a new buffer that is neither zeroed first nor copied.
     ///
     /// # Errors
     /// As [`Self::read_at`].
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError>;
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError>;
+
+    /// As [`Self::read_new`], or `None` if that would have to wait for the device.
+    ///
+    /// # Errors
+    /// As [`Self::read_at`].
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError>;
 
     /// Writes all of `bytes` at `offset`, extending the file when needed. An [`Access::Direct`]
     /// file bypasses the page cache when address, offset and length are multiples of [`BLOCK`].
@@ -463,7 +469,7 @@ impl std::fmt::Debug for AlignedBuf {
 }
 
 /// A pool of aligned buffers. Reusing them saves the page faults of a new allocation for each log
-/// batch or read.
+/// batch.
 #[derive(Debug)]
 pub(crate) struct BufPool {
     capacity: usize,

@@ -18,6 +18,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::device::{Access, Disk, DiskError, DiskErrorKind, DiskFile};
@@ -231,10 +232,14 @@ impl DiskFile for Handle {
         self.open()?.file.read_medium(offset, buf)
     }
 
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.open()?.file.read_medium_new(offset, len)
+    }
+
     /// Reads only if the file is already open, because opening may wait for the device.
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError> {
         let open = self.files.if_open(&self.path);
-        open.map_or(Ok(false), |open| open.file.try_read_at(offset, buf))
+        open.map_or(Ok(None), |open| open.file.try_read_new(offset, len))
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
@@ -309,8 +314,8 @@ mod tests {
         }
         changed.sync().unwrap();
         // A non-blocking read does not open a closed file.
-        assert_eq!(all[2].try_read_at(0, &mut [0]), Ok(false));
-        assert_eq!(all[99].try_read_at(0, &mut [0]), Ok(true));
+        assert_eq!(all[2].try_read_new(0, 1), Ok(None));
+        assert!(all[99].try_read_new(0, 1).unwrap().is_some());
         (0..40).for_each(|n| assert_eq!(first_byte(&*all[n]), Ok(n as u8)));
         assert!(files.if_open("f50").is_none());
         assert_eq!(first_byte(&**changed), Ok(200));

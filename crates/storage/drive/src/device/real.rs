@@ -12,22 +12,24 @@
 mod direct;
 mod expected_files;
 pub(crate) mod read_only;
+mod uninit;
 mod vectored;
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, ErrorKind, IoSliceMut},
+    io::{self, ErrorKind},
     num::NonZeroU64,
     os::unix::fs::{FileExt, MetadataExt as _},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
+use bytes::Bytes;
 use holdfast_types::DriveIo;
 use rustix::{
     buffer::spare_capacity,
     fs::{Advice, FallocateFlags},
-    io::{Errno, ReadWriteFlags},
+    io::Errno,
 };
 
 use crate::device::{
@@ -40,7 +42,7 @@ use crate::device::{
 };
 
 use self::{
-    direct::{is_aligned, is_exhausted, open_direct, open_medium, read_direct},
+    direct::{is_aligned, is_exhausted, open_direct, open_medium, read_direct, read_direct_new},
     expected_files::ExpectedFiles,
     vectored::write_pieces,
 };
@@ -352,6 +354,27 @@ const STAT_BLOCK_BYTES: u64 = 512;
 const WRITE_ZEROES: FallocateFlags = FallocateFlags::from_bits_retain(0x80);
 
 impl RealFile {
+    /// Reads through a descriptor that bypasses the cache; `None` if the file system cannot.
+    fn with_direct<T>(
+        &self,
+        read: impl FnOnce(&File) -> io::Result<T>,
+    ) -> Result<Option<T>, DiskError> {
+        let medium = || self.medium.get_or_init(|| open_medium(&self.cached)).as_ref();
+        match self.direct.as_ref().or_else(medium).map(read).transpose() {
+            // Some file systems open with O_DIRECT and refuse at the read.
+            Err(e) if e.kind() == ErrorKind::InvalidInput => Ok(None),
+            read => read.map_err(|e| not_read("read", &self.path, &e)),
+        }
+    }
+
+    /// Evicts clean pages, so that they are read again. The range is widened to whole blocks,
+    /// because the kernel does not evict a page that is only partly within the range.
+    fn evict(&self, offset: u64, len: usize) {
+        let start = offset / BLOCK_U64 * BLOCK_U64;
+        let len = NonZeroU64::new((offset + len as u64).next_multiple_of(BLOCK_U64) - start);
+        let _ = rustix::fs::fadvise(&self.cached, start, len, Advice::DontNeed);
+    }
+
     /// Calls fallocate; false if the file system or its device does not support this mode.
     fn allocate(&self, how: FallocateFlags, offset: u64, len: u64) -> Result<bool, DiskError> {
         match rustix::fs::fallocate(&self.cached, how, offset, len) {
@@ -417,30 +440,23 @@ impl DiskFile for RealFile {
     }
 
     fn read_medium(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
-        let start = offset / BLOCK_U64 * BLOCK_U64;
-        let end = (offset + buf.len() as u64).next_multiple_of(BLOCK_U64);
-        let medium = || self.medium.get_or_init(|| open_medium(&self.cached)).as_ref();
-        if let Some(direct) = self.direct.as_ref().or_else(medium) {
-            match read_direct(direct, offset, buf) {
-                Ok(()) => return Ok(()),
-                // Some file systems open with O_DIRECT and refuse at the read.
-                Err(e) if e.kind() == ErrorKind::InvalidInput => {}
-                Err(e) => return Err(not_read("read", &self.path, &e)),
-            }
+        if self.with_direct(|direct| read_direct(direct, offset, buf))?.is_some() {
+            return Ok(());
         }
-        // Evict the clean pages, so that they are read again. The range is widened to whole blocks,
-        // because the kernel does not evict a page that is only partly within the range.
-        let len = NonZeroU64::new(end - start);
-        let _ = rustix::fs::fadvise(&self.cached, start, len, Advice::DontNeed);
+        self.evict(offset, buf.len());
         self.read_at(offset, buf)
     }
 
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
-        let want = buf.len();
-        let mut slices = [IoSliceMut::new(buf)];
-        // Any error or short read only means that the caller has to use a read that may block.
-        let read = rustix::io::preadv2(&self.cached, &mut slices, offset, ReadWriteFlags::NOWAIT);
-        Ok(read == Ok(want))
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        if let Some(bytes) = self.with_direct(|direct| read_direct_new(direct, offset, len))? {
+            return Ok(bytes);
+        }
+        self.evict(offset, len);
+        self.read_new(offset, len).map(Bytes::from)
+    }
+
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        Ok(uninit::read_without_waiting(&self.cached, offset, len))
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

@@ -399,6 +399,7 @@ impl Rig {
             block_count,
             verify: true,
             excerpt: None,
+            flow: Default::default(),
         }
     }
 

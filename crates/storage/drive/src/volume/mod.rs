@@ -29,7 +29,6 @@
 //! | `holes` | Returning free blocks to the file system |
 //! | `removal` | Space limits, and closing and removing volumes |
 //! | [`read`] | Reading shards: [`read::ShardReader`] |
-//! | `read_buffer` | Reused memory for reads |
 
 pub(crate) mod assembler;
 pub mod blocks;
@@ -41,7 +40,6 @@ pub(crate) mod leaf;
 pub mod maps;
 pub(crate) mod plan;
 pub mod read;
-mod read_buffer;
 mod removal;
 mod sync;
 #[cfg(test)]

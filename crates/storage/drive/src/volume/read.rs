@@ -11,11 +11,7 @@ use holdfast_types::{DriveId, ErrorClass, Geometry, RegisterKey, geometry::CHECK
 use crate::{
     device::{AlignedBuf, BLOCK, BLOCK_U64, DiskError, DiskFile},
     value::{Extent, ShardLocation},
-    volume::{
-        VolumeSet,
-        extent::ExtentHeader,
-        read_buffer::{POOLED_BYTES_MIN, ReadBuffer},
-    },
+    volume::{VolumeSet, extent::ExtentHeader},
 };
 
 /// The most bytes that are read at once while a whole shard is verified. If a block is longer than
@@ -97,14 +93,10 @@ impl HeldLocation {
             && let Some((extent, at)) = sole_extent(extents, offset, len as u64)
         {
             let file = volumes.file(extent.volume)?;
-            if medium == Medium::Cache {
-                return file.read_new(at, len).map(Bytes::from);
-            }
-            // Read whole 4 KiB units, so that the device reads straight into the returned memory.
-            let skip = (at % BLOCK_U64) as usize;
-            let mut blocks = ReadBuffer::take((skip + len).next_multiple_of(BLOCK));
-            file.read_medium(at - skip as u64, blocks.as_mut())?;
-            return Ok(blocks.freeze().slice(skip..skip + len));
+            return match medium {
+                Medium::Cache => file.read_new(at, len).map(Bytes::from),
+                Medium::Device => file.read_medium_new(at, len),
+            };
         }
         let mut bytes = vec![0; len];
         self.read(medium, offset, &mut bytes)?;
@@ -134,17 +126,6 @@ impl HeldLocation {
         let mut block = AlignedBuf::zeroed(BLOCK);
         header.write_to(&mut block);
         volumes.file(extent.volume)?.write_at(u64::from(extent.block) * BLOCK_U64, &block)
-    }
-}
-
-impl HeldLocation {
-    /// Fills `buf` from the start of an inline shard, if that needs no wait for the device. Returns
-    /// whether it did.
-    fn try_read(&self, buf: &mut [u8]) -> bool {
-        match self {
-            Self::Inline { file, offset, .. } => file.try_read_at(*offset, buf) == Ok(true),
-            Self::Extents { .. } => false,
-        }
     }
 }
 
@@ -206,15 +187,9 @@ impl ShardReader {
         if len > self.source.len() {
             return None;
         }
-        let fill = |bytes: &mut [u8]| {
-            self.source.try_read(bytes) && self.verify(0, self.block_count(), bytes).is_ok()
-        };
-        if len < POOLED_BYTES_MIN as u64 {
-            let mut bytes = vec![0; len as usize];
-            return fill(&mut bytes).then(|| bytes.into());
-        }
-        let mut buffer = ReadBuffer::take(len as usize);
-        fill(buffer.as_mut()).then(|| buffer.freeze())
+        let HeldLocation::Inline { file, offset, .. } = &self.source else { return None };
+        let bytes = file.try_read_new(*offset, len as usize).ok()??;
+        self.verify(0, self.block_count(), &bytes).is_ok().then(|| bytes.into())
     }
 
     /// Verifies the blocks `first..end`. `bytes` starts at block `first`.
@@ -335,8 +310,7 @@ impl ShardReader {
         let HeldLocation::Extents { volumes, extents, .. } = &self.source else { return None };
         let (extent, at) = sole_extent(extents, offset, len as u64)?;
         let file = volumes.file(extent.volume).ok()?;
-        let mut buffer = ReadBuffer::take(len);
-        file.try_read_at(at, buffer.as_mut()).ok()?.then(|| buffer.freeze())
+        file.try_read_new(at, len).ok()?.map(Bytes::from)
     }
 
     /// Verifies a block, and returns the range `excerpt` of its payload with a checksum of that

@@ -257,6 +257,7 @@ impl Rig {
             block_count: count,
             verify: false,
             excerpt: None,
+            flow: Default::default(),
         };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();

@@ -207,6 +207,7 @@ impl World {
             block_count: geometry.stripe_count(),
             verify: false,
             excerpt: None,
+            flow: Default::default(),
         };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();

@@ -140,7 +140,8 @@ async fn stage_with(operations: usize, options: DriveOptions) -> Stage {
         let (path, disk) = (format!("sim{n}"), Arc::new(make));
         seats.push(Seat { path, disk, expected: Some(drive), options: None });
     }
-    let limits = NodeLimits { operations, io_threads: 2, ..NodeLimits::default() };
+    let limits =
+        NodeLimits { operations, io_threads: 2, large_chunk_reads: 1, ..NodeLimits::default() };
     let config = NodeConfig {
         remembered: std::sync::Arc::new(|_| holdfast_drive::DriveProgress::default()),
         name: "sim".to_owned(),
@@ -489,16 +490,11 @@ async fn open_count(node: &NodeHandle) -> Option<u64> {
     (facts.state == DriveState::Healthy).then_some(facts.open_count)
 }
 
-/// With `verify`, the drive checks each block and marks it as verified. It returns a corrupt block
-/// unchanged and unmarked, for the reader to detect and report (INV-BLOCK-1). Without `verify`, as
-/// for a remote reader, it marks no block.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn blocks_are_verified_on_their_way_out_for_who_asks() {
-    let stage = stage(limits::BATCH_REQUESTS_MAX).await;
-    let node = stage.node.node();
-    let (operation, geometry) = (OperationId(2), Geometry::new(1, 1, 300_000));
+/// Uploads and accepts a body with one shard. Returns the shard, and a read of all of it.
+async fn store_shard(node: &dyn Node, size: usize) -> (bytes::Bytes, ShardRead) {
+    let (operation, geometry) = (OperationId(2), Geometry::new(1, 1, size as u64));
     let salt = Salt { operation, drive: DriveId(1), shard: ShardIndex(0) };
-    let shard = encode_body(&geometry, &[7; 300_000], &[salt]).remove(0);
+    let shard = encode_body(&geometry, &vec![7; size], &[salt]).remove(0);
     let (drive, shard_index) = (DriveId(1), ShardIndex(0));
     let target = UploadTarget {
         drive,
@@ -513,21 +509,57 @@ async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let handle = upload.finish().await.remove(0).unwrap();
     let DriveRequest::Accept(mut accept) = accept(1) else { unreachable!() };
     (accept.entry.geometry, accept.source) = (geometry, ShardSource::Upload(handle));
-    assert!(is_done(&one(&*node, 1, DriveRequest::Accept(accept), TIMEOUT).await));
+    assert!(is_done(&one(node, 1, DriveRequest::Accept(accept), TIMEOUT).await));
+    let read = ShardRead {
+        drive,
+        scope: scope(),
+        operation,
+        shard: shard_index,
+        geometry,
+        first_block: 0,
+        block_count: geometry.stripe_count(),
+        verify: false,
+        excerpt: None,
+        flow: Default::default(),
+    };
+    (shard, read)
+}
+
+/// The node has memory for one read with large chunks. The shard has ten blocks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chunks_are_large_while_both_the_reader_and_the_node_have_room() {
+    let stage = stage(limits::BATCH_REQUESTS_MAX).await;
+    let node = stage.node.node();
+    let (shard, read) = store_shard(&*node, 1_200_000).await;
+    let open = async |block_count, has_room_for_large_chunks| {
+        let mut read = ShardRead { block_count, ..read.clone() };
+        read.flow.has_room_for_large_chunks = has_room_for_large_chunks;
+        node.read_shard(read).await.unwrap()
+    };
+    let count_chunks = async |stream: holdfast_drive_api::node::BlockStream| {
+        let chunks: Vec<_> = stream.map_ok(|blocks| blocks.bytes).try_collect().await.unwrap();
+        assert!(shard.starts_with(&chunks.concat()));
+        chunks.len()
+    };
+    let [usual, first, second] =
+        [open(10, false).await, open(10, true).await, open(10, true).await];
+    assert_eq!(count_chunks(usual).await, 5);
+    assert_eq!(count_chunks(first).await, 3);
+    assert_eq!(count_chunks(second).await, 5);
+    assert_eq!(count_chunks(open(8, true).await).await, 1);
+    assert!(stage.node.shutdown(TIMEOUT).await);
+}
+
+/// With `verify`, the drive checks each block and marks it as verified. It returns a corrupt block
+/// unchanged and unmarked, for the reader to detect and report (INV-BLOCK-1). Without `verify`, as
+/// for a remote reader, it marks no block.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocks_are_verified_on_their_way_out_for_who_asks() {
+    let stage = stage(limits::BATCH_REQUESTS_MAX).await;
+    let node = stage.node.node();
+    let (shard, read) = store_shard(&*node, 300_000).await;
     let read = async |verify| {
-        let block_count = geometry.stripe_count();
-        let (first_block, shard) = (0, shard_index);
-        let read = ShardRead {
-            drive,
-            scope: scope(),
-            operation,
-            shard,
-            geometry,
-            first_block,
-            block_count,
-            verify,
-            excerpt: None,
-        };
+        let read = ShardRead { verify, ..read.clone() };
         let blocks: Vec<_> = node.read_shard(read).await.unwrap().try_collect().await.unwrap();
         let bytes: Vec<u8> = blocks.iter().flat_map(|blocks| blocks.bytes.to_vec()).collect();
         (bytes, blocks.iter().map(|blocks| blocks.verified).collect::<Vec<_>>())

@@ -301,7 +301,10 @@ impl FetchTicket<'_> {
 
     /// Caches the verified blocks and passes them to the waiting readers, if the cache admits them.
     /// The cache always admits blocks that a reader waits for.
-    pub(super) async fn fulfil(mut self, blocks: &[Bytes]) {
+    ///
+    /// Returns the blocks to send on. These are the cache's copies if it has made any, which frees
+    /// the buffers that the blocks arrived in for the next stripe.
+    pub(super) async fn fulfil(mut self, blocks: Vec<Bytes>) -> Vec<Bytes> {
         let key = self.key.clone().expect("a ticket is fulfilled once");
         assert_eq!(blocks.len(), key.blocks.len(), "the block count matches the cache key");
         let capacity = self.cache.capacity_bytes;
@@ -309,18 +312,18 @@ impl FetchTicket<'_> {
         let mut idle = Vec::new();
         let cache = self.cache;
         if !self.is_admitted(&mut cache.state.lock(), &key, &mut idle) {
-            return;
+            return blocks;
         }
         idle.clear();
         // A block is a slice of a larger network buffer, which the cache must not keep alive.
-        let blocks = blocks.to_vec();
         let copy = move || blocks.iter().map(|block| Bytes::copy_from_slice(block)).collect();
         let copies: DataBlocks =
             if key.payload_bytes() > HEAVY_BYTES { task::heavy(copy).await } else { copy() };
+        let blocks = copies.to_vec();
         let mut state = cache.state.lock();
         // Another stripe may have taken the space meanwhile.
         if !self.is_admitted(&mut state, &key, &mut idle) {
-            return;
+            return blocks;
         }
         let waiting = state.fetching.remove(&key).expect("the ticket's stripe is being fetched");
         self.key = None;
@@ -328,6 +331,7 @@ impl FetchTicket<'_> {
         drop(state);
         waiting.send_replace(Some(copies));
         drop(evicted);
+        blocks
     }
 
     /// Whether the cache admits the stripe. If not, the fetch ends and the stripe is remembered.

@@ -3,13 +3,15 @@
 //!
 //! Clients give up a request that is silent for a few seconds. A GET normally asks for megabytes at
 //! once, so on a saturated link, dozens of GETs would all be silent for longer than that. A GET
-//! that finds no room here fetches one block at a time instead, and passes each on at once.
+//! that finds no room here fetches one block at a time instead, and passes each on at once. That
+//! costs much more CPU time, so concurrent GETs first shrink their windows to share the room.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
+use holdfast_types::limits::READ_WINDOW_BYTES_MIN;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -25,10 +27,17 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// About the longest time that a block is queued on a saturated link.
 pub(super) const QUEUE_TIME: Duration = PERIOD.saturating_mul(3);
 
+/// A longer stream keeps its full window, because it may outlast the load that it began under.
+const SHARING_STREAM_BYTES_MAX: u64 = 16 << 20;
+
 /// The load that the GETs of one process put on its network.
 #[derive(Default)]
 pub(crate) struct LinkLoad {
     awaited_bytes: AtomicU64,
+    /// The shard streams of the GETs that are reading.
+    streams: AtomicU64,
+    /// The shard streams that may have large chunks, including those of paused clients.
+    large_chunk_streams: AtomicU64,
     delivered_bytes: AtomicU64,
     /// The time of the last delivery, in microseconds on the monotonic clock.
     delivered_at: AtomicU64,
@@ -43,16 +52,38 @@ struct DeliveryMark {
     bytes: u64,
 }
 
-/// Bytes that count as awaited until this is dropped.
-pub(super) struct Awaited<'a> {
-    link: &'a LinkLoad,
-    bytes: u64,
+/// A part of one of the totals of a [`LinkLoad`], until this is dropped.
+pub(super) struct LinkShare<'a> {
+    total: &'a AtomicU64,
+    amount: u64,
 }
 
 impl LinkLoad {
     /// Whether another GET may ask for all that it wants.
     pub(super) fn has_room(&self) -> bool {
-        self.awaited_bytes.load(Relaxed) < self.recently_delivered().0.max(ROOM_BYTES_MIN)
+        self.awaited_bytes.load(Relaxed) < self.room_bytes()
+    }
+
+    /// The window for a GET's `own` streams of `stream_bytes` each, with which all streams together
+    /// fit the room; `None` for the full window. The streams must be counted already.
+    pub(super) fn window_bytes(&self, own: u64, stream_bytes: u64) -> Option<u64> {
+        let streams = self.streams.load(Relaxed);
+        let sharing = READ_WINDOW_BYTES_MIN..=SHARING_STREAM_BYTES_MAX;
+        (streams > own && sharing.contains(&stream_bytes)).then(|| {
+            // The room falls by half at the end of each period.
+            let share = self.room_bytes() / 2 / streams;
+            (share / READ_WINDOW_BYTES_MIN).max(1) * READ_WINDOW_BYTES_MIN
+        })
+    }
+
+    pub(super) fn count_streams(&self, count: u64) -> LinkShare<'_> {
+        LinkShare::add(&self.streams, count)
+    }
+
+    /// Lets `count` more streams have large chunks, unless more than `limit` would then have them.
+    pub(super) fn try_large_chunks(&self, count: u64, limit: u64) -> Option<LinkShare<'_>> {
+        let share = LinkShare::add(&self.large_chunk_streams, count);
+        (self.large_chunk_streams.load(Relaxed) <= limit).then_some(share)
     }
 
     /// Whether the queue on the link explains that a block has taken `waited`, which it does up to
@@ -65,14 +96,17 @@ impl LinkLoad {
             && waited.as_micros() * u128::from(delivered) <= 2 * awaited * time.as_micros()
     }
 
-    pub(super) fn await_bytes(&self, bytes: u64) -> Awaited<'_> {
-        self.awaited_bytes.fetch_add(bytes, Relaxed);
-        Awaited { link: self, bytes }
+    pub(super) fn await_bytes(&self, bytes: u64) -> LinkShare<'_> {
+        LinkShare::add(&self.awaited_bytes, bytes)
     }
 
     pub(super) fn record_delivery(&self, bytes: usize, now_micros: u64) {
         self.delivered_at.store(now_micros, Relaxed);
         self.delivered_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    fn room_bytes(&self) -> u64 {
+        self.recently_delivered().0.max(ROOM_BYTES_MIN)
     }
 
     /// The bytes that were delivered lately, and the time that they took.
@@ -91,9 +125,16 @@ impl LinkLoad {
     }
 }
 
-impl Drop for Awaited<'_> {
+impl<'a> LinkShare<'a> {
+    fn add(total: &'a AtomicU64, amount: u64) -> Self {
+        total.fetch_add(amount, Relaxed);
+        Self { total, amount }
+    }
+}
+
+impl Drop for LinkShare<'_> {
     fn drop(&mut self) {
-        self.link.awaited_bytes.fetch_sub(self.bytes, Relaxed);
+        self.total.fetch_sub(self.amount, Relaxed);
     }
 }
 
@@ -121,5 +162,29 @@ mod tests {
         assert!(!link.has_room(), "nor does anything before a pause");
         drop(awaited);
         assert!(link.has_room());
+    }
+
+    /// With full windows of 2 MiB, eight GETs of twelve streams would need 192 MiB of room.
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_gets_shrink_their_windows_until_all_have_room() {
+        let link = LinkLoad::default();
+        let window_kib = |mebibytes: u64| link.window_bytes(12, mebibytes << 20).map(|w| w >> 10);
+        let _first = link.count_streams(12);
+        assert_eq!(window_kib(5), None, "one GET has the link to itself");
+        let others = link.count_streams(7 * 12);
+        assert_eq!([window_kib(5), window_kib(100)], [Some(512), None]);
+        link.record_delivery(200 << 20, 1);
+        assert_eq!(window_kib(5), Some(1024));
+        drop(others);
+        assert_eq!(window_kib(5), None);
+    }
+
+    #[test]
+    fn only_a_few_gets_have_large_chunks() {
+        let link = LinkLoad::default();
+        let [first, second, third] = [(); 3].map(|()| link.try_large_chunks(12, 30));
+        assert!(first.is_some() && second.is_some() && third.is_none());
+        drop(first);
+        assert!(link.try_large_chunks(18, 30).is_some());
     }
 }

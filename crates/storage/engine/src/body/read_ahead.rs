@@ -15,7 +15,7 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
-use holdfast_drive_api::{DriveRequest, Pin};
+use holdfast_drive_api::{DriveRequest, Pin, ReadFlow};
 use holdfast_engine_api::{
     StoreError, api::ByteStream, fair_pool::RequestPriority, waits::UserHash,
 };
@@ -28,6 +28,7 @@ use super::{
     Bodies,
     admission::{MemoryUse, Permit},
     buffer::{Buffer, buffer},
+    link_load::LinkShare,
     stored::RegisterLocator,
     stripes::{Piece, StripeReader, pieces},
 };
@@ -105,6 +106,8 @@ impl BodyReader {
         // A drive keeps the bytes of an open stream, so a body of one piece needs pins only if
         // reading it takes long, or if its streams were closed after a cache hit.
         let mut is_pinned = false;
+        // This is kept while the client pauses, because its connection may hold some chunks.
+        let large_chunks = self.try_large_chunks(&all);
         let ended = tokio::select! {
             biased;
             () = buffer.abandoned() => Ok(()),
@@ -115,7 +118,7 @@ impl BodyReader {
                 is_pinned = true;
                 self.keep(&all, &buffer).await
             } => Err(silent),
-            ended = self.serve(&buffer) => ended,
+            ended = self.serve(&buffer, large_chunks.is_some()) => ended,
         };
         if let Err(error) = ended {
             buffer.fail(error);
@@ -129,6 +132,15 @@ impl BodyReader {
                 disk.record_read(piece.operation, piece.geometry, &piece.range);
             }
         }
+    }
+
+    /// Room for large chunks, if the body is long enough for them and few other GETs have them.
+    fn try_large_chunks(&self, all: &[Piece]) -> Option<LinkShare<'_>> {
+        let long = all.iter().find(|piece| piece.stream_bytes() > limits::CHUNK_BYTES as u64)?;
+        // The next part is opened before the current one ends.
+        let streams = long.streams() * all.len().min(2) as u64;
+        let limit = self.drives().knobs.large_chunk_streams;
+        self.bodies.admission.link.try_large_chunks(streams, limit)
     }
 
     /// Renews the body's pins until the client has been idle for too long, and then returns a
@@ -173,7 +185,7 @@ impl BodyReader {
     }
 
     /// Reads one run after the other, until the client has taken all bytes.
-    async fn serve(&self, buffer: &Buffer) -> Result<(), StoreError> {
+    async fn serve(&self, buffer: &Buffer, has_large_chunks: bool) -> Result<(), StoreError> {
         let now = || self.drives().clock.monotonic_micros();
         let at_once = self.drives().knobs.client_pause.as_micros() as u64 / 4;
         // The length of the next run, and whether the client kept up with the last one.
@@ -193,7 +205,7 @@ impl BodyReader {
             let run = pieces(&self.candidate, &(from..end));
             let shape = run.first().expect("the requested range overlaps the body").geometry;
             let room = self.room(&run, from == self.range.start).await?;
-            keeps_up = self.read(run, buffer).await?;
+            keeps_up = self.read(run, has_large_chunks, buffer).await?;
             drop(room);
             if !keeps_up {
                 buffer.clear();
@@ -211,8 +223,7 @@ impl BodyReader {
         let widest = run.iter().map(|piece| piece.geometry.stripe_bytes()).max();
         let wanted: u64 = run.iter().map(|piece| piece.range.end - piece.range.start).sum();
         let stripe = wanted.min(widest.unwrap_or_default());
-        let streams = u64::from(run[0].geometry.data_shards);
-        let windows = streams * self.drives().knobs.extra_window_bytes;
+        let windows = run[0].streams() * self.drives().knobs.extra_window_bytes;
         // The next part has its first stripe in memory, and one more in its streams.
         let next_part = if run.len() > 1 { 2 * stripe + windows } else { 0 };
         let bytes = stripe * STRIPES_IN_MEMORY + windows + next_part;
@@ -229,11 +240,20 @@ impl BodyReader {
 
     /// Reads `run` into the buffer, and waits until the client has taken it. Returns `false` if the
     /// client does not keep up.
-    async fn read(&self, run: Vec<Piece>, buffer: &Buffer) -> Result<bool, StoreError> {
+    async fn read(
+        &self,
+        run: Vec<Piece>,
+        has_room_for_large_chunks: bool,
+        buffer: &Buffer,
+    ) -> Result<bool, StoreError> {
         let _counted = self.bodies.admission.reader();
-        let mut readers = run
-            .iter()
-            .map(|piece| StripeReader::new(&self.register, &self.bodies, &self.candidate, piece));
+        let (link, streams) = (&self.bodies.admission.link, run[0].streams());
+        let _streams = link.count_streams(streams);
+        let mut readers = run.iter().map(|piece| {
+            let window_bytes = link.window_bytes(streams, piece.stream_bytes());
+            let flow = ReadFlow { window_bytes, has_room_for_large_chunks };
+            StripeReader::new(&self.register, &self.bodies, &self.candidate, piece, flow)
+        });
         let mut next = readers.next();
         let mut stripe = 0;
         while let Some(mut reader) = next.take() {

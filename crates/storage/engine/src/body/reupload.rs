@@ -28,7 +28,7 @@ use super::{
     data::{KeptBody, UploadedShards},
     restore::RestoreSources,
     source::{UploadSource, stream_of},
-    stored::{RegisterLocator, StoredBody},
+    stored::RegisterLocator,
     upload::BodyUpload,
 };
 
@@ -165,7 +165,7 @@ impl Uploader<'_> {
             scope: self.scope,
             version: VersionId::NULL,
         };
-        let body = StoredBody { register, operation: uploaded.operation, geometry };
+        let body = register.body(uploaded.operation, geometry);
         let holders = uploaded.holders();
         let missing: Vec<u8> =
             (0..self.bodies.drives.n()).filter(|shard| !holders.has(*shard)).collect();

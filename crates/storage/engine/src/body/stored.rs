@@ -5,7 +5,7 @@ use std::{sync::Arc, task::Poll, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
-    DriveError, DriveRequest, Excerpt, MemberRequest, RepairPart, ShardRead, ShardSource,
+    DriveError, DriveRequest, Excerpt, MemberRequest, ReadFlow, RepairPart, ShardRead, ShardSource,
     node::{BlockStream, Blocks},
 };
 use holdfast_erasure::open_block;
@@ -39,17 +39,22 @@ pub(crate) struct StoredBody {
     pub(crate) register: RegisterLocator,
     pub(crate) operation: OperationId,
     pub(crate) geometry: Geometry,
+    pub(super) flow: ReadFlow,
 }
 
 impl RegisterLocator {
     /// The body that is stored under the entry's own operation.
     pub(crate) fn own(self, entry: &Entry) -> StoredBody {
-        StoredBody { register: self, operation: entry.operation, geometry: entry.geometry }
+        self.body(entry.operation, entry.geometry)
     }
 
     /// The body of one of an entry's parts.
     pub(crate) fn part(self, part: &PartRef) -> StoredBody {
-        StoredBody { register: self, operation: part.operation, geometry: part.geometry }
+        self.body(part.operation, part.geometry)
+    }
+
+    pub(super) fn body(self, operation: OperationId, geometry: Geometry) -> StoredBody {
+        StoredBody { register: self, operation, geometry, flow: ReadFlow::default() }
     }
 }
 
@@ -167,6 +172,7 @@ impl StoredBody {
             block_count: last - first + 1,
             verify: drives.local == Some(drives.slot(slot).node),
             excerpt,
+            flow: self.flow,
         };
         let mut opened = drives.node_of(slot).read_shard(read(bucket)).await;
         // The epochs of both the set and the bucket may have changed since the read began. That

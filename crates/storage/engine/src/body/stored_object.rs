@@ -56,7 +56,13 @@ impl StoredObject {
         let piece =
             Piece { operation, geometry, range: offset(stripes.start)..offset(stripes.end) };
         let began = task::after(std::time::Duration::ZERO);
-        let reader = StripeReader::new(&self.register, &self.bodies, &self.candidate, &piece);
+        let reader = StripeReader::new(
+            &self.register,
+            &self.bodies,
+            &self.candidate,
+            &piece,
+            Default::default(),
+        );
         let fetched = reader.fetch_all().await?;
         if self.bodies.admission.has_readers() {
             tokio::time::sleep(task::since(began)).await;

@@ -28,6 +28,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::try_join_all, stream::FuturesUnordered};
 use holdfast_disk_cache::StripeBlocks;
+use holdfast_drive_api::ReadFlow;
 use holdfast_engine_api::StoreError;
 use holdfast_erasure::decode_stripe;
 use holdfast_register::Candidate;
@@ -60,6 +61,18 @@ pub(super) struct Piece {
     pub(super) operation: OperationId,
     pub(super) geometry: Geometry,
     pub(super) range: Range<u64>,
+}
+
+impl Piece {
+    /// The number of shards that are read at a time.
+    pub(super) fn streams(&self) -> u64 {
+        self.geometry.data_shards.into()
+    }
+
+    /// About how many bytes are read from each of them.
+    pub(super) fn stream_bytes(&self) -> u64 {
+        (self.range.end - self.range.start) / self.streams()
+    }
 }
 
 /// Cuts `range` of an entry's body into pieces of its own data or of its parts.
@@ -132,6 +145,7 @@ impl StripeReader {
         bodies: &Bodies,
         candidate: &Candidate,
         piece: &Piece,
+        flow: ReadFlow,
     ) -> Self {
         let Piece { operation, geometry, range } = piece.clone();
         assert!(
@@ -144,7 +158,7 @@ impl StripeReader {
         let chosen = spares.drain(..usize::from(k).min(spares.len()));
         let ready = chosen.map(ShardStream::of).collect();
         Self {
-            body: Arc::new(StoredBody { register: register.clone(), operation, geometry }),
+            body: Arc::new(StoredBody { register: register.clone(), operation, geometry, flow }),
             cache: bodies.cache.clone(),
             hedges: bodies.hedges.clone(),
             admission: bodies.admission.clone(),
@@ -302,10 +316,10 @@ impl StripeReader {
                         self.fetch_stripe(stripe, needed, buffer, ticket.as_ref()).await?
                     }
                 };
-                if let Some(ticket) = ticket {
-                    ticket.fulfil(&blocks).await;
+                match ticket {
+                    Some(ticket) => ticket.fulfil(blocks).await,
+                    None => blocks,
                 }
-                blocks
             }
         };
         if let Some(disk) = cache.disk.get() {
@@ -426,8 +440,17 @@ impl StripeReader {
         if self.is_rationed {
             return block;
         }
-        let window = limits::READ_WINDOW_BYTES_MIN + self.body.drives().knobs.extra_window_bytes;
-        let later = ((self.stream_end(stripe) - stripe) * block).min(window.saturating_sub(block));
+        let ReadFlow { window_bytes, has_room_for_large_chunks } = self.body.flow;
+        let extra = self.body.drives().knobs.extra_window_bytes;
+        let stream = (self.stream_end(stripe) + 1 - stripe) * block;
+        // A drive sends the whole of a chunk that begins within the window.
+        let has_large_chunks = extra > 0 || has_room_for_large_chunks;
+        let window = if has_large_chunks && stream <= limits::CHUNK_BYTES_LARGE as u64 {
+            stream
+        } else {
+            (limits::READ_WINDOW_BYTES_MIN + extra).min(window_bytes.unwrap_or(u64::MAX))
+        };
+        let later = stream.min(window).saturating_sub(block);
         needed.len() as u64 * block + u64::from(geometry.data_shards) * later
     }
 

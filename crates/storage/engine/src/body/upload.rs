@@ -85,8 +85,10 @@ impl BodyUpload {
             let slot = route.slot_of(shard);
             by_node.entry(drives.slot(slot).node.0).or_default().push(shard);
         }
+        let salts: Arc<[Salt]> = drives.salts(route, operation).into();
         let target = |shard: u8| UploadTarget {
-            drive: drives.slot(route.slot_of(shard)).drive,
+            // Target and salt name the same drive, even if it is being replaced (INV-BLOCK-1).
+            drive: salts[usize::from(shard)].drive,
             scope: drives.scope(scope),
             key: route.key.clone(),
             operation,
@@ -107,7 +109,7 @@ impl BodyUpload {
             route: route.clone(),
             operation,
             geometry,
-            salts: drives.salts(route, operation).into(),
+            salts: salts.clone(),
             lanes: Vec::new(),
             failures: Vec::new(),
             opened: 0,

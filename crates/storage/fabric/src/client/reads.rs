@@ -90,7 +90,8 @@ impl ReadStreams {
         read: &ShardRead,
     ) -> Result<RemoteRead, Status> {
         let block_bytes = u64::from(read.geometry.block_bytes.max(1));
-        let window = (self.window_bytes / block_bytes).min(read.block_count);
+        let window_bytes = self.window_bytes.min(read.flow.window_bytes.unwrap_or(u64::MAX));
+        let window = (window_bytes / block_bytes).min(read.block_count);
         let window = window.clamp(1, READ_CREDIT_BLOCKS_MAX.into());
         let by_load = |c: &&ReadConnection| c.load_bytes.load(Relaxed) / READ_SHARING_BYTES;
         let connection = self.connections.iter().min_by_key(by_load).expect("a connection exists");
@@ -109,7 +110,7 @@ impl ReadStreams {
             stream,
             number,
             replies,
-            credit: Credit::new(read.block_count, block_bytes, self.window_bytes),
+            credit: Credit::new(read.block_count, block_bytes, window_bytes),
             is_complete: false,
             load,
         };

@@ -130,6 +130,7 @@ pub fn shard_read(read: &ShardRead) -> v1::ShardRead {
         block_count: read.block_count,
         excerpt_offset: read.excerpt.map_or(0, |excerpt| excerpt.offset),
         excerpt_len: read.excerpt.map_or(0, |excerpt| excerpt.len),
+        large_chunks: read.flow.has_room_for_large_chunks,
     }
 }
 
@@ -150,6 +151,10 @@ pub fn read_shard_read(message: &v1::ShardRead) -> Result<ShardRead, WireError> 
         block_count: message.block_count,
         verify: false,
         excerpt: (excerpt.len > 0).then_some(excerpt),
+        flow: holdfast_drive_api::ReadFlow {
+            window_bytes: None,
+            has_room_for_large_chunks: message.large_chunks,
+        },
     })
 }
 

@@ -47,6 +47,7 @@ const WHOLE: ShardRead = ShardRead {
     block_count: 5,
     verify: false,
     excerpt: None,
+    flow: holdfast_drive_api::ReadFlow { window_bytes: None, has_room_for_large_chunks: false },
 };
 
 struct RawStream {

@@ -49,6 +49,7 @@ pub fn read(drive: DriveId, first_block: u64, block_count: u64) -> ShardRead {
         block_count,
         verify: true,
         excerpt: None,
+        flow: Default::default(),
     }
 }
 

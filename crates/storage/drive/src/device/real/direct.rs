@@ -10,9 +10,13 @@ use std::{
     path::Path,
 };
 
+use bytes::Bytes;
+use holdfast_erasure::aligned_buffer;
 use rustix::{fs::OFlags, io::Errno};
 
-use crate::device::{AlignedBuf, BLOCK, BLOCK_U64};
+use crate::device::{BLOCK, BLOCK_U64};
+
+use super::uninit::append;
 
 /// Opens the descriptor for aligned writes; `None` if the file system refuses `O_DIRECT`. Running
 /// out of descriptors is an error instead, because the file would otherwise be written through the
@@ -44,22 +48,31 @@ pub(super) fn is_aligned(offset: u64, bytes: &[u8]) -> bool {
 /// Fills `buf` from a direct descriptor: without a copy when it [`is_aligned`].
 pub(super) fn read_direct(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<()> {
     if is_aligned(offset, buf) {
-        return read_at_least(file, offset, buf, buf.len());
+        let len = buf.len();
+        return read_at_least(len, |read| file.read_at(&mut buf[read..], offset + read as u64));
     }
-    let from = (offset % BLOCK_U64) as usize;
-    let to = from + buf.len();
-    let mut aligned = AlignedBuf::zeroed(to.next_multiple_of(BLOCK));
-    read_at_least(file, offset - from as u64, &mut aligned, to)?;
-    buf.copy_from_slice(&aligned[from..to]);
+    buf.copy_from_slice(&read_direct_new(file, offset, buf.len())?);
     Ok(())
 }
 
-/// Reads until `buf` is full or the file ends, and fails if that gives fewer than `least` bytes. A
+/// Reads the whole blocks around a range from a direct descriptor, and returns the range.
+pub(super) fn read_direct_new(file: &File, offset: u64, len: usize) -> io::Result<Bytes> {
+    let skip = (offset % BLOCK_U64) as usize;
+    let (start, whole) = (offset - skip as u64, (skip + len).next_multiple_of(BLOCK));
+    let mut blocks = aligned_buffer(whole);
+    read_at_least(skip + len, |read| append(file, start + read as u64, whole - read, &mut blocks))?;
+    Ok(blocks.freeze().slice(skip..skip + len))
+}
+
+/// Calls `read_more` with the number of bytes read so far, until there are at least `least`. A
 /// direct read stops within a block only at the end of the file.
-fn read_at_least(file: &File, offset: u64, buf: &mut [u8], least: usize) -> io::Result<()> {
+fn read_at_least(
+    least: usize,
+    mut read_more: impl FnMut(usize) -> io::Result<usize>,
+) -> io::Result<()> {
     let mut read = 0;
-    while read < buf.len() && read.is_multiple_of(BLOCK) {
-        match file.read_at(&mut buf[read..], offset + read as u64) {
+    while read < least && read.is_multiple_of(BLOCK) {
+        match read_more(read) {
             Ok(0) => break,
             Ok(more) => read += more,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use holdfast_types::DriveIo;
 use rustix::{fs::FlockOperation, io::Errno};
 
@@ -149,8 +150,12 @@ impl DiskFile for ReadOnlyFile {
         self.read_at(offset, buf)
     }
 
-    fn try_read_at(&self, _: u64, _: &mut [u8]) -> Result<bool, DiskError> {
-        Ok(false)
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.read_new(offset, len).map(Bytes::from)
+    }
+
+    fn try_read_new(&self, _: u64, _: usize) -> Result<Option<Vec<u8>>, DiskError> {
+        Ok(None)
     }
 
     fn write_at(&self, _: u64, _: &[u8]) -> Result<(), DiskError> {

@@ -88,6 +88,26 @@ fn a_directory_keeps_what_is_written() {
     assert!(disk.space().unwrap().capacity_bytes > 0);
 }
 
+/// Reads into memory that was not zeroed return all bytes of their range or fail, also where the
+/// file ends within a block, and beyond 4 GiB.
+#[test]
+fn reads_into_new_memory_never_return_more_than_the_file_has() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = RealDisk::new(directory.path()).unwrap().create("a", Access::Direct).unwrap();
+    let bytes: Vec<u8> = (0..2 * BLOCK + 100).map(|at| (at % 251) as u8).collect();
+    let start = 5 << 30;
+    file.write_at(start, &bytes).unwrap();
+    for (from, len) in [(0, BLOCK), (7, BLOCK), (BLOCK, BLOCK + 100), (2 * BLOCK + 99, 1)] {
+        let (offset, expected) = (start + from as u64, &bytes[from..from + len]);
+        // Some file systems cannot read without waiting.
+        assert!(file.try_read_new(offset, len).unwrap().is_none_or(|read| read == expected));
+        assert!(file.read_medium_new(offset, len).unwrap() == expected, "{from}+{len}");
+        let too_long = bytes.len() - from + 1;
+        assert_eq!(file.try_read_new(offset, too_long), Ok(None));
+        assert_eq!(file.read_medium_new(offset, too_long).unwrap_err().kind, DiskErrorKind::Short);
+    }
+}
+
 /// The bytes that this thread has read from devices, or 0 if the system does not count them.
 fn bytes_from_devices() -> usize {
     let counters = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();

@@ -2,6 +2,8 @@
 
 use std::{ops::Range, sync::Arc};
 
+use bytes::Bytes;
+
 use crate::device::{
     BLOCK, BLOCK_U64, DiskError, DiskErrorKind, DiskFile,
     bad_sectors::{RawFile, Sectors},
@@ -115,15 +117,19 @@ impl DiskFile for SimFile {
         self.read_at(offset, buf)
     }
 
-    fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
+    fn read_medium_new(&self, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.read_new(offset, len).map(Bytes::from)
+    }
+
+    fn try_read_new(&self, offset: u64, len: usize) -> Result<Option<Vec<u8>>, DiskError> {
         {
             let mut state = self.disk.shared.state.lock();
             if state.warm_reads == Some(0) || state.hung {
-                return Ok(false);
+                return Ok(None);
             }
             state.warm_reads = state.warm_reads.map(|reads| reads - 1);
         }
-        self.read_at(offset, buf).map(|()| true)
+        self.read_new(offset, len).map(Some)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

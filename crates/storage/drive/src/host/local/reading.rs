@@ -20,7 +20,7 @@ use holdfast_drive_api::{
     node::{BlockStream, Blocks},
 };
 use holdfast_types::{DriveId, ErrorClass, limits};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tracing::Instrument as _;
 
 use crate::{
@@ -55,7 +55,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         let _ = done.send(reader);
     });
     let (first, count, verify) = (read.first_block, read.block_count, read.verify);
-    let block_bytes = read.geometry.block_bytes;
+    let (chunk_blocks, large_chunks) = choose_chunk_blocks(shared, &read);
     let excerpt = read.excerpt.filter(|_| count == 1);
     let medium = route.bulk.recent_reads.choose_medium(&read);
     if let Some(done) = route.drive.try_open_shard(&read, done) {
@@ -71,11 +71,6 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         let message = format!("read shard: it has {} blocks", reader.block_count());
         return Err(DriveError::failed(drive, ErrorClass::Invalid, message));
     };
-    let blocks_in = |bytes: usize| (bytes as u64 / u64::from(block_bytes.max(1))).max(1);
-    let mut chunk_blocks = blocks_in(shared.limits.read_chunk_bytes);
-    if count > chunk_blocks {
-        chunk_blocks = chunk_blocks.min(blocks_in(STREAMED_CHUNK_BYTES_MAX));
-    }
     let chunks = Chunks {
         source: Arc::new(ChunkSource {
             reader,
@@ -92,10 +87,33 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         // A reader in this process takes one block at a time, and has no network frames to fill.
         cached_chunk_blocks: if verify { 1 } else { chunk_blocks },
         ahead: None,
+        _large_chunks: large_chunks,
     };
     let next =
         |mut chunks: Chunks| async move { Ok(chunks.next().await?.map(|blocks| (blocks, chunks))) };
     Ok(stream::try_unfold(chunks, next).boxed())
+}
+
+/// The number of blocks in each chunk of a read, and its permit if it needs one for that number.
+fn choose_chunk_blocks(
+    shared: &NodeShared,
+    read: &ShardRead,
+) -> (u64, Option<OwnedSemaphorePermit>) {
+    let block_bytes = u64::from(read.geometry.block_bytes.max(1));
+    let blocks_in = |bytes: usize| (bytes as u64 / block_bytes).max(1);
+    let chunk_blocks = |bytes: usize| match read.block_count <= blocks_in(bytes) {
+        true => read.block_count,
+        false => blocks_in(bytes.min(STREAMED_CHUNK_BYTES_MAX)),
+    };
+    let usual = chunk_blocks(shared.limits.read_chunk_bytes);
+    let large = chunk_blocks(limits::CHUNK_BYTES_LARGE);
+    if read.flow.has_room_for_large_chunks
+        && large > usual
+        && let Ok(permit) = shared.large_chunk_reads.clone().try_acquire_owned()
+    {
+        return (large, Some(permit));
+    }
+    (usual, None)
 }
 
 /// The shard that a stream reads, and the form in which its reader wants the blocks.
@@ -144,6 +162,7 @@ struct Chunks {
     /// The next chunk, which was submitted in advance. Once a stream has needed the I/O threads,
     /// they read all its remaining chunks.
     ahead: Option<SubmittedChunk>,
+    _large_chunks: Option<OwnedSemaphorePermit>,
 }
 
 impl Chunks {

@@ -8,6 +8,7 @@
 
 use std::{
     collections::VecDeque,
+    ops::Range,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -23,7 +24,7 @@ use crate::{
     device::io_pool::Priority,
     host::supervisor::{NodeShared, StreamResources, TARGET_BYTES},
     volume::{
-        assembler::{BlockAssembler, VerifiedBlock},
+        assembler::{BlockAssembler, BlockOrigin, VerifiedBlock},
         upload::VolumeUpload,
     },
 };
@@ -176,6 +177,22 @@ impl LocalUpload {
         };
         Self { targets: opened.into_iter().map(target).collect(), is_watched: false }
     }
+
+    async fn receive(
+        &mut self,
+        target: usize,
+        blocks: Bytes,
+        origin: BlockOrigin,
+    ) -> Result<(), DriveError> {
+        let Some(target) = self.targets.get_mut(target) else {
+            let message = format!("send shard: there is no target {target}");
+            return Err(DriveError::failed(DriveId::NIL, ErrorClass::Invalid, message));
+        };
+        if target.send(blocks, origin).await && !std::mem::replace(&mut self.is_watched, true) {
+            tokio::spawn(write_paused_runs(Arc::downgrade(&target.lanes)));
+        }
+        Ok(())
+    }
 }
 
 /// Writes the short runs of an upload whose sender pauses, until the upload is gone.
@@ -217,10 +234,10 @@ impl ReceivingDrive {
     /// Queues the blocks that `bytes` complete, and returns whether there were any. A target that
     /// fails or makes no progress is marked as lost, and the upload continues with the other
     /// targets.
-    async fn send(&mut self, mut bytes: Bytes) -> bool {
+    async fn send(&mut self, mut bytes: Bytes, origin: BlockOrigin) -> bool {
         let mut has_queued = false;
         while let Ok((lane, assembler)) = &mut self.lane
-            && let Some(block) = assembler.next_block(&mut bytes).transpose()
+            && let Some(block) = assembler.next_block(&mut bytes, origin).transpose()
         {
             let lane = Arc::clone(lane);
             match async { self.queue(&lane, block?).await }.await {
@@ -404,14 +421,16 @@ impl ShardQueue {
 #[dyn_async]
 impl ShardUpload for LocalUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
-        let Some(target) = self.targets.get_mut(target) else {
-            let message = format!("send shard: there is no target {target}");
-            return Err(DriveError::failed(DriveId::NIL, ErrorClass::Invalid, message));
-        };
-        if target.send(blocks).await && !std::mem::replace(&mut self.is_watched, true) {
-            tokio::spawn(write_paused_runs(Arc::downgrade(&target.lanes)));
-        }
-        Ok(())
+        self.receive(target, blocks, BlockOrigin::Elsewhere).await
+    }
+
+    async fn send_joined(
+        &mut self,
+        targets: Range<usize>,
+        blocks: Bytes,
+    ) -> Result<(), DriveError> {
+        assert_eq!(targets.len(), 1, "blocks are joined only for an upload that asks for it");
+        self.receive(targets.start, blocks, BlockOrigin::Encoder).await
     }
 
     async fn finish(self: Box<Self>) -> Vec<ShardEnd> {

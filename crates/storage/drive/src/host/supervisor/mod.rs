@@ -90,6 +90,8 @@ pub struct NodeLimits {
     pub bulk_bytes: usize,
     /// Bytes of a shard that are read from a drive and sent at a time.
     pub read_chunk_bytes: usize,
+    /// How many reads at a time get large chunks instead, if their readers have room for them.
+    pub large_chunk_reads: usize,
     /// Each drive may use 1/`share` of the operations and stream bytes, so that a hung drive leaves
     /// the rest to the others.
     pub share: usize,
@@ -115,6 +117,7 @@ impl Default for NodeLimits {
             inline_bytes: 256 << 20,
             bulk_bytes: 128 << 20,
             read_chunk_bytes: limits::CHUNK_BYTES,
+            large_chunk_reads: 0,
             share: 4,
             io_threads: 4,
             io_depth: 4096,

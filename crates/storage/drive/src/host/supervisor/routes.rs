@@ -209,6 +209,8 @@ pub(crate) struct NodeShared {
     pub inline_bytes: Arc<Semaphore>,
     /// Admits bytes of streams.
     pub bulk_bytes: Arc<Semaphore>,
+    /// Admits reads to large chunks. Nothing waits for it.
+    pub large_chunk_reads: Arc<Semaphore>,
     /// The sizes of these semaphores, and the node's other limits.
     pub limits: NodeLimits,
     /// Notified by [`Self::set_seat`], which replaces the view of a seat.
@@ -227,6 +229,7 @@ impl NodeShared {
             operations: permits(limits.operations),
             inline_bytes: permits(limits.inline_bytes),
             bulk_bytes: permits(limits.bulk_bytes),
+            large_chunk_reads: permits(limits.large_chunk_reads),
             limits,
             changed: Notify::new(),
             routes: RwLock::new(Arc::new(DriveRoutes {

@@ -222,17 +222,15 @@ impl Run {
         }
         let body = self.body()?;
         let at = body.separators.block_at(number).expect("the number is from a separator");
-        let mut bytes = vec![0; at.len as usize];
         let read = match mode {
-            ReadMode::Waits => body.file.read_at(at.offset, &mut bytes).map(|()| true),
-            ReadMode::InMemory => body.file.try_read_at(at.offset, &mut bytes),
+            ReadMode::Waits => body.file.read_new(at.offset, at.len as usize).map(Some),
+            ReadMode::InMemory => body.file.try_read_new(at.offset, at.len as usize),
         };
-        match read {
+        let mut bytes = match read {
             Err(error) if error.kind == DiskErrorKind::Short => {
                 return Err(RunError::Corrupt(self.range_of(number)));
             }
-            Ok(false) => return Err(RunError::NotInMemory),
-            other => other?,
+            other => other?.ok_or(RunError::NotInMemory)?,
         };
         if self.seal.open(RunPart::Block(number as u64), &bytes).is_none() {
             if mode == ReadMode::InMemory && self.has_spare(number) {
