@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 use parking_lot::Mutex;
 
 use crate::{
-    content::{NamedContent, piece_at},
+    content::{NamedContent, piece_at, pieces},
     disk::DiskBlocks,
     limits::{BLOCK_BYTES, UNHELD_RANGE_BYTES_MAX},
     memory::{CachedPiece, MemoryBlocks},
@@ -45,10 +45,8 @@ impl PieceStore {
     /// Holds the blocks of `range` that the disk lacks; `None` if the reader needs a spare.
     pub(crate) fn hold(&self, content: NamedContent, range: &Range<u64>) -> Option<HeldBlocks> {
         let held_max = self.memory.lock().held_max();
-        let is_missing = |number: &u64| {
-            let piece = piece_at(number * BLOCK_BYTES, range);
-            !self.disk.as_ref().is_some_and(|disk| disk.may_have(content, &piece))
-        };
+        let is_missing =
+            |number: &u64| !self.is_on_disk(content, &piece_at(number * BLOCK_BYTES, range));
         let all = range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES);
         let mut numbers: Vec<_> = all.filter(is_missing).take(held_max + 1).collect();
         if !self.memory.lock().hold(content, &numbers) {
@@ -62,27 +60,50 @@ impl PieceStore {
 
     /// Whether [`Self::get`] would probably succeed.
     pub(crate) fn may_have(&self, content: NamedContent, piece: &Range<u64>) -> bool {
-        let is_in_memory = self.memory.lock().find(content, piece).is_some();
-        is_in_memory || self.disk.as_ref().is_some_and(|disk| disk.may_have(content, piece))
+        self.is_in_memory(content, piece) || self.is_on_disk(content, piece)
     }
 
+    pub(crate) fn is_in_memory(&self, content: NamedContent, piece: &Range<u64>) -> bool {
+        self.memory.lock().find(content, piece).is_some()
+    }
+
+    fn is_on_disk(&self, content: NamedContent, piece: &Range<u64>) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.may_have(content, piece))
+    }
+
+    /// The pieces of `run`, up to the first that is missing.
     pub(crate) async fn get(
         &self,
         content: NamedContent,
-        piece: &Range<u64>,
+        run: &Range<u64>,
         wanted: &Range<u64>,
-    ) -> Option<CachedPiece> {
-        let in_memory = self.memory.lock().get(content, piece);
-        let found = match in_memory {
-            Some(found) => found,
-            None => {
-                let read = self.disk.as_ref()?.read(content, piece).await?;
-                self.memory.lock().insert(content, read)
+    ) -> Vec<CachedPiece> {
+        let mut from_disk = Vec::new().into_iter();
+        let mut found = Vec::new();
+        for piece in pieces(run) {
+            if from_disk.len() == 0 {
+                let in_memory = self.memory.lock().get(content, &piece);
+                if let Some(cached) = in_memory {
+                    // The disk may have had no space for it before, or may have lost it.
+                    self.fill_disk(content, &cached, &piece, wanted);
+                    found.push(cached.slice(&piece));
+                    continue;
+                }
+                let Some(disk) = &self.disk else { break };
+                let absent = pieces(&(piece.end..run.end));
+                let absent = absent.take_while(|it| !self.is_in_memory(content, it));
+                let end = absent.last().map_or(piece.end, |last| last.end);
+                from_disk = disk.read_run(content, &(piece.start..end)).await.into_iter();
             }
-        };
-        // The disk may have had no space for it before, or may have lost it.
-        self.fill_disk(content, &found, piece, wanted);
-        Some(found.slice(piece))
+            let Some(read) = from_disk.next() else { break };
+            let range = read.range();
+            let joined = self.memory.lock().insert(content, read);
+            if joined.range() != range {
+                self.fill_disk(content, &joined, &piece, wanted);
+            }
+            found.push(joined.slice(&piece));
+        }
+        found
     }
 
     /// Adds a piece that came from the upstream.

@@ -146,6 +146,13 @@ pub(crate) fn piece_at(offset: u64, range: &Range<u64>) -> Range<u64> {
     block_start.max(range.start)..(block_start + BLOCK_BYTES).min(range.end)
 }
 
+/// The pieces of `range`, in their order.
+pub(crate) fn pieces(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> + use<> {
+    let end = range.end;
+    let from = move |start| (start < end).then(|| piece_at(start, &(start..end)));
+    std::iter::successors(from(range.start), move |piece| from(piece.end))
+}
+
 /// The SHA-256 of a list of fields.
 pub(crate) fn digest(fields: &[&[u8]]) -> [u8; 32] {
     let mut context = Context::new(&SHA256);

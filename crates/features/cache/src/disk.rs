@@ -83,19 +83,40 @@ impl DiskBlocks {
         content: NamedContent,
         piece: &Range<u64>,
     ) -> Option<CachedPiece> {
-        let block = content.block_at(piece.start);
-        if let Some(bytes) = self.files.read(content, block.start).await {
-            return Some(CachedPiece { start: block.start, bytes });
-        }
-        match self.read_exact(content, &block).await {
-            None if block != *piece => self.read_exact(content, piece).await,
-            found => found,
-        }
+        self.read_run(content, piece).await.pop()
     }
 
-    async fn read_exact(&self, content: NamedContent, piece: &Range<u64>) -> Option<CachedPiece> {
-        let place = Some(self.locate(content, piece)).filter(|it| self.cache.may_have(it))?;
-        let mut bytes = self.cache.read(&place).await?.pop()?;
+    /// The whole blocks of as many of the first pieces of `run` as one read of the disk delivers,
+    /// or else its first piece itself.
+    pub(crate) async fn read_run(
+        &self,
+        content: NamedContent,
+        run: &Range<u64>,
+    ) -> Vec<CachedPiece> {
+        let numbers = run.start / BLOCK_BYTES..run.end.div_ceil(BLOCK_BYTES);
+        let blocks = numbers.clone().map(|number| content.block_at(number * BLOCK_BYTES));
+        let plain = self.files.read(content, numbers.clone()).await;
+        if !plain.is_empty() {
+            let place = |(block, bytes): (Range<u64>, _)| CachedPiece { start: block.start, bytes };
+            return blocks.zip(plain).map(place).collect();
+        }
+        let payloads = self.cache.read_run(self.body(content, &(0..content.size)), numbers).await;
+        let piece = piece_at(run.start, run);
+        if !payloads.is_empty() || content.is_block(&piece) {
+            let open = |(block, payload)| self.open(content, &block, payload);
+            return blocks.zip(payloads).map_while(open).collect();
+        }
+        let fragment = self.cache.read_run(self.body(content, &piece), 0..1).await;
+        fragment.into_iter().filter_map(|payload| self.open(content, &piece, payload)).collect()
+    }
+
+    /// The inverse of [`Self::payload`].
+    fn open(
+        &self,
+        content: NamedContent,
+        piece: &Range<u64>,
+        mut bytes: Bytes,
+    ) -> Option<CachedPiece> {
         if content.is_encrypted {
             let mut buffer = bytes.to_vec();
             let opened = self.key(content).open_in_place(nonce(piece), Aad::empty(), &mut buffer);
@@ -108,12 +129,11 @@ impl DiskBlocks {
     /// Offers a piece to the disk, unless it is there. `wanted` is the range of the request.
     pub(crate) fn fill(&self, content: NamedContent, piece: &CachedPiece, wanted: &Range<u64>) {
         let range = piece.range();
-        let place = self.locate(content, &range);
         if self.may_have(content, &range) || !self.admit(content, &range) {
             return;
         }
         let wanted = stored_range(content, &span(content, &range), wanted);
-        self.cache.fill(&place, &[self.payload(content, piece)], &wanted);
+        self.cache.fill(&self.locate(content, &range), &[self.payload(content, piece)], &wanted);
     }
 
     /// Whether a piece is a block, or fits beside the other fragments of its block.

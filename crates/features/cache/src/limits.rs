@@ -6,8 +6,17 @@ use std::time::Duration;
 /// disk reads, and larger ones more memory for each reader.
 pub(crate) const BLOCK_BYTES: u64 = 512 << 10;
 
-/// How many pieces a reader requests from the disk before it needs them.
-pub(crate) const READ_AHEAD_PIECES: usize = 2;
+/// How many runs a reader requests from the disk before it needs them. A *run* is consecutive
+/// cached pieces, which take one read of the disk and one message to the connection.
+pub(crate) const READ_AHEAD_RUNS: usize = 2;
+
+/// The length of a long run. The thread switches for a single block cost half as much as reading
+/// and sending it.
+pub(crate) const LONG_RUN_BYTES: u64 = 8 * BLOCK_BYTES;
+
+/// The most readers with long runs. The runs of the others have one piece, so that the queue of a
+/// slow disk stays short.
+const LONG_READERS_MAX: u64 = 32;
 
 /// A reader joins a fetch only if that is at most this far behind it. The reader's client gets no
 /// byte while the fetch catches up.
@@ -91,5 +100,13 @@ impl ProxyMemory {
             headers_bytes: (memory_bytes / 64).min(256 << 20),
             requests: (shared_bytes / 2 / REQUEST_BYTES).clamp(1, 16_384) as usize,
         }
+    }
+
+    /// How many readers may have long runs at once. Each holds its read-ahead and the two runs that
+    /// are being sent. Even if all those blocks were evicted, they would take only half as much
+    /// memory as the cached ones.
+    pub(crate) fn long_readers(&self) -> usize {
+        let reader_bytes = (READ_AHEAD_RUNS as u64 + 2) * LONG_RUN_BYTES;
+        (self.blocks_bytes / 2 / reader_bytes).min(LONG_READERS_MAX) as usize
     }
 }

@@ -207,7 +207,8 @@ impl KeyedClient {
         let mut payloads = Vec::new();
         let mut start = range.start;
         while start < range.end
-            && let Some(block) = sources.blocks.get(content, &content.block_at(start), &range).await
+            && let Some(block) =
+                sources.blocks.get(content, &content.block_at(start), &range).await.pop()
         {
             payloads.push(self.disk()?.payload(content, &block));
             start = block.range().end;

@@ -2,6 +2,8 @@
 
 use std::{ops::Range, sync::Arc};
 
+use tokio::sync::Semaphore;
+
 use crate::{
     blocks::{HeldBlocks, PieceStore},
     content::{NamedContent, piece_at},
@@ -20,6 +22,8 @@ pub(crate) struct ReaderSources {
     pub(crate) fetches: SharedFetches,
     pub(crate) pace: Arc<LinkPace>,
     pub(crate) groups: ReaderGroups,
+    /// A permit lets a reader have long runs.
+    pub(crate) long_readers: Arc<Semaphore>,
     pub(crate) warming: WarmedChunks,
     pub(crate) upstream: UpstreamNodes,
 }

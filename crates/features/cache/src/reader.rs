@@ -7,18 +7,22 @@
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use holdfast_remote::{StreamFailure, StreamedBody};
 use http::{HeaderValue, header};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use tokio::{sync::mpsc, task::JoinHandle};
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc},
+    task::JoinHandle,
+};
 
 use crate::{
-    content::piece_at,
+    content::{piece_at, pieces},
     fetch::SharedFetch,
     limits::{
-        LEAVE_FETCH_EVERY_BYTES, READ_AHEAD_PIECES, REFETCHES_MAX, SKIPPED_BYTES_MIN, STALLS_MAX,
+        BLOCK_BYTES, LEAVE_FETCH_EVERY_BYTES, LONG_RUN_BYTES, READ_AHEAD_RUNS, REFETCHES_MAX,
+        SKIPPED_BYTES_MIN, STALLS_MAX,
     },
     memory::CachedPiece,
     plan::{PlannedRead, ReaderSources},
@@ -35,9 +39,14 @@ struct ResponseReader {
     offset: u64,
     /// The pieces from `offset` up to here were found cached, and are not checked again.
     first_missing: u64,
-    /// Lookups of the following pieces.
-    ahead: VecDeque<(Range<u64>, JoinHandle<Option<CachedPiece>>)>,
+    /// Lookups of the following runs.
+    ahead: VecDeque<(Range<u64>, JoinHandle<Vec<CachedPiece>>)>,
+    /// Without it, each run has one piece.
+    long_runs: Option<Arc<OwnedSemaphorePermit>>,
 }
+
+/// The frames of one run, and the permit that covers their memory until they are sent.
+type SentRun = (Vec<Result<Frame<Bytes>, StreamFailure>>, Option<Arc<OwnedSemaphorePermit>>);
 
 impl ReaderSources {
     /// The body for `get`. It is read by a task of its own, because a connection stops polling its
@@ -54,6 +63,7 @@ impl ReaderSources {
             offset,
             first_missing: 0,
             ahead: VecDeque::new(),
+            long_runs: None,
         };
         tokio::spawn(async move {
             tokio::select! {
@@ -62,28 +72,36 @@ impl ReaderSources {
             }
             reader.record_read();
         });
-        StreamedBody::new(StreamBody::new(stream::poll_fn(move |cx| receiver.poll_recv(cx))))
+        let runs = stream::poll_fn(move |cx| receiver.poll_recv(cx));
+        StreamedBody::new(StreamBody::new(runs.flat_map(|(frames, permit): SentRun| {
+            stream::iter(frames).inspect(move |_| {
+                let _held = &permit;
+            })
+        })))
     }
 }
 
 impl ResponseReader {
-    async fn send_all(&mut self, sender: &mpsc::Sender<Result<Frame<Bytes>, StreamFailure>>) {
+    async fn send_all(&mut self, sender: &mpsc::Sender<SentRun>) {
         while self.offset < self.read.range.end {
             let Ok(slot) = sender.reserve().await else { return };
             self.leave_needless_fetch();
             match self.next_bytes().await {
-                Ok(mut bytes) => {
-                    bytes.truncate((self.read.range.end - self.offset) as usize);
-                    self.offset += bytes.len() as u64;
+                Ok(mut run) => {
+                    for bytes in &mut run {
+                        bytes.truncate((self.read.range.end - self.offset) as usize);
+                        self.offset += bytes.len() as u64;
+                    }
                     if let Some(held) = &mut self.read.held {
                         held.release_before(self.offset);
                     }
-                    slot.send(Ok(Frame::data(bytes)));
+                    let frames = run.into_iter().map(|bytes| Ok(Frame::data(bytes)));
+                    slot.send((frames.collect(), self.long_runs.clone()));
                 }
                 Err(why) => {
                     let name = &self.get.name;
                     tracing::warn!("a download of {name} was aborted and must be retried: {why}");
-                    return slot.send(Err(why.into()));
+                    return slot.send((vec![Err(why.into())], None));
                 }
             }
         }
@@ -119,7 +137,7 @@ impl ResponseReader {
         }
     }
 
-    async fn next_bytes(&mut self) -> Result<Bytes, String> {
+    async fn next_bytes(&mut self) -> Result<Vec<Bytes>, String> {
         let sources = self.sources.clone();
         let content = self.read.content;
         let piece = piece_at(self.offset, &self.read.range);
@@ -134,7 +152,7 @@ impl ResponseReader {
                 claim = None;
                 let impatient = (stalls < STALLS_MAX).then_some((&sources.upstream, stalls));
                 match fetch.read(&sources.blocks, rest.start, impatient).await {
-                    Ok(Some(bytes)) => return Ok(bytes),
+                    Ok(Some(bytes)) => return Ok(vec![bytes]),
                     Ok(None) => {}
                     Err(why) => failure = why,
                 }
@@ -146,8 +164,10 @@ impl ResponseReader {
             }
             // The fetches come first, because a piece moves from there to the blocks.
             let fetch = sources.fetches.find(content, &rest, self.read.spares.group.as_ref());
-            if let Some(cached) = self.read_cached(&piece).await {
-                return Ok(cached.slice(&rest).bytes);
+            let mut cached = self.read_cached(&piece).await;
+            if let Some(first) = cached.first_mut() {
+                *first = first.slice(&rest);
+                return Ok(cached.into_iter().map(|piece| piece.bytes).collect());
             }
             if fetch.is_some() {
                 self.fetch = fetch;
@@ -173,32 +193,49 @@ impl ResponseReader {
         }
     }
 
-    async fn read_cached(&mut self, piece: &Range<u64>) -> Option<CachedPiece> {
+    /// The run that begins with `piece`. It is empty if that is not cached.
+    async fn read_cached(&mut self, piece: &Range<u64>) -> Vec<CachedPiece> {
         let PlannedRead { content, range, .. } = &self.read;
         let content = *content;
-        let started = self.ahead.pop_front().filter(|(started, _)| started == piece);
+        if self.long_runs.is_none() && piece.end < range.end {
+            let permit = self.sources.long_readers.clone().try_acquire_owned();
+            self.long_runs = permit.ok().map(Arc::new);
+        }
+        let started = self.ahead.pop_front().filter(|(run, _)| run.start == piece.start);
         if started.is_none() {
             self.ahead.clear();
         }
-        let mut next = self.ahead.back().map_or(piece.end, |(last, _)| last.end);
-        while next < range.end && self.ahead.len() < READ_AHEAD_PIECES {
-            let piece = piece_at(next, range);
-            if !self.sources.blocks.may_have(content, &piece) {
-                break;
-            }
-            next = piece.end;
+        let run = started.as_ref().map(|(run, _)| run.clone()).or_else(|| self.run_at(piece.start));
+        let run = run.unwrap_or_else(|| piece.clone());
+        let mut next = self.ahead.back().map_or(run.end, |(last, _)| last.end);
+        while self.ahead.len() < READ_AHEAD_RUNS
+            && let Some(run) = self.run_at(next)
+            && !pieces(&run).all(|piece| self.sources.blocks.is_in_memory(content, &piece))
+        {
+            next = run.end;
             let sources = self.sources.clone();
-            let key = piece.clone();
+            let key = run.clone();
             let wanted = range.clone();
-            let lookup = async move { sources.blocks.get(content, &piece, &wanted).await };
+            let lookup = async move { sources.blocks.get(content, &run, &wanted).await };
             self.ahead.push_back((key, tokio::spawn(lookup)));
         }
         if let Some((_, lookup)) = started
-            && let Ok(Some(found)) = lookup.await
+            && let Ok(found) = lookup.await
+            && !found.is_empty()
         {
-            return Some(found);
+            return found;
         }
-        self.sources.blocks.get(content, piece, range).await
+        self.sources.blocks.get(content, &run, range).await
+    }
+
+    /// The run that begins at `start`, if that is cached. It ends at a multiple of its longest
+    /// length, so that the reader stops wherever it may leave its fetch.
+    fn run_at(&self, start: u64) -> Option<Range<u64>> {
+        let PlannedRead { content, range, .. } = &self.read;
+        let bytes_max = if self.long_runs.is_some() { LONG_RUN_BYTES } else { BLOCK_BYTES };
+        let longest = start..(start + 1).next_multiple_of(bytes_max).min(range.end);
+        let cached = pieces(&longest).take_while(|it| self.sources.blocks.may_have(*content, it));
+        Some(start..cached.last()?.end)
     }
 
     /// Sends the client's request again. It starts at `start`, if its range can be changed.

@@ -131,6 +131,7 @@ impl CacheProxy {
             fetches: SharedFetches::default(),
             pace: LinkPace::new(clock.clone()),
             groups: ReaderGroups::default(),
+            long_readers: Arc::new(tokio::sync::Semaphore::new(memory.long_readers())),
             warming: WarmedChunks::default(),
             upstream: UpstreamNodes::start(upstreams, connector, id, clock.clone()),
         };

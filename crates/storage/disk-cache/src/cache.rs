@@ -1,4 +1,4 @@
-//! [`DiskCache`], and the threads that read and write its files.
+//! [`DiskCache`], and the threads that write its files.
 //!
 //! The threads are the cache's own, so a hung disk blocks neither a shared pool nor a shutdown.
 
@@ -7,7 +7,7 @@ use std::{
     ops::Range,
     sync::{
         Arc, Weak,
-        mpsc::{self, Receiver, SyncSender},
+        mpsc::{self, Receiver},
     },
     time::Duration,
 };
@@ -19,18 +19,13 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    directory::CacheDirectory,
-    layout::{CacheFile, CacheFileId, StripeBlocks},
+    layout::{CacheFile, CachedBody, StripeBlocks},
+    readers::{CacheReaders, QueuedRead},
     state::{ChangeFault, DiskCacheConfig, DiskCacheState, DiskCacheStats, FileAction, FileChange},
     upkeep::CacheUpkeep,
 };
 
-/// Each reader thread reads one stripe at a time. This many threads keep an NVMe drive busy.
-const READER_THREADS: usize = 16;
 const WRITER_THREADS: usize = 8;
-
-/// While this many reads are queued, any further read is a miss at once.
-const QUEUED_READS_MAX: usize = 4096;
 
 /// The longest that a request waits for the disk. It is short enough that the request's open
 /// streams from the drives do not time out meanwhile.
@@ -39,21 +34,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// A cache of verified data blocks in a local directory.
 pub struct DiskCache {
     pub(crate) state: Arc<Mutex<DiskCacheState>>,
-    reads: SyncSender<QueuedRead>,
-}
-
-struct QueuedRead {
-    directory: Arc<CacheDirectory>,
-    blocks: StripeBlocks,
-    /// Dropped on a miss.
-    reply: oneshot::Sender<Vec<Bytes>>,
-}
-
-/// What the reader threads share.
-struct CacheReaders {
-    state: Weak<Mutex<DiskCacheState>>,
-    clock: Arc<dyn Clock>,
-    queue: Mutex<Receiver<QueuedRead>>,
+    readers: Arc<CacheReaders>,
 }
 
 impl DiskCache {
@@ -76,19 +57,11 @@ impl DiskCache {
             let state = Arc::downgrade(&state);
             Thread::spawn("cache-write", async move { apply_changes(&state, queue) })?;
         }
-        let (reads, queue) = mpsc::sync_channel(QUEUED_READS_MAX);
-        let readers = Arc::new(CacheReaders {
-            state: Arc::downgrade(&state),
-            clock,
-            queue: Mutex::new(queue),
-        });
-        for _ in 0..READER_THREADS {
-            let readers = readers.clone();
-            Thread::spawn("cache-read", async move { readers.run() })?;
-        }
         let weak = Arc::downgrade(&state);
+        let cache = Self { state, readers: CacheReaders::new(weak.clone(), clock) };
+        cache.readers.start()?;
         Thread::spawn("cache-upkeep", async move { CacheUpkeep::default().run(&weak) })?;
-        Ok(Self { state, reads })
+        Ok(cache)
     }
 
     /// Sets the share of the file system that stays free, which is 20 % by default.
@@ -106,9 +79,22 @@ impl DiskCache {
 
     /// The verified payloads of the blocks; `None` unless the disk delivers them all in time.
     pub async fn read(&self, blocks: &StripeBlocks) -> Option<Vec<Bytes>> {
+        self.read_stripes(vec![blocks.clone()]).await.filter(|payloads| !payloads.is_empty())
+    }
+
+    /// The verified payloads of as many of the first of these stripes as one read of the disk
+    /// delivers in time.
+    pub async fn read_run(&self, body: CachedBody, stripes: Range<u64>) -> Vec<Bytes> {
+        let id = body.whole_stripe(stripes.start).file().id;
+        let is_there = |blocks: &StripeBlocks| blocks.file().id == id && self.may_have(blocks);
+        let run: Vec<_> = stripes.map(|it| body.whole_stripe(it)).take_while(is_there).collect();
+        if run.is_empty() { Vec::new() } else { self.read_stripes(run).await.unwrap_or_default() }
+    }
+
+    async fn read_stripes(&self, stripes: Vec<StripeBlocks>) -> Option<Vec<Bytes>> {
         let directory = self.state.lock().directory.clone()?;
         let (reply, replied) = oneshot::channel();
-        self.reads.try_send(QueuedRead { directory, blocks: blocks.clone(), reply }).ok()?;
+        self.readers.submit(QueuedRead { directory, stripes, reply });
         let Ok(payloads) = tokio::time::timeout(READ_TIMEOUT, replied).await else {
             self.state.lock().pause_reads();
             return None;
@@ -167,52 +153,10 @@ impl DiskCache {
     }
 }
 
-impl CacheReaders {
-    fn run(&self) {
-        loop {
-            let Ok(read) = self.queue.lock().recv() else { return };
-            if !read.reply.is_closed()
-                && let Some(payloads) = self.read(&read.directory, &read.blocks)
-            {
-                // The request may have stopped waiting.
-                let _ = read.reply.send(payloads);
-            }
-        }
+impl Drop for DiskCache {
+    fn drop(&mut self) {
+        self.readers.stop();
     }
-
-    fn read(&self, directory: &CacheDirectory, blocks: &StripeBlocks) -> Option<Vec<Bytes>> {
-        let id = blocks.file().id;
-        let began = self.clock.monotonic_micros();
-        // Requests that were queued before a pause do not wait for the slow disk either.
-        if self.state.upgrade()?.lock().are_reads_paused(began) {
-            return None;
-        }
-        let outcome = read_blocks(directory, id, blocks);
-        let ended = self.clock.monotonic_micros();
-        let state = self.state.upgrade()?;
-        let mut state = state.lock();
-        match outcome {
-            Ok(payloads) => {
-                state.stats.hit_bytes += blocks.stored_bytes();
-                state.speeds.record_read(began, ended, blocks.stored_bytes());
-                state.touch(id);
-                return Some(payloads);
-            }
-            Err(fault) => drop(state.record_fault(&fault)),
-        }
-        state.index.forget_blocks(id, blocks.mask());
-        None
-    }
-}
-
-fn read_blocks(
-    directory: &CacheDirectory,
-    id: CacheFileId,
-    blocks: &StripeBlocks,
-) -> Result<Vec<Bytes>, ChangeFault> {
-    let mut buffer = blocks.buffer();
-    directory.read(id, blocks.offset(), &mut buffer).map_err(ChangeFault::Disk)?;
-    blocks.decode(buffer.freeze()).map_err(ChangeFault::Slot)
 }
 
 /// A writer thread, which ends when the cache is dropped.
@@ -221,10 +165,14 @@ fn apply_changes(state: &Weak<Mutex<DiskCacheState>>, queue: Receiver<FileChange
     for change in queue {
         let FileChange { directory, id, action, .. } = &change;
         let outcome = match action {
-            FileAction::Write { blocks, payloads, .. } => {
-                directory.write(*id, blocks.offset(), &blocks.encode(payloads)).map_err(disk)
+            FileAction::Write { blocks, payloads, .. } => directory
+                .write(*id, blocks.offset(), blocks.encode(payloads).as_ref())
+                .map_err(disk),
+            FileAction::Verify { blocks } => {
+                let slots = directory.read(std::slice::from_ref(blocks)).map_err(disk);
+                let verify = |mut slots: Vec<_>| blocks.decode(slots.remove(0)).map(drop);
+                slots.and_then(|slots| verify(slots).map_err(ChangeFault::Slot))
             }
-            FileAction::Verify { blocks } => read_blocks(directory, *id, blocks).map(drop),
             FileAction::Touch { wall_micros } => directory.touch(*id, *wall_micros).map_err(disk),
             FileAction::Remove { .. } => directory.remove(*id).map_err(disk),
         };

@@ -15,9 +15,13 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
 use rustix::fs::OFlags;
 
-use crate::layout::CacheFileId;
+use crate::{
+    buffers::read_adjacent,
+    layout::{CacheFileId, StripeBlocks},
+};
 
 /// A cache directory that this process has locked.
 pub(crate) struct CacheDirectory {
@@ -82,13 +86,15 @@ impl CacheDirectory {
         Ok(found)
     }
 
-    /// Reads into `buffer`. If the file is too short or missing, the rest of `buffer` is unchanged.
-    pub(crate) fn read(&self, id: CacheFileId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        if let Some(file) = if_present(open_direct(&self.path(id), OpenOptions::new().read(true)))?
-        {
-            file.read_at(buffer, offset)?;
-        }
-        Ok(())
+    /// The slots of each of these stripes, which follow each other in one file. They are incomplete
+    /// if the file is too short or missing.
+    pub(crate) fn read(&self, stripes: &[StripeBlocks]) -> io::Result<Vec<Bytes>> {
+        let path = self.path(stripes[0].file().id);
+        let Some(file) = if_present(open_direct(&path, OpenOptions::new().read(true)))? else {
+            return Ok(vec![Bytes::new(); stripes.len()]);
+        };
+        let lengths: Vec<_> = stripes.iter().map(|it| it.stored_bytes() as usize).collect();
+        read_adjacent(&file, stripes[0].offset(), &lengths)
     }
 
     pub(crate) fn write(&self, id: CacheFileId, offset: u64, slots: &[u8]) -> io::Result<()> {

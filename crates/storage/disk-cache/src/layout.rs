@@ -14,15 +14,14 @@
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_types::{Geometry, OperationId};
 use twox_hash::{XxHash3_64, XxHash3_128};
 
+use crate::buffers::{ALIGN_BYTES, DirectBuffer};
+
 /// Files of another version have other names, so they are never read, and eventually expire.
 const FORMAT_VERSION: u8 = 1;
-
-/// The alignment of offsets, lengths and memory that direct I/O needs.
-const ALIGN_BYTES: usize = 4096;
 
 const CHECKSUM_BYTES: usize = 16;
 
@@ -139,22 +138,14 @@ impl StripeBlocks {
         self.slot_bytes() * self.blocks.len() as u64
     }
 
-    /// A zeroed, aligned buffer for the slots of these blocks.
-    pub(crate) fn buffer(&self) -> BytesMut {
-        let length = self.stored_bytes() as usize;
-        let mut all = BytesMut::zeroed(length + ALIGN_BYTES);
-        let mut aligned = all.split_off(all.as_ptr().addr().wrapping_neg() % ALIGN_BYTES);
-        aligned.truncate(length);
-        aligned
-    }
-
     /// The slots for these payloads. The body's last payload may lack its padding.
-    pub(crate) fn encode(&self, payloads: &[Bytes]) -> BytesMut {
-        let mut buffer = self.buffer();
-        let slots = buffer.chunks_exact_mut(self.slot_bytes() as usize);
+    pub(crate) fn encode(&self, payloads: &[Bytes]) -> DirectBuffer {
+        let mut buffer = DirectBuffer::take(self.stored_bytes() as usize);
+        let slots = buffer.as_mut().chunks_exact_mut(self.slot_bytes() as usize);
         for ((block, slot), payload) in self.blocks.clone().zip(slots).zip(payloads) {
             let (content, checksum) = slot.split_at_mut(slot.len() - CHECKSUM_BYTES);
             content[..payload.len()].copy_from_slice(payload);
+            content[payload.len()..].fill(0);
             checksum.copy_from_slice(&self.checksum(block, content));
         }
         buffer
@@ -163,6 +154,9 @@ impl StripeBlocks {
     /// Verifies the slots, and returns their payloads.
     pub(crate) fn decode(&self, mut buffer: Bytes) -> Result<Vec<Bytes>, SlotFault> {
         let verify = |block| {
+            if (buffer.len() as u64) < self.slot_bytes() {
+                return Err(SlotFault::Empty);
+            }
             let slot = buffer.split_to(self.slot_bytes() as usize);
             let (content, checksum) = slot.split_at(slot.len() - CHECKSUM_BYTES);
             if checksum == [0; CHECKSUM_BYTES] {

@@ -10,7 +10,9 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `cache` | [`DiskCache`]: reads, fills, and the threads that do the I/O |
+//! | `cache` | [`DiskCache`]: reads, fills, and the threads that write |
+//! | `readers` | the threads that read |
+//! | `buffers` | reused buffers for direct I/O |
 //! | `warming` | pins, and fills that wait for the disk |
 //! | `whole_files` | the space and the bodies of plain files, which are kept elsewhere |
 //! | `upkeep` | opening and scanning the directory, expiry, and the disk's free space |
@@ -22,11 +24,13 @@
 //! | `directory` | the files and the lock |
 //! | `layout` | where a block is stored, and its checksum |
 
+mod buffers;
 mod cache;
 mod directory;
 mod index;
 mod layout;
 mod past_files;
+mod readers;
 mod speeds;
 mod state;
 #[cfg(test)]
@@ -36,6 +40,7 @@ mod upkeep;
 mod warming;
 mod whole_files;
 
+pub use buffers::read_adjacent;
 pub use cache::DiskCache;
 pub use layout::{CachedBody, StripeBlocks};
 pub use state::{DiskCacheConfig, DiskCacheStats};

@@ -176,9 +176,11 @@ impl Fixture {
 fn a_block_is_valid_only_in_its_own_place() {
     let body = Body::new(4, MIB);
     let (blocks, payloads) = body.stripes(&(0..1)).remove(0);
-    let slots = blocks.encode(&payloads).freeze();
+    let slots = Bytes::from_owner(blocks.encode(&payloads));
     assert_eq!(blocks.decode(slots.clone()), Ok(payloads));
-    assert_eq!(blocks.decode(blocks.buffer().freeze()), Err(SlotFault::Empty));
+    for unwritten in [vec![0; slots.len()].into(), slots.slice(..slots.len() - 1)] {
+        assert_eq!(blocks.decode(unwritten), Err(SlotFault::Empty));
+    }
     for other in [
         StripeBlocks { operation: OperationId(5), ..blocks.clone() },
         StripeBlocks { geometry: Geometry::new(4, 16, MIB), ..blocks.clone() },
@@ -187,6 +189,26 @@ fn a_block_is_valid_only_in_its_own_place() {
     ] {
         assert_eq!(other.decode(slots.clone()), Err(SlotFault::Corrupt), "{other:?}");
     }
+}
+
+#[tokio::test]
+async fn a_run_ends_before_a_missing_or_corrupt_stripe() {
+    let body = Body::new(1, 4 * Geometry::new(1, 16, 64 * MIB).stripe_bytes() + 9);
+    let stripes = body.stripes(&(0..body.geometry.size));
+    let stripe_bytes = body.geometry.stripe_bytes();
+    let fixture = Fixture::new(64 * MIB);
+    let run = async |stripes| fixture.cache.read_run(body.id(), stripes).await.concat();
+    let all = 0..stripes.len() as u64;
+    fixture.get_range(&body, 0..2 * stripe_bytes).await;
+    assert!(run(all.clone()).await == body.bytes[..2 * stripe_bytes as usize]);
+    fixture.get(&body).await;
+    assert!(run(all.clone()).await.starts_with(&body.bytes));
+
+    let file = fs::OpenOptions::new().write(true).open(&fixture.files()[0]).unwrap();
+    file.write_all_at(b"garbage", stripes[1].0.offset() + 100).unwrap();
+    assert!(run(all).await == body.bytes[..stripe_bytes as usize]);
+    assert!(fixture.has_problem("corrupt"));
+    assert_eq!(fixture.get(&body).await, 1);
 }
 
 #[tokio::test]

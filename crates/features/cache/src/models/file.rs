@@ -7,19 +7,20 @@
 use std::{
     fs::{self, File, Metadata, OpenOptions, Permissions},
     io::{self, ErrorKind, Write as _},
+    ops::Range,
     os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
-use holdfast_disk_cache::block_checksum;
+use holdfast_disk_cache::{block_checksum, read_adjacent};
 use rustix::fs::OFlags;
 
 use super::hash::RunningHash;
 use crate::{content::NamedContent, limits::BLOCK_BYTES};
 
-/// The size of a file system's blocks, and the alignment that direct I/O needs.
+/// The size of a file system's blocks.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
 const SUM_BYTES: u64 = 16;
@@ -104,12 +105,12 @@ impl ContentFile {
         file.set_modified(UNIX_EPOCH + Duration::from_micros(micros))
     }
 
-    /// A verified block; `None` if it is corrupt, unreadable or missing. It comes from the disk
-    /// itself, and takes no page cache, which would count against a container's memory.
+    /// The verified blocks, up to the first that is corrupt, unreadable or missing. They come from
+    /// the disk itself, and take no page cache, which would count against a container's memory.
     ///
     /// # Errors
     /// If a file exists, but cannot be opened.
-    pub(super) fn read_block(&self, number: u64) -> io::Result<Option<Bytes>> {
+    pub(super) fn read_blocks(&self, numbers: Range<u64>) -> io::Result<Vec<Bytes>> {
         let direct = OFlags::DIRECT.bits() as i32;
         let file = match OpenOptions::new().read(true).custom_flags(direct).open(&self.path) {
             Err(error) if error.kind() == ErrorKind::InvalidInput => File::open(&self.path),
@@ -117,19 +118,22 @@ impl ContentFile {
         };
         let Some((file, sums)) = if_present(file)?.zip(if_present(File::open(self.sums_path()))?)
         else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
-        let block = self.content.block_at(number * BLOCK_BYTES);
-        let length = (block.end - block.start) as usize;
-        let page = PAGE_BYTES as usize;
-        let mut buffer = vec![0; length.next_multiple_of(page) + page];
-        let start = buffer.as_ptr().addr().wrapping_neg() % page;
-        let aligned = &mut buffer[start..start + length.next_multiple_of(page)];
-        let mut sum = [0; SUM_BYTES as usize];
-        let is_intact = file.read_at(aligned, block.start).is_ok_and(|read| read >= length)
-            && sums.read_exact_at(&mut sum, number * SUM_BYTES).is_ok()
-            && sum[..] == checksums(self.content, block.start, &aligned[..length])[..];
-        Ok(is_intact.then(|| Bytes::from(buffer).slice(start..start + length)))
+        let blocks: Vec<_> =
+            numbers.clone().map(|number| self.content.block_at(number * BLOCK_BYTES)).collect();
+        let lengths: Vec<_> = blocks.iter().map(|it| (it.end - it.start) as usize).collect();
+        let mut stored = vec![0; blocks.len() * SUM_BYTES as usize];
+        let read = sums
+            .read_exact_at(&mut stored, numbers.start * SUM_BYTES)
+            .and_then(|()| read_adjacent(&file, numbers.start * BLOCK_BYTES, &lengths));
+        let mut read = read.unwrap_or_default();
+        let expected = blocks.iter().zip(stored.chunks(SUM_BYTES as usize));
+        let intact = read.iter().zip(expected).take_while(|(bytes, (block, sum))| {
+            checksums(self.content, block.start, bytes) == *sum
+        });
+        read.truncate(intact.count());
+        Ok(read)
     }
 
     pub(super) fn open_patch(&self) -> io::Result<FilePatch> {

@@ -100,10 +100,14 @@ impl ModelFiles {
         self.state(content) == FileState::Intact && !self.disk.is_bypassed()
     }
 
-    /// The verified block that starts at `start`, for the proxy.
-    pub(crate) async fn read(self: &Arc<Self>, content: NamedContent, start: u64) -> Option<Bytes> {
+    /// The verified blocks with these numbers, up to the first that fails. For the proxy.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        content: NamedContent,
+        numbers: Range<u64>,
+    ) -> Vec<Bytes> {
         if !self.may_have(content) {
-            return None;
+            return Vec::new();
         }
         let files = self.clone();
         let reading = async move {
@@ -111,12 +115,14 @@ impl ModelFiles {
             let read = move || {
                 let _permit = permit;
                 files.touch(content, files.disk.wall_micros());
-                let block = files.read_block(content, start / BLOCK_BYTES);
-                block.inspect(|bytes| files.disk.record_whole_hit(bytes.len() as u64))
+                let blocks = files.read_blocks(content, numbers);
+                files.disk.record_whole_hit(blocks.iter().map(|it| it.len() as u64).sum());
+                blocks
             };
-            holdfast_blocking::spawn(read).await.ok()?
+            holdfast_blocking::spawn(read).await.ok()
         };
-        timeout(READ_TIMEOUT, reading).await.inspect_err(|_| self.disk.record_slow_read()).ok()?
+        let read = timeout(READ_TIMEOUT, reading).await;
+        read.inspect_err(|_| self.disk.record_slow_read()).ok().flatten().unwrap_or_default()
     }
 
     /// A block of a file that is being fetched. It is not verified, because a peer does that.
@@ -144,12 +150,14 @@ impl ModelFiles {
     }
 
     /// A corrupt block makes its file suspect.
-    pub(super) fn read_block(&self, content: NamedContent, number: u64) -> Option<Bytes> {
-        let block = self.place(content).read_block(number).ok()?;
-        if block.is_none() {
+    pub(super) fn read_blocks(&self, content: NamedContent, numbers: Range<u64>) -> Vec<Bytes> {
+        let Ok(blocks) = self.place(content).read_blocks(numbers.clone()) else {
+            return Vec::new();
+        };
+        if blocks.len() < numbers.count() {
             self.mark_suspect(content);
         }
-        block
+        blocks
     }
 
     pub(super) fn place(&self, content: NamedContent) -> ContentFile {
@@ -344,7 +352,7 @@ impl FileClaim {
         };
         let mut ranges: Vec<Range<u64>> = Vec::new();
         for number in 0..block_count(self.content) {
-            if place.read_block(number)?.is_some() {
+            if !place.read_blocks(number..number + 1)?.is_empty() {
                 continue;
             }
             let block = self.content.block_at(number * BLOCK_BYTES);

@@ -342,7 +342,7 @@ impl ModelStore {
             let is_intact = {
                 // An eviction would take the open file for a loader's.
                 let _no_eviction = self.catalog.lock();
-                self.files.read_block(content, number).is_some()
+                !self.files.read_blocks(content, number..number + 1).is_empty()
             };
             if is_intact && number + 1 < block_count(content) {
                 cursors.checked = Some((content, number + 1));

@@ -1,6 +1,6 @@
 //! What is cached, and how often it crosses the link.
 
-use std::fs;
+use std::{fs, os::unix::fs::FileExt as _};
 
 use futures::future::join_all;
 use holdfast_types::seam::{Random as _, SeededRandom};
@@ -30,6 +30,31 @@ async fn unaligned_ranges_cross_the_link_once() {
         assert_eq!(rig.cache.load("/b/model", &model, 2 * MIB).await, ["hit"]);
         assert_eq!(rig.cache.fetched(), 0);
     }
+}
+
+/// Long runs need more memory than the other tests have. Each range is read by a new cache, and
+/// then again from its memory.
+#[tokio::test]
+async fn long_runs_deliver_unaligned_ranges_and_pass_a_corrupt_block() {
+    let rig = Rig::start(Flavor::Holdfast, 1).await;
+    let model = noise(11, 9 * MIB + 77);
+    rig.store.put("/b/model", &model);
+    rig.warm("/b/model").await.unwrap();
+    let memory = holdfast_cache::ProxyMemory { blocks_bytes: 64 << 20, ..MEMORY };
+    let check = async |first: usize, last: usize| {
+        let disk = Some(rig.disk.clone());
+        let cache = Cache::start(listen().await, &[rig.nodes[0].address], memory, disk).await;
+        for _ in 0..2 {
+            let reply = cache.get("/b/model", &[("range", &format!("bytes={first}-{last}"))]).await;
+            assert!(reply.body == model[first..=last], "{first}-{last}");
+        }
+        cache.fetched()
+    };
+    assert_eq!(check(0, model.len() - 1).await, 0);
+    assert_eq!(check(600_001, 8 * MIB + 5).await, 0);
+    let file = fs::OpenOptions::new().write(true).open(&rig.files()[0]).unwrap();
+    file.write_all_at(b"garbage", 5 * MIB as u64).unwrap();
+    assert!(check(1, model.len() - 2).await > 0);
 }
 
 /// A loader with tensor parallelism reads only its share of a file on each machine.
