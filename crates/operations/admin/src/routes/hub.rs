@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_hub::{HubError, HubNode};
 use holdfast_hub_format::{
@@ -17,6 +18,9 @@ use holdfast_types::amount::show_bytes;
 
 use super::number;
 use crate::operations::Admin;
+
+/// Each repository takes a listing. Concurrent ones share their wake-ups and round trips.
+const VIEWS_AT_ONCE: usize = 32;
 
 #[dyn_async]
 pub(crate) async fn status(admin: &Admin) -> AdminResult<HubStatus> {
@@ -96,11 +100,16 @@ pub(crate) async fn repositories(
     let hub = hub_of(admin)?;
     let bucket = hub.bucket_name();
     let settings = settings_of(admin, bucket).await?;
-    let mut views = Vec::new();
+    let mut names = Vec::new();
     for name in hub.repository_names().await.map_err(failure)? {
         if request.permissions.may_list((bucket, &name.prefix()), &settings).await? {
-            views.extend(hub.view(&name).await.map_err(failure)?);
+            names.push(name);
         }
+    }
+    let mut views = Vec::new();
+    for batch in names.chunks(VIEWS_AT_ONCE) {
+        let viewed = try_join_all(batch.iter().map(|name| hub.view(name))).await;
+        views.extend(viewed.map_err(failure)?.into_iter().flatten());
     }
     Ok(views)
 }
