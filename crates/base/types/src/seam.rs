@@ -1,9 +1,12 @@
 //! The seams for time and chance. The real ones are chosen in the daemon alone; simulations and
 //! tests bring their own.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 /// Three clocks in one: wall time for ballots and Last-Modified, monotonic time for deadlines, and boot time for leases.
@@ -19,6 +22,18 @@ pub trait Clock: Send + Sync + 'static {
     /// lease is over by then. Clocks of machines that are never suspended need none of their own.
     fn boottime_micros(&self) -> u64 {
         self.monotonic_micros()
+    }
+
+    /// Shortens the pause of periodic work by up to a quarter, towards a whole second on the
+    /// monotonic clock, or a multiple of a shorter pause. After a few rounds, all such work shares
+    /// its wake-ups, which on an idle node cost more than the work does.
+    fn align_pause(&self, pause: Duration) -> Duration {
+        let micros = u64::try_from(pause.as_micros()).unwrap_or(0);
+        let step = micros.clamp(1, 1_000_000);
+        if !(micros.is_multiple_of(step) && 1_000_000_u64.is_multiple_of(step)) {
+            return pause;
+        }
+        pause.saturating_sub(Duration::from_micros(self.monotonic_micros() % step).min(pause / 4))
     }
 }
 
@@ -89,5 +104,32 @@ impl Random for SeededRandom {
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periodic_work_moves_to_whole_seconds_and_is_never_late() {
+        for millis in [200, 500, 1000, 2000, 10_000] {
+            let pause = Duration::from_millis(millis);
+            let clock = ManualClock::at(7_987_000);
+            for _ in 0..5 {
+                clock.advance_micros(3000);
+                let aligned = clock.align_pause(pause);
+                assert!(pause * 3 / 4 <= aligned && aligned <= pause, "{aligned:?}");
+                clock.advance_micros(aligned.as_micros() as u64);
+            }
+            assert_eq!(clock.monotonic_micros() % (millis.min(1000) * 1000), 0, "{millis}");
+        }
+    }
+
+    #[test]
+    fn the_time_left_until_a_deadline_is_not_aligned() {
+        for pause in [Duration::ZERO, Duration::MAX, Duration::from_millis(730)] {
+            assert_eq!(ManualClock::at(123_456).align_pause(pause), pause);
+        }
     }
 }

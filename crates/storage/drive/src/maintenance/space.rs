@@ -43,7 +43,8 @@ impl SpaceUpkeep {
     /// (INV-ACTOR-1).
     pub fn ask(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let now = core.micros();
-        let is_due = now.saturating_sub(self.asked_at) >= SPACE_MICROS;
+        // A node's drives measure in the same tick, in which its other periodic work runs too.
+        let is_due = now / SPACE_MICROS > self.asked_at / SPACE_MICROS;
         if self.is_measuring || !is_due {
             return None;
         }

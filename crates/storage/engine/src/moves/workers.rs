@@ -33,8 +33,8 @@ impl Worker for MoveWorker {
     /// Random, so that the nodes do not all try to take the same buckets at once.
     fn pause(&self) -> Duration {
         let Some(moves) = self.0.upgrade() else { return Duration::ZERO };
-        let percent = 50 + (moves.sets.seams.random.next_u64() % 200) as u32;
-        moves.sets.seams.knobs.pending_every * percent / 100
+        let factor = 1 + (moves.sets.seams.random.next_u64() % 2) as u32;
+        moves.sets.seams.knobs.pending_every * factor
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {

@@ -7,7 +7,7 @@ use std::{
     panic::AssertUnwindSafe,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -46,6 +46,7 @@ pub struct WorkerRunner {
     election: OnceLock<WorkerElection>,
     histories: Mutex<BTreeMap<HistoryKey, RoundHistory>>,
     last_task_number: AtomicU64,
+    is_stopped: AtomicBool,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -106,6 +107,7 @@ impl WorkerRunner {
             histories: Mutex::default(),
             last_task_number: AtomicU64::new(0),
             tasks: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
         })
     }
 
@@ -148,7 +150,14 @@ impl WorkerRunner {
     /// Stops the workers that this runner started, even in the middle of a round. The rounds of
     /// [`WorkerTask`]s continue.
     pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
         self.tasks.lock().abort_all();
+    }
+
+    /// Whether [`Self::stop`] was called, which means that the process is shutting down.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
     }
 
     /// All workers, by name.
@@ -270,13 +279,14 @@ impl WorkerRunner {
     /// failing nodes before this node in the failover order.
     async fn wait_for_round(&self, worker: &mut dyn Worker, mut pause: Duration) -> u32 {
         if matches!(worker.scope(), WorkerScope::EveryNode) {
-            let _ = timeout(pause, worker.wait_for_trigger()).await;
+            let _ = timeout(self.clock.align_pause(pause), worker.wait_for_trigger()).await;
             return 0;
         }
         let name = worker.name();
         loop {
             let step = pause.min(ELECTION_EVERY);
-            let is_triggered = timeout(step, worker.wait_for_trigger()).await.is_ok();
+            let is_triggered =
+                timeout(self.clock.align_pause(step), worker.wait_for_trigger()).await.is_ok();
             pause -= step;
             let rank = match self.election.get() {
                 Some(election) => election.rank(name, worker.scope()).await,

@@ -100,13 +100,21 @@ impl DriveActor {
         clock: Arc<dyn Clock>,
     ) -> Addr<Self> {
         let create = move |ctx: &mut Context<Self>| {
-            let tick = ctx.run_interval(TICK, |actor, _| actor.drive.tick());
-            Self { clock, drive, tick, handled: 0 }
+            let mut actor = Self { clock, drive, tick: SpawnHandle::default(), handled: 0 };
+            actor.schedule_tick(ctx);
+            actor
         };
         match arbiter {
             Some(arbiter) => Self::start_in_arbiter(arbiter, create),
             None => Self::create(create),
         }
+    }
+
+    fn schedule_tick(&mut self, ctx: &mut Context<Self>) {
+        self.tick = ctx.run_later(self.clock.align_pause(TICK), |actor, ctx| {
+            actor.drive.tick();
+            actor.schedule_tick(ctx);
+        });
     }
 
     fn count_message(&mut self, ctx: &mut Context<Self>) {

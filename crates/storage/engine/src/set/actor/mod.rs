@@ -81,7 +81,7 @@ impl SetActor {
 
     fn survey(&mut self, ctx: &mut TaskContext<Self>) {
         let Some(drives) = self.drives.upgrade() else { return };
-        ctx.run_later(drives.knobs.survey_every, Self::survey);
+        ctx.run_later(drives.clock.align_pause(drives.knobs.survey_every), Self::survey);
         if drives.is_active() {
             watch::survey(&drives);
         }

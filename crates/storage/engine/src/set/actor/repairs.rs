@@ -84,7 +84,7 @@ impl Handler<ScheduleRepair> for SetActor {
         schedule.backoffs = if schedule.job.backs_off() { schedule.backoffs + 1 } else { 0 };
         let every = drives.knobs.pending_every;
         let wait = Backoff::new(every, BACKOFF_MAX.max(every)).pause(schedule.backoffs + 1);
-        ctx.run_later(wait, move |_, ctx| {
+        ctx.run_later(drives.clock.align_pause(wait), move |_, ctx| {
             ctx.spawn(schedule.run_pass(), |schedule, actor, ctx| actor.handle(schedule, ctx));
         });
     }
