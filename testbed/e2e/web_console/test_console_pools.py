@@ -68,6 +68,10 @@ def test_the_console_widens_a_pool_after_showing_its_plan(cluster, tabs):
     operator(cluster).wait_for("retired", "active")
     expect(tab.page.locator("tbody tr").nth(1)).to_contain_text("5 drives")
     assert stored(cluster.s3(1)) == objects
+    expect(tab.page.locator("main .callout")).to_contain_text("restart")
+    tab.open("drives")
+    names = sorted(drive["path"].split("/")[-2] for drive in cluster.ask("drive", "list") if "pool@1" in drive["path"])
+    assert sorted(set(tab.page.locator(".tile bdi").all_text_contents())) == names
 
 
 def test_losses_and_waiting_objects_are_shown(cluster, tabs):

@@ -12,8 +12,28 @@ export const host = (url) => url.replace(/^\w+:\/\//, "");
 /** @param {{node: string}} one @param {{node: string}} other */
 export const byNode = (one, other) => one.node.localeCompare(other.node, "en", { numeric: true });
 
+/**
+ * The path that the volumes name. A widened pool keeps its drives in subdirectories `pool@N`.
+ * @param {{path: string}} drive
+ */
+const volumeOf = (drive) => drive.path.replace(/\/pool@\d+$/, "");
+
 /** @param {{node: string, path: string}} drive */
 export const place = (drive) => host(drive.node) + drive.path;
+
+/**
+ * The shortest end of a drive's volume that no other volume of its node has.
+ * @param {ClusterView} cluster @param {DriveView} drive
+ */
+export function shortName(cluster, drive) {
+  const volume = volumeOf(drive);
+  const others = cluster.drives
+    .filter(({ node }) => node === drive.node)
+    .map(volumeOf)
+    .filter((other) => other !== volume);
+  const ends = volume.split("/").map((_, at, names) => names.slice(-1 - at).join("/"));
+  return ends.find((end) => !others.some((other) => other.endsWith(`/${end}`))) ?? volume;
+}
 
 /** @param {string} state @returns {"good" | "warn" | "bad"} */
 export function levelOf(state) {

@@ -131,7 +131,8 @@
  *   usable_bytes: number, usable_free_bytes: number, share_now: number, share_goal: number,
  *   compared_versions: number, lost_sets?: number[]}} PoolStatus
  * @typedef {{pools: PoolStatus[], command: string, in_progress: boolean, planned_bytes: number,
- *   seconds_left: number | null, obstacles: string[], progress: {paused: boolean,
+ *   seconds_left: number | null, obstacles: string[], next_step?: string,
+ *   progress: {paused: boolean,
  *   rate_limit: number, bytes_moved: number, bytes_per_second: number, buckets: number,
  *   buckets_left: number, versions_lost?: number,
  *   blockers: {key: string, lacks_space?: boolean}[]}}} PoolsView

@@ -1,7 +1,7 @@
 // A map of nodes, erasure sets and drives, with the commands for a drive.
 
 import { command, getJson, may } from "../api.js";
-import { fullness, host, levelOf, percentUsed, place } from "../cluster.js";
+import { fullness, host, levelOf, percentUsed, place, shortName } from "../cluster.js";
 import { conflict } from "../conflicts.js";
 import { notify, openDialog, sentence } from "../dialogs.js";
 import {
@@ -135,7 +135,7 @@ function tile(cluster, drive, mayManage) {
     title: drive.path,
     onclick: () => showDrive(cluster, drive, mayManage),
   };
-  return h("button", attributes, mono(drive.path.split("/").at(-1) ?? ""), h("small", {}, summary));
+  return h("button", attributes, mono(shortName(cluster, drive)), h("small", {}, summary));
 }
 
 /**

@@ -160,7 +160,8 @@ function moveSection(view, can) {
       mono("adminctl pool accept-loss"),
       " gives up unreadable versions for good.",
     );
-  return section("Move", actions, state, obstacles, advice);
+  const next = view.next_step && warning(`${sentence(view.next_step)}.`);
+  return section("Move", actions, state, next, obstacles, advice);
 }
 
 /** @param {PoolsView} view @param {Permissions} can */
