@@ -24,7 +24,10 @@ const WRITE_OBJECTS: &[&str] = &[
 
 /// The policy of each key. It leaves all of the user's S3 permissions, but a key that has a policy
 /// cannot create other keys, which would outlive its removal.
-pub(super) const OF_KEYS: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::*"}]}"#;
+pub(super) const OF_KEYS: &str = r#"{
+  "Version": "2012-10-17",
+  "Statement": [{ "Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*" }]
+}"#;
 
 /// What an application may do.
 #[derive(Debug, Clone, PartialEq, Eq)]
