@@ -44,6 +44,10 @@ use super::{
 /// to this share, compaction frees at least as much as it writes.
 const SPARSE_PERCENT: u64 = 50;
 
+/// The live share up to which a segment is compacted although the log may still grow. Each start
+/// of a drive begins a segment, and leaves the previous one with little in it.
+const NEARLY_EMPTY: u16 = WHOLE / 64;
+
 /// The largest live share when the volumes cannot grow any more.
 const TIGHT_PERCENT: u64 = 75;
 
@@ -111,17 +115,20 @@ impl LogCompaction {
     }
 
     /// Starts to empty the sparsest segment that replay does not need, if the log has too many
-    /// segments or the drive is short of space.
+    /// segments, the drive is short of space, or the segment is nearly empty.
     pub(crate) fn begin_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let count = core.table.usage.segments.len() + core.log.ready(0);
-        let is_few = count <= core.options.segments_soft_max && !core.needs_log_space();
+        let soft_max = core.options.segments_soft_max;
+        let is_few = count <= soft_max && !core.needs_log_space();
+        let is_minimal = is_few && count <= (soft_max / 3).max(core.options.segments_spare + 3);
         let waits = core.micros() < self.after;
-        if self.emptying.is_some() || is_few || waits || self.is_ahead(core) {
+        if self.emptying.is_some() || is_minimal || waits || self.is_ahead(core) {
             return None;
         }
         let first = core.saved.first_segment;
         let segments = &core.table.usage.segments;
-        let segment = segments.sparsest_below(first, share_max(core), movable_bytes(core))?;
+        let share = if is_few { NEARLY_EMPTY } else { share_max(core) };
+        let segment = segments.sparsest_below(first, share, movable_bytes(core))?;
         assert!(segment < first, "a segment that replay needs is not compacted");
         self.emptying = Some(Emptying {
             segment,

@@ -95,6 +95,28 @@ fn shards_are_moved_a_part_at_a_time() {
     rig.drive.audit().unwrap();
 }
 
+/// Regression: each start began a segment, and a few small objects kept the previous one in use.
+#[test]
+fn restarts_do_not_grow_the_log() {
+    let disk = SimDisk::new(1 << 30);
+    let options = DriveOptions { segment_bytes: 256 << 10, ..options() };
+    let mut rig = Rig::with(Arc::new(disk.clone()), options);
+    for n in 1..=12 {
+        rig.put(&format!("k{n}"), n, b"a small object").unwrap();
+        rig.settle(&format!("k{n}"), n).unwrap();
+        for _ in 0..3 {
+            rig.drive.begin_checkpoint();
+            rig.drive.flush();
+            run_jobs(&mut rig.drive);
+        }
+        rig.reopen();
+    }
+    let segments = disk.files().iter().filter(|path| path.ends_with(".seg")).count();
+    assert!(segments <= 8, "{segments} segments");
+    assert!((1..=12).all(|n| rig.read(&format!("k{n}")).1[0].starts_with(b"a small object")));
+    rig.drive.audit().unwrap();
+}
+
 /// A free segment keeps its old number if its rename fails for lack of space. Otherwise, the drive
 /// would look for a file that does not exist, and be fenced. Every second rename fails in the test.
 #[test]
