@@ -20,9 +20,9 @@ use std::{
 
 use futures::StreamExt as _;
 use holdfast_engine_api::{
-    StoreError,
     fair_pool::{PoolGrant, UserSlots},
     wait_queue::WaitQueue,
+    waits,
 };
 use holdfast_types::limits;
 use http::{Method, Response, Version, header, request::Parts};
@@ -290,7 +290,7 @@ fn crowded() -> s3s::S3Error {
 }
 
 pub(crate) fn overloaded(message: &str) -> s3s::S3Error {
-    error::s3_error(StoreError::Overloaded { message: message.to_owned() })
+    error::s3_error(waits::limit_reached(message.to_owned()))
 }
 
 /// Whether a PUT or POST declares no length. Its body then comes in HTTP chunks, or it has none.

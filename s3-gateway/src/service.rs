@@ -258,6 +258,12 @@ impl GatewayService {
         }
     }
 
+    /// The statistics of this gateway's requests.
+    #[must_use]
+    pub fn activity(&self) -> &Activity {
+        &self.inner.activity
+    }
+
     /// The users and their credentials.
     #[must_use]
     pub fn users(&self) -> &Arc<Users> {

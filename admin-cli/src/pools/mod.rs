@@ -46,7 +46,8 @@ pub(crate) enum PoolSubcommand {
     /// wait, and format nothing until this command runs. The other nodes need no restart. The
     /// command returns when the pool has joined, and the objects move in the background.
     Add {
-        /// The pool's volume argument in quotes, such as 'http://new{1...4}:9000/mnt/d{1...4}'.
+        /// The pool's drives: a range in quotes, such as 'http://new{1...4}:9000/mnt/d{1...4}', or
+        /// one argument for each drive.
         #[arg(required = true)]
         volumes: Vec<String>,
         /// Parity drives per erasure set, from 1 to half of a set [default: the new nodes'
@@ -62,8 +63,8 @@ pub(crate) enum PoolSubcommand {
     /// the new disks, or start the new nodes with the new volumes. The other nodes need no
     /// restart. `pool status` shows the progress, and `pool cancel` undoes the command.
     Widen {
-        /// The pool's new volume argument in quotes, with its old and its new drives, such as
-        /// '/mnt/disk{1...5}'. To change only the parity, give the pool's number.
+        /// The pool's old and new drives: a range in quotes, such as '/mnt/disk{1...5}', or one
+        /// argument for each drive. To change only the parity, give the pool's number.
         #[arg(required = true)]
         volumes: Vec<String>,
         /// Parity drives per erasure set, from 1 to half of a set [default: as many as now if
@@ -144,7 +145,7 @@ pub(crate) struct PlanOptions {
     #[arg(long)]
     dry_run: bool,
     /// Allow a pool to end up more than 90% full, a new pool to survive fewer failures, or a
-    /// widening to add no space.
+    /// widening to add neither space nor parity.
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation.

@@ -19,9 +19,10 @@ pub(crate) struct ShapeArgs {
     /// Number of drives in each node.
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     drives: u16,
-    /// Size of the smallest drive, such as 15.36TB or 500GiB, to show the usable space in bytes.
-    #[arg(long, value_name = "SIZE", value_parser = parse_drive_size)]
-    drive_size: Option<u64>,
+    /// Size of the drives, such as 15.36TB, to show the usable space in bytes. If they differ, give
+    /// one size for each drive of a node, such as 4TB,3TB,500GB.
+    #[arg(long, value_name = "SIZE", value_delimiter = ',', value_parser = parse_drive_size)]
+    drive_size: Vec<u64>,
     /// The parity from which the next steps start [default: half of a set, at most 4]
     #[arg(long, value_name = "N")]
     parity: Option<u8>,
@@ -31,6 +32,8 @@ pub(crate) struct ShapeArgs {
 struct ShapeReport {
     parities: Vec<ShapeRow>,
     next_steps: Vec<ShapeRow>,
+    /// The bytes by which the drives are larger than the smallest, which the pool cannot use.
+    unused_bytes: u64,
 }
 
 #[derive(Serialize)]
@@ -58,6 +61,12 @@ pub(crate) fn run(args: &ShapeArgs, json: bool) -> Result<String, String> {
         let possible = possible.join(", ");
         return Err(format!("parity {parity} is impossible on {}; use {possible}", shapes[0]));
     };
+    let sizes = &args.drive_size;
+    if sizes.len() > 1 && sizes.len() != usize::from(args.drives) {
+        return Err(format!("give one size, or {} sizes for the drives of a node", args.drives));
+    }
+    let smallest = sizes.iter().copied().min();
+    let unused: u64 = sizes.iter().map(|size| size - smallest.unwrap_or_default()).sum();
     let row = |shape: PoolShape, gain_percent| {
         let drives = shape.nodes * shape.drives_per_node;
         ShapeRow {
@@ -65,7 +74,7 @@ pub(crate) fn run(args: &ShapeArgs, json: bool) -> Result<String, String> {
             is_default: shape.tolerance.parity == shape.default_parity(),
             data_drives: shape.data_drives(),
             usable_percent: (100 * shape.data_drives() + drives / 2) / drives,
-            usable_bytes: args.drive_size.map(|size| size * shape.data_drives() as u64),
+            usable_bytes: smallest.map(|size| size * shape.data_drives() as u64),
             gain_percent,
         }
     };
@@ -73,6 +82,7 @@ pub(crate) fn run(args: &ShapeArgs, json: bool) -> Result<String, String> {
     let report = ShapeReport {
         parities: shapes.iter().map(|shape| row(*shape, None)).collect(),
         next_steps: steps.map(|step| row(step, Some(step.gain_percent(start)))).collect(),
+        unused_bytes: unused * u64::from(args.nodes),
     };
     if json {
         return serde_json::to_string_pretty(&report).map_err(|error| error.to_string());
@@ -108,8 +118,15 @@ fn describe(start: &PoolShape, report: &ShapeReport) -> String {
             number(tolerance.write_nodes),
         ]);
     }
+    let unused = match report.unused_bytes {
+        0 => String::new(),
+        count => format!(
+            "\nEach drive counts only as much as the smallest, so {} stay unused.",
+            bytes(count)
+        ),
+    };
     let mut lines = vec![
-        format!("{start}\n{rows}"),
+        format!("{start}\n{rows}{unused}"),
         "File systems, metadata and reserved space take a part of the usable space.\n".to_owned(),
         format!(
             "Next good steps for `adminctl pool widen`, from parity {}:",

@@ -113,9 +113,7 @@ pub(super) fn status(view: &PoolsView) -> String {
             status.pool.index, status.compared_versions
         )
     }));
-    if let Some(new) = view.pools.last().filter(|_| view.command == "widen" && !view.in_progress) {
-        lines.push(format!("the volumes of every node should name the pool as {}", new.argument));
-    }
+    lines.extend(Some(view.next_step.clone()).filter(|step| !step.is_empty()));
     for PoolStatus { pool, lost_sets, .. } in &view.pools {
         let describe = |set| format!("set {set} of pool {} was abandoned", pool.index);
         lines.extend(lost_sets.iter().map(describe));

@@ -65,6 +65,9 @@ struct CapacityReport {
     estimated_drives: usize,
     fullest_set: u32,
     fullest_percent: u64,
+    /// The part of the used bytes that is extra parity, which is not shown as objects.
+    #[serde(skip)]
+    extra_parity_bytes: u64,
 }
 
 /// Runs an `adminctl status` command. Returns the output, and false if `status stop` finds that the
@@ -169,13 +172,9 @@ fn overview(
     stop: &StopCheck,
     cluster: &ClusterView,
 ) -> String {
-    let worst = match problems {
+    let problems = match problems {
         [] => "none".to_owned(),
-        [only] => only.title(),
-        [worst, ..] => {
-            let count = problems.len();
-            format!("{count}, `adminctl status problems` lists them; the worst: {}", worst.title())
-        }
+        _ => problems::text(problems).replace('\n', "\n          "),
     };
     let has_outage = problems::has_outage(cluster);
     let stop = match has_outage && !stop.may_stop {
@@ -188,7 +187,7 @@ fn overview(
     let online = describe_online(cluster);
     let capacity = capacity.text();
     let mut text =
-        format!("problems  {worst}\nonline    {online}\ncapacity  {capacity}\nrestart   {stop}");
+        format!("problems  {problems}\nonline    {online}\ncapacity  {capacity}\nrestart   {stop}");
     // A node that could not read the stored level reports a lower one.
     if cluster.level < ClusterLevel::NEWEST && !has_outage {
         text += &format!("\nupgrade   the cluster is at level {}", level::summary(cluster.level));
@@ -219,7 +218,13 @@ fn capacity(cluster: &ClusterView) -> CapacityReport {
     let (fullest_percent, fullest_set) = sets.max().unwrap_or_default();
     let bytes = cluster.capacity();
     let estimated_drives = cluster.drives.iter().filter(|drive| drive.capacity_bytes == 0).count();
+    // An object that waits for re-encoding has at least one data shard fewer than usual.
+    let extra_parity = |set: &view::SetView| {
+        set.space.reencode_bytes.checked_div(u64::from(set.quorum().data()) - 1)
+    };
+    let waiting = cluster.sets.iter().filter(|set| set.space.reencode_bytes > 0);
     CapacityReport {
+        extra_parity_bytes: waiting.filter_map(extra_parity).sum(),
         percent: bytes.percent(),
         bytes,
         estimated_drives,
@@ -230,10 +235,10 @@ fn capacity(cluster: &ClusterView) -> CapacityReport {
 
 impl CapacityReport {
     fn text(&self) -> String {
-        let Self { percent, bytes, estimated_drives, fullest_set, fullest_percent } = self;
+        let Self { percent, bytes, estimated_drives, fullest_set, fullest_percent, .. } = self;
         let mut parts = vec![format!(
             "{percent} % full: {} of objects stored, {} more fit ({} used of {} raw)",
-            show_bytes(bytes.usable_used_bytes),
+            show_bytes(bytes.usable_used_bytes.saturating_sub(self.extra_parity_bytes)),
             show_bytes(bytes.usable_free_bytes),
             show_bytes(bytes.used_bytes),
             show_bytes(bytes.capacity_bytes)

@@ -97,6 +97,8 @@ impl NodeParts {
                 sizes,
                 workers: sources.services.workers.views(),
                 failed_requests: failed as u64,
+                refusals: sources.activity.refusals(),
+                reply_times: sources.peers.now().iter().filter_map(|it| it.reply_times()).collect(),
                 lacks_key: ring.is_some_and(|ring| ring.missing.is_some()),
                 abandoned_uploads,
                 destinations: sources.destinations.measured(),

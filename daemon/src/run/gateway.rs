@@ -70,6 +70,7 @@ impl Process {
         let cluster = engine.membership.current_layout().cluster.to_string();
         config.deployment_id = holdfast_admin::uuid(&cluster);
         config.trusted_proxies = self.config.trusted_proxies.clone();
+        config.has_md5_etags = self.config.has_md5_etags;
         config.allows_public = self.config.allows_public;
         config.ignored_acls = self.config.ignored_acls;
         config.hub_bucket.clone_from(&self.config.hub_bucket);
@@ -137,6 +138,10 @@ impl Process {
         };
         let services = Services::new(engine.store.clone(), &config);
         services.users.set_providers(openid.for_directory(self.config.ldap.is_some()));
+        if self.lasting_secret.is_none() {
+            // The cluster secret is random and only in this process, so no peer can know it.
+            services.users.set_only_process();
+        }
         services.users.site.hold();
         services.start_refresh_workers();
         if let Some(client) = self.ldap_client() {

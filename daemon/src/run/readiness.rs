@@ -24,6 +24,18 @@ const UNREADY_AFTER: u32 = 3;
 /// The interval between readiness checks during startup.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+impl Running {
+    /// Names a drive that limits its set, while the owner of a single machine still reads the log.
+    async fn warn_of_small_drives(&self) {
+        if self.drives.is_some() && self.members.others.now().is_empty() {
+            let cluster = self.engine.overview.cluster().await;
+            for problem in holdfast_admin::find_small_drives(&cluster) {
+                tracing::warn!("{}", problem.sentence());
+            }
+        }
+    }
+}
+
 impl Process {
     /// Waits until the cluster accepts writes, runs the import and provisioning, and reports ready.
     /// If the node lacks a secret or key that the cluster uses, it stays unready.
@@ -93,6 +105,7 @@ impl Process {
                 ));
             }
         }
+        running.warn_of_small_drives().await;
         Ok(())
     }
 
@@ -102,7 +115,7 @@ impl Process {
         let mut ready = running.router.readiness().load(Ordering::SeqCst);
         let mut strikes = 0;
         loop {
-            tokio::time::sleep(READY_AGAIN).await;
+            tokio::time::sleep(self.clock.align_pause(READY_AGAIN)).await;
             let missing = running.missing().or_else(|| running.engine.membership.known_short_set());
             let missing = missing.or_else(|| running.router.secret_problem().map(str::to_owned));
             // A brief reconnection should not take the node out of the load balancer.

@@ -388,6 +388,11 @@ impl ClientConnection {
         (others < self.clients.busy_max).then_some(busy)
     }
 
+    /// Whether the limit on busy connections is reached.
+    pub(crate) fn are_all_busy(&self) -> bool {
+        self.clients.busy.load(Relaxed) >= self.clients.busy_max
+    }
+
     /// Records a refusal. Drop the guard once the response has been sent.
     #[must_use]
     pub fn refuse(self: &Arc<Self>) -> UnreadRefusal {

@@ -21,6 +21,7 @@ use holdfast_fabric::{
 };
 use holdfast_hub::{Hub, RetryStatus, is_hub_path};
 use holdfast_s3_gateway::{BodyInProgress, GatewayBody, GatewayService, activity::ClientAddress};
+use holdfast_types::view::RefusalCause;
 use holdfast_website::WebsiteDomain;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as _;
@@ -296,6 +297,10 @@ impl RequestRouter {
             }
         } else {
             self.note_refused();
+            // Anonymous clients get too few connections to reach this limit by themselves.
+            if let Some(gateway) = self.gateway().filter(|_| client.are_all_busy()) {
+                gateway.activity().count_refusal(RefusalCause::Connections, "");
+            }
             let answer = unavailable("SlowDown", "All connections are busy; try again.");
             answer.map(|body| Either::Right(Either::Right(body)))
         };

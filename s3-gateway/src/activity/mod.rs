@@ -11,6 +11,7 @@ pub(crate) mod counted_body;
 pub mod counters;
 pub(crate) mod judgement;
 pub mod memory;
+mod refusals;
 pub(crate) mod shown;
 pub(crate) mod timers;
 
@@ -25,7 +26,10 @@ use std::{
     task::Poll,
 };
 
-use holdfast_types::{seam::Clock, view::RequestView};
+use holdfast_types::{
+    seam::Clock,
+    view::{RefusalCause, RefusalSeries, RequestView},
+};
 use http::{HeaderValue, Method, Response, header, request::Parts};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
@@ -35,6 +39,7 @@ use crate::activity::{
     counters::{RequestCounters, RequestOutcome},
     judgement::{DecisionRecord, DecisionRecorder, Judgements},
     memory::RequestHistory,
+    refusals::OngoingRefusals,
     timers::{RequestTimers, WaitTimer},
 };
 
@@ -83,6 +88,7 @@ pub struct Activity {
     listeners: broadcast::Sender<Arc<RequestView>>,
     slowed_down: AtomicU64,
     buckets: CountedBuckets,
+    refusals: OngoingRefusals,
     /// The slow and failed requests of the last minutes.
     pub memory: RequestHistory,
 }
@@ -93,8 +99,17 @@ impl Activity {
     pub fn new(clock: Arc<dyn Clock>, node: String) -> Arc<Self> {
         let listeners = broadcast::Sender::new(BACKLOG_MAX);
         let (operations, slowed_down) = (RwLock::default(), AtomicU64::new(0));
-        let (buckets, memory) = Default::default();
-        Arc::new(Self { clock, node, operations, listeners, slowed_down, buckets, memory })
+        let (buckets, refusals, memory) = Default::default();
+        Arc::new(Self {
+            clock,
+            node,
+            operations,
+            listeners,
+            slowed_down,
+            buckets,
+            refusals,
+            memory,
+        })
     }
 
     /// Subscribes to all requests that begin from now on. Each is delivered when it ends. Without a
@@ -130,6 +145,18 @@ impl Activity {
     #[must_use]
     pub fn slowed_down(&self) -> u64 {
         self.slowed_down.load(Relaxed)
+    }
+
+    /// The requests that this node keeps refusing.
+    #[must_use]
+    pub fn refusals(&self) -> Vec<RefusalSeries> {
+        self.refusals.views(self.clock.monotonic_micros())
+    }
+
+    /// Counts a refusal for [`Self::refusals`]. Unauthenticated clients must not be able to bring
+    /// its cause about, because it becomes a problem in `adminctl status`.
+    pub fn count_refusal(&self, cause: RefusalCause, subject: &str) {
+        self.refusals.count(cause, subject, self.clock.monotonic_micros());
     }
 
     /// Starts tracking a request whose headers have arrived.
@@ -308,6 +335,14 @@ impl RequestActivity {
             Some((false, judgement)) => ("allowed", judgement),
             None if status < 400 => ("allowed", DecisionRecord::default()),
             None => ("", DecisionRecord::default()),
+        }
+    }
+
+    /// As [`Activity::count_refusal`], if a client has signed the request. The node's own requests
+    /// have no address, and may be on behalf of anonymous clients.
+    pub(crate) fn count_refusal(&self, cause: RefusalCause, subject: &str) {
+        if !self.access_key().is_empty() && self.head.client.is_some() {
+            self.all.count_refusal(cause, subject);
         }
     }
 

@@ -65,9 +65,8 @@ impl HeldBytes {
         let all = taken.bytes.saturating_add(bytes);
         let own = taken.by.get(&self.holder).copied().unwrap_or_default().saturating_add(bytes);
         if own > self.budget.bytes_max.saturating_sub(all).saturating_mul(SHARE) {
-            return Err(StoreError::Overloaded {
-                message: "too much request data is buffered on this node; retry later".to_owned(),
-            });
+            let message = "too much request data is buffered on this node; retry later";
+            return Err(holdfast_engine_api::waits::limit_reached(message.to_owned()));
         }
         taken.bytes = all;
         taken.by.insert(self.holder.clone(), own);

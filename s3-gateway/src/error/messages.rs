@@ -5,6 +5,9 @@
 //! and the fix. The sources are "Error responses" in the S3 API reference and, where the two
 //! differ, the responses of AWS itself.
 
+/// Replaces AWS's message for an unknown key, because most clients show nothing but the message.
+pub(crate) const EXPIRED_KEY: &str = "The AWS Access Key Id you provided has expired.";
+
 /// Codes that always have the same message.
 #[rustfmt::skip]
 const OF_CODES: &[(&str, &str)] = &[
@@ -102,6 +105,7 @@ pub(crate) fn message_and_detail<'t>(code: &str, text: &'t str) -> (&'t str, Opt
         table.iter().find(|(known, _)| *known == code).map(|(_, sentence)| *sentence)
     };
     let (message, detail) = match (of(OF_CODES), text) {
+        (_, EXPIRED_KEY) => (EXPIRED_KEY, ""),
         (Some(sentence), said) => (sentence, if said == sentence { "" } else { said }),
         (None, "") => (of(OTHERWISE).unwrap_or("The request is malformed; see the error code"), ""),
         (None, said) => match NUMBERS.iter().find(|(begins, _)| said.starts_with(begins)) {

@@ -3,11 +3,13 @@
 //! - status 503 with its cause, because the client is only told to retry;
 //! - signature mismatches, because a proxy may cause them;
 //! - ambiguous host names, and status 500.
+//!
+//! Refusals that only an operator can end are also counted for `adminctl status`.
 
 use std::sync::Arc;
 
 use holdfast_engine_api::StoreError;
-use holdfast_types::seam::Clock;
+use holdfast_types::{seam::Clock, view::RefusalCause};
 use http::StatusCode;
 use parking_lot::Mutex;
 
@@ -93,8 +95,9 @@ fn cut(text: &str) -> String {
     shown[..shown.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
-/// Logs an error, if its client gets a 503.
+/// Logs an error if its client gets a 503, and counts it if a quota or a limit is its cause.
 pub(crate) fn note(error: &StoreError) {
+    let _ = ASKED.try_with(|(request_info, _)| count(request_info, error));
     let (code, status) = code_of(error);
     if status != StatusCode::SERVICE_UNAVAILABLE {
         return;
@@ -102,6 +105,26 @@ pub(crate) fn note(error: &StoreError) {
     log(|RequestInfo { request_id, method, path, .. }, left_out| {
         let path = cut(path);
         tracing::warn!(%method, path, request_id, code, left_out, "request refused: {error}");
+    });
+}
+
+fn count(RequestInfo { activity, resource, .. }: &RequestInfo, error: &StoreError) {
+    match (error, resource.get().and_then(|named| named.bucket())) {
+        (StoreError::QuotaExceeded { .. }, Some(bucket)) => {
+            activity.count_refusal(RefusalCause::Quota, bucket);
+        }
+        (StoreError::Overloaded { .. }, _) if activity.timers.drives.has_met_limit() => {
+            activity.count_refusal(RefusalCause::Memory, "");
+        }
+        _ => {}
+    }
+}
+
+/// Counts a request whose signature was verified with a key that has expired.
+pub(crate) fn note_expired_key(access_key: &str) {
+    let _ = ASKED.try_with(|(request_info, _)| {
+        request_info.activity.sign(access_key);
+        request_info.activity.count_refusal(RefusalCause::ExpiredKey, access_key);
     });
 }
 

@@ -13,14 +13,14 @@ use holdfast_sigv4::{
     ALGORITHM, Chain, Claim, ClaimError, ReceivedRequest, SigningKey, UNSIGNED_PAYLOAD, date,
 };
 use http::{HeaderMap, StatusCode, header, request::Parts};
-use s3s::{S3Error, S3Result};
+use s3s::{S3Error, S3ErrorCode, S3Result};
 use sha2::{Digest as _, Sha256};
 use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 
 use crate::{
     body::request_body::Payload,
     context::{Resource, Signature, is_sts_request},
-    error::{denied, invalid, refusal_log, s3_error, with_elements},
+    error::{denied, invalid, messages::EXPIRED_KEY, refusal_log, s3_error, with_elements},
     identity::{Caller, Users, facts::SignatureFacts},
     local::{LocalIdentity, LocalKey},
     query::{Pair, value},
@@ -151,8 +151,14 @@ pub(crate) async fn verify(
     check_payload_name(signed.payload)?;
     let access_key = signed.claim.access_key;
     let token = value(query, TOKEN).or_else(|| headers.get(TOKEN)?.to_str().ok());
-    let (caller, secret) = signer(users, access_key, token).await?;
     let SignedRequest { claim, date, .. } = &signed;
+    let (caller, secret) = match signer(users, access_key, token).await {
+        Err(unknown) if *unknown.code() == S3ErrorCode::InvalidAccessKeyId => {
+            let expired = Box::pin(expired_key(parts, host, query, &signed, users, now)).await;
+            return Err(expired.unwrap_or(unknown));
+        }
+        found => found?,
+    };
     let key = SigningKey::new(&secret, claim.day, claim.region, claim.service);
     let Some(signed_hash) = signed_payload(parts, host, query, &signed, &key) else {
         return Err(mismatch(parts, host, query, &signed, &key));
@@ -231,6 +237,34 @@ async fn signer(
             None => denied("InvalidAccessKeyId", None, &named),
         }
     })
+}
+
+/// The error for a request that was signed with an expired key. Without the secret key, a client
+/// cannot tell that key from an unknown one.
+async fn expired_key(
+    parts: &Parts,
+    host: &str,
+    query: &[Pair<'_>],
+    signed: &SignedRequest<'_>,
+    users: &Users,
+    now: i64,
+) -> Option<S3Error> {
+    let claim = &signed.claim;
+    let directory = users.directory().await.ok()?;
+    let until = u64::try_from(now + 1).ok()?.saturating_mul(1_000_000);
+    let has_expired = (1..until).contains(&directory.key(claim.access_key)?.expires_micros);
+    let has_signed = |secret: &str| {
+        let key = SigningKey::new(secret, claim.day, claim.region, claim.service);
+        signed_payload(parts, host, query, signed, &key).is_some()
+    };
+    if !has_expired || !directory.secret_matches(claim.access_key, has_signed) {
+        return None;
+    }
+    // Anyone may have a presigned URL, so it does not show that an application needs a new key.
+    if signed.location == SignatureLocation::Header {
+        refusal_log::note_expired_key(claim.access_key);
+    }
+    Some(denied("InvalidAccessKeyId", Some(EXPIRED_KEY), &[("AWSAccessKeyId", claim.access_key)]))
 }
 
 /// Refuses a request whose signature could be valid for more than one host.

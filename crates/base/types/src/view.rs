@@ -25,6 +25,7 @@ mod pools;
 mod process;
 mod redundancy;
 mod reencoding;
+mod refusals;
 mod requests;
 mod site;
 mod sizes;
@@ -64,6 +65,7 @@ pub use self::{
     process::{ProcessCommand, ProcessView},
     redundancy::{ComparisonView, PendingRepairs, RedundancyState, RedundancyView},
     reencoding::ReencodingView,
+    refusals::{RefusalCause, RefusalSeries},
     requests::{DecidedPart, RefusalSummary, RequestStreamNotice, RequestView},
     site::{ClusterRole, NewStandby, SiteView},
     sizes::{DriveSizesView, SizesView},

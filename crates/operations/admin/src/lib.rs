@@ -77,6 +77,7 @@ pub use cache::{
     sharing::CacheSharing,
 };
 pub use cluster::{AdminAction, AdminView, EngineAdmin};
+pub use holdfast_diagnosis::find_small_drives;
 pub use import::import_marks;
 pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};

@@ -1,4 +1,4 @@
-//! The codes of problems. `links`, `hardware` and `space` define their own.
+//! The codes of problems. Some diagnoses, such as `space`, define their own.
 //!
 //! Each code needs an entry in docs/troubleshooting.md. A released code is never renamed.
 

@@ -3,6 +3,7 @@
 
 use holdfast_types::{
     DriveCause, DriveState,
+    drive_path::volume_of,
     view::{ClusterView, DriveView, PoolView, SetView, disk_partners},
 };
 
@@ -51,9 +52,25 @@ fn describe(cluster: &ClusterView, drive: &DriveView) -> Option<Problem> {
         DriveCause::LostWrites => DRIVE_LOST_WRITES,
         DriveCause::Other => DRIVE_DOWN,
     };
-    let fix = fix_for_drive(cluster, drive).explained(&drive.detail);
+    let fix = fix_for_drive(cluster, drive).explained(with_steps(cluster, drive));
     let what = format!("{place} is {}", drive.state.name());
     Some(problem(code, what, fix).explaining(MISSING_DRIVE_SYMPTOMS))
+}
+
+/// A drive's own message, and the steps for one whose device has failed. Such a drive still
+/// reports its size, because it keeps its files open, and so its disk cannot be unmounted.
+pub(crate) fn with_steps(cluster: &ClusterView, drive: &DriveView) -> String {
+    let DriveView { detail, drive: id, path, .. } = drive;
+    if drive.state != DriveState::Faulty || drive.capacity_bytes == 0 {
+        return detail.clone();
+    }
+    let left = cluster.sets.iter().find(|set| set.set == drive.set).map(|it| it.read_failures_left);
+    let or_swap = if left.flatten().is_some() { " or an empty one" } else { "" };
+    format!(
+        "{detail}; release its disk with `adminctl drive offline {id}`, run `umount {}`, mount the \
+         repaired disk{or_swap} there, and run `adminctl drive online {id}`",
+        volume_of(path)
+    )
 }
 
 /// The fix for a drive that is out of service on a reachable node.
@@ -92,7 +109,9 @@ fn find_writes_at_risk(set: &SetView) -> Option<Problem> {
     }
     let what = format!("set {} will stop accepting writes if one more drive fails", set.set);
     if set.drives == u32::from(set.quorum().write()) {
-        let fix = Fix::external("its pool needs all drives for writes, so use a larger pool");
+        let fix = Fix::external(
+            "a mirror of two drives needs both for writes; add a third with `adminctl pool widen`",
+        );
         return Some(risk(SETUP_RISK, what, fix).on_sets([set.set]).grouped());
     }
     let fix = match set.drives_serving == set.drives && set.drives_rebuilding > 0 {
@@ -115,5 +134,18 @@ mod tests {
         };
         assert_eq!(code(2), "setup-risk");
         assert_eq!(code(4), "writes-at-risk");
+    }
+
+    #[test]
+    fn failed_drive_that_is_still_open_is_taken_offline_first() {
+        let advice = |capacity_bytes, read_failures_left| {
+            let failed = crate::tests::drive("a", DriveState::Faulty, "its device failed");
+            let sets = vec![SetView { read_failures_left, ..SetView::default() }];
+            let cluster = ClusterView { sets, ..ClusterView::default() };
+            with_steps(&cluster, &DriveView { capacity_bytes, ..failed })
+        };
+        assert!(advice(9, Some(0)).contains("`adminctl drive offline d`, run `umount /d`"));
+        assert!(advice(9, Some(0)).contains("empty") && !advice(9, None).contains("empty"));
+        assert_eq!(advice(0, Some(0)), "its device failed");
     }
 }

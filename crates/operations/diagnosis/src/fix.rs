@@ -134,7 +134,7 @@ fn command_line(arguments: &str) -> Vec<String> {
 
 /// Quotes a word for Bash. Control characters are escaped for the terminal. Backticks are escaped
 /// because they enclose the command in the advice.
-fn shell_word(word: &str) -> String {
+pub(crate) fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
     let needs_escape = |c: char| c.is_control() || "'`\\".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -86,8 +86,10 @@ fn describe_disk(
         join(faults.map(|(number, noun)| count(number, noun))),
         ago(disk.seconds_since_fault)
     );
-    let step = before_swapping(cluster, drive).unwrap_or("swap the disk");
-    let advice = format!("{step}; if you have fixed another cause, such as a cable,");
+    // A copy of a drive's files includes the record of its faults.
+    let (step, or_copied) = before_swapping(cluster, drive)
+        .map_or(("swap the disk", ""), |step| (step, "after a copy, or "));
+    let advice = format!("{step}; {or_copied}if you have fixed another cause, such as a cable,");
     let fix = clearing(Fix::hardware(""), &advice, &[&node.node, path]);
     Some(problem(DISK_FAILING, what, fix).on_drive(drive).explaining(&[DRIVE_SLOW, DRIVE_WARNING]))
 }

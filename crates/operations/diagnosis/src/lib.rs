@@ -27,9 +27,12 @@ mod nodes;
 mod outage;
 mod problem;
 mod redundancy;
+mod refusals;
 mod replication;
 mod reverted;
 mod site;
+mod sizes;
+mod slow_links;
 mod space;
 mod workers;
 
@@ -46,6 +49,7 @@ pub use crate::{
     problem::{Problem, text, to_json},
     replication::{DestinationWaitCause, DestinationWaitView, HeldVersionView},
     site::{PrimaryLoss, SiteStatusView, UnconfirmedRevocationView, find_unconfirmed_revocations},
+    sizes::find_small_drives,
     space::is_space_low,
 };
 use crate::{
@@ -108,8 +112,11 @@ fn find(
     found.extend(reverted::find(nodes));
     found.extend(drives::find(cluster));
     found.extend(space::find(&reports));
+    found.extend(find_small_drives(cluster));
     found.extend(cluster.sets.iter().filter_map(redundancy::find));
     found.extend(hardware::find(&reports));
+    found.extend(slow_links::find(&reports));
+    found.extend(refusals::find(nodes));
     found.extend(nodes::find_warnings(nodes, background.site.as_ref().ok()));
     found.extend(nodes::find_failures(cluster, nodes));
     found.extend(replication::find_all(&reports));
@@ -224,7 +231,8 @@ mod tests {
         let page = include_str!("../../../../docs/troubleshooting.md");
         let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
         let entries: BTreeSet<&str> = rows.flat_map(|cell| cell.split(", ")).collect();
-        let all = [codes::CODES, links::CODES, hardware::CODES, space::CODES].concat();
+        let of_parts = [links::CODES, hardware::CODES, sizes::CODES, space::CODES];
+        let all = [codes::CODES, refusals::CODES, slow_links::CODES, &of_parts.concat()].concat();
         let names: BTreeSet<&str> = all.iter().map(|code| code.name).collect();
         assert_eq!(names.len(), all.len(), "two codes have the same name");
         let lacks_entry = |name: &&str| !entries.contains(format!("`{name}`").as_str());

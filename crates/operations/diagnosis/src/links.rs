@@ -123,7 +123,7 @@ fn describe(cluster: &ClusterView, node: &str, links: &[&BrokenLink]) -> Problem
 }
 
 /// A node's URL as the other problems give it, which may have another scheme.
-fn listed_url<'a>(cluster: &'a ClusterView, url: &'a str) -> &'a str {
+pub(crate) fn listed_url<'a>(cluster: &'a ClusterView, url: &'a str) -> &'a str {
     let node = cluster.nodes.iter().find(|it| authority_of(&it.node) == authority_of(url));
     node.map_or(url, |it| &it.node)
 }

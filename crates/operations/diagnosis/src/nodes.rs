@@ -40,8 +40,12 @@ pub(crate) fn find_warnings(
         }
     }
     // Differing settings become one problem, which begins with the node that most others name.
+    // Unavailable keys do too, and each node reports the worst of those warnings first.
+    let rank = |warning: &NodeWarning| {
+        nodes.iter().find_map(|node| node.warnings.iter().position(|it| it == warning))
+    };
     let mut urls = Vec::from_iter(urls);
-    urls.sort_by_key(|(it, urls)| (it.kind, Reverse(urls.len())));
+    urls.sort_by_cached_key(|(it, urls)| (it.kind, Reverse(urls.len()), rank(it)));
     urls.into_iter().map(|(warning, urls)| describe_warning(warning, urls, site)).collect()
 }
 
@@ -79,7 +83,11 @@ fn describe_warning(
     let found = problem(code, format!("{}: {}", join(&urls), warning.text), fix)
         .on_nodes(urls)
         .explaining(if stops_standby { &[STANDBY_BEHIND] } else { &[] });
-    if warning.kind == WarningKind::Settings { found.grouped() } else { found }
+    match warning.kind {
+        WarningKind::Settings => found.grouped(),
+        WarningKind::KeyUnavailable => found.explaining(&[REQUESTS_FAILED]).grouped(),
+        _ => found,
+    }
 }
 
 pub(crate) fn find_quarantined(cluster: &ClusterView, node: &NodeConditionView) -> Option<Problem> {
@@ -212,6 +220,16 @@ mod tests {
         let found = find_warnings(&nodes, None);
         assert_eq!(crate::text(&found), "warning [key-unprotected] a and b: set a key");
         assert_eq!(found[0].parts.nodes.len(), 2);
+    }
+
+    #[test]
+    fn a_wrong_root_key_is_one_problem() {
+        let mut node = node("a", WarningKind::KeyUnavailable, "not ready");
+        node.warnings.push(NodeWarning::new(WarningKind::KeyUnavailable, "1 key is wrapped"));
+        node.failed_requests = 2;
+        let found = crate::tests::find(&ClusterView::default(), &[node]);
+        assert_eq!((found.len(), found[0].details.len()), (1, 2), "{found:?}");
+        assert_eq!(found[0].what, "a: not ready");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use holdfast_types::{
 use crate::{
     cluster::{drives_of, is_full, is_unreachable},
     codes::{MISSING_DRIVE_SYMPTOMS, NO_QUORUM, NODE_UNREACHABLE, OUTAGE_SYMPTOMS},
-    drives::fix_for_drive,
+    drives::{fix_for_drive, with_steps},
     fix::Fix,
     problem::{Problem, critical, join, name_sets, problem},
     space,
@@ -50,7 +50,9 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     ];
     let causes: Vec<String> = causes.into_iter().flatten().collect();
     let because = if causes.is_empty() { "" } else { " because " };
-    let explanation = if offline > 0 {
+    let explanation = if offline == 1 {
+        String::new()
+    } else if offline > 0 {
         "run `adminctl drive online ID` for the drives that `adminctl drive list` shows as offline"
             .to_owned()
     } else if !on_down_nodes.is_empty() {
@@ -58,7 +60,8 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
          drives are permanently lost, see `adminctl set list`"
             .to_owned()
     } else if let Some(drive) = only_drive(cluster, sets[0]) {
-        format!("{}; keep its disk, because it has the only copy of the store", drive.detail)
+        let steps = with_steps(cluster, drive);
+        format!("{steps}; keep its disk, because it has the only copy of the store")
     } else if let [only] = sets[..] {
         only.cure.clone()
     } else {

@@ -142,12 +142,6 @@ impl Problem {
         }
     }
 
-    /// The severity, the code and the description in one line.
-    #[must_use]
-    pub fn title(&self) -> String {
-        format!("{} {}", self.tag(), self.what)
-    }
-
     pub(crate) fn has_code(&self, code: Code) -> bool {
         self.code == code.name
     }

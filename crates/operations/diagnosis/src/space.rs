@@ -6,6 +6,7 @@
 use holdfast_types::{
     DriveState,
     amount::show_bytes,
+    drive_path::volume_of,
     moves::MoveBlocker,
     view::{ClusterView, DriveView, PoolsView, SetView},
 };
@@ -19,7 +20,8 @@ use crate::{
     },
     fix::Fix,
     hardware::DRIVE_WARNING,
-    problem::{Problem, codes, critical, name_sets, problem},
+    problem::{Problem, codes, critical, join, name_sets, problem},
+    sizes::{DRIVE_TOO_SMALL, LimitingDrive, can_spare_a_drive},
 };
 
 codes! {
@@ -104,6 +106,9 @@ impl<'a> Shortage<'a> {
             found = found.explaining(&[DRIVE_WARNING, FOREIGN_FILES, SHARDS_LACK_SPACE]);
             found = found.explaining(MISSING_DRIVE_SYMPTOMS);
         }
+        if self.limiting_drive().is_some() {
+            found = found.explaining(&[DRIVE_TOO_SMALL]);
+        }
         if self.is_refusing {
             found = found.explaining(&[UPLOADS_ABANDONED]);
         }
@@ -115,6 +120,12 @@ impl<'a> Shortage<'a> {
 
     fn drives(&self) -> impl Iterator<Item = &'a DriveView> {
         self.sets.iter().flat_map(|set| drives_of(self.reports.cluster, set.set))
+    }
+
+    /// The small drive that the shortage is due to, if its disk can be swapped now.
+    fn limiting_drive(&self) -> Option<LimitingDrive<'a>> {
+        let mut sets = self.sets.iter().filter(|set| can_spare_a_drive(set));
+        sets.find_map(|set| LimitingDrive::of(self.reports.cluster, set))
     }
 
     fn percent(&self) -> u64 {
@@ -172,6 +183,11 @@ impl<'a> Shortage<'a> {
         if let Some(pools) = self.own_move() {
             return fix_for_move(self.reports.cluster, pools);
         }
+        // Re-encoding would need space on that drive too.
+        if let Some(limiting) = self.limiting_drive() {
+            let (cause, advice) = (limiting.describe(), limiting.advice());
+            return Fix::hardware(format!("{cause}; {advice}; or {DELETE}"));
+        }
         self.fix_for_reencoding().unwrap_or_else(|| Fix::hardware(self.more_space()))
     }
 
@@ -219,7 +235,29 @@ impl<'a> Shortage<'a> {
             String::new()
         };
         let widen = if self.percent() < WIDEN_PERCENT_MAX { " or `pool widen`" } else { "" };
-        format!("add capacity{size} with `adminctl pool add`{widen}, or {DELETE}")
+        let larger = self.larger_disks().unwrap_or_default();
+        format!("{larger}add capacity{size} with `adminctl pool add`{widen}, or {DELETE}")
+    }
+
+    /// For a store of a few disks in one machine, larger disks are simpler than a second pool.
+    fn larger_disks(&self) -> Option<String> {
+        let cluster = self.reports.cluster;
+        let [set] = &cluster.sets[..] else { return None };
+        let paths = || join(cluster.drives.iter().map(|drive| volume_of(&drive.path)));
+        match set.drives {
+            _ if cluster.nodes.len() != 1 => None,
+            1 => Some(format!(
+                "stop the node, copy the files of {} to a larger disk with `cp -a`, and mount that \
+                 disk there; or ",
+                paths()
+            )),
+            2 | 3 if can_spare_a_drive(set) => Some(format!(
+                "swap the disks at {} for larger, empty ones, each after the rebuild of the one \
+                 before; or ",
+                paths()
+            )),
+            _ => None,
+        }
     }
 }
 
@@ -425,6 +463,28 @@ mod tests {
         assert!(
             !cure(1000).contains("pool widen") && cure(1000).contains("(at least 300 B usable)")
         );
+    }
+
+    #[test]
+    fn small_drive_is_named_before_and_when_it_fills_its_set() {
+        let with_small_drive = |used_bytes| {
+            let mut cluster = cluster(used_bytes, SetSpaceView::default());
+            cluster.sets[0].read_failures_left = Some(2);
+            for drive in &mut cluster.drives[..3] {
+                drive.capacity_bytes += 3000;
+                drive.free_bytes += 3000;
+            }
+            only(&cluster, &NodeConditionView::default(), &BackgroundReports::default())
+        };
+        for (used_bytes, code) in [(0, DRIVE_TOO_SMALL), (900, SPACE_LOW)] {
+            let found = with_small_drive(used_bytes);
+            assert!(found.has_code(code), "{found:?}");
+            assert!(found.sentence().contains("drive http://a/d3 has only 1010 B"), "{found:?}");
+            assert!(
+                found.cure.contains("of 3.9 KiB or more: run `umount --lazy /d3`"),
+                "{found:?}"
+            );
+        }
     }
 
     #[test]

@@ -9,7 +9,10 @@
 //! that new users and permissions take effect at once.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -85,6 +88,8 @@ pub struct Users {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     providers: OnceLock<Arc<dyn ConfiguredProviders>>,
+    /// Whether no other process can have a copy of the directory.
+    has_only_copy: AtomicBool,
     pub(crate) log: LogSlots,
     pub(crate) token_order: TokenOrder,
     pub(crate) document: CachedDocument<Arc<Directory>>,
@@ -113,6 +118,7 @@ impl Users {
             site,
             token_order: TokenOrder::new(&store, clock.clone()),
             providers: OnceLock::new(),
+            has_only_copy: AtomicBool::new(false),
             log: LogSlots::new(DOCUMENT, store.clone()),
             root,
             secrets,
@@ -129,6 +135,12 @@ impl Users {
     /// Sets the identity providers of this node's settings. Call it before the first read.
     pub fn set_providers(&self, providers: Arc<dyn ConfiguredProviders>) {
         self.providers.get_or_init(|| providers);
+    }
+
+    /// Declares that no other node or gateway can connect to the store. A revocation is then in
+    /// effect as soon as this process has read it.
+    pub fn set_only_process(&self) {
+        self.has_only_copy.store(true, Ordering::Relaxed);
     }
 
     /// Reads the directory, so that requests find a recent copy.
@@ -241,7 +253,9 @@ impl Users {
         site: &SiteState,
         revocation: &SiteRevocation,
     ) -> Result<Vec<String>, StoreError> {
-        let in_effect_here = tokio::time::sleep(REVOCATION_DELAY);
+        let needs_wait = site.is_paired() || !self.has_only_copy.load(Ordering::Relaxed);
+        let delay = if needs_wait { REVOCATION_DELAY } else { Duration::ZERO };
+        let in_effect_here = tokio::time::sleep(delay);
         let log = &self.site.revocations;
         let entry = log.add(site, revocation).await;
         // Check the site's role before waiting for `REVOCATION_DELAY`, because the sites could

@@ -7,10 +7,12 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use parking_lot::Mutex;
+
+use crate::StoreError;
 
 /// The shortest wait for which the drives are recorded. Healthy drives reply in a fraction of it.
 const NAMED_MICROS: u64 = 50_000;
@@ -41,6 +43,7 @@ impl UserHash {
 pub struct DriveWaits {
     user: AtomicU64,
     micros: AtomicU64,
+    has_met_limit: AtomicBool,
     /// The longest wait of at least [`NAMED_MICROS`], and the drives that caused it.
     longest: Mutex<(u64, Vec<String>)>,
 }
@@ -65,6 +68,12 @@ impl DriveWaits {
     #[must_use]
     pub fn micros(&self) -> u64 {
         self.micros.load(Relaxed)
+    }
+
+    /// Whether the request got an error from [`limit_reached`].
+    #[must_use]
+    pub fn has_met_limit(&self) -> bool {
+        self.has_met_limit.load(Relaxed)
     }
 
     /// The drives that caused the longest wait, as `http://node:9000/mnt/x`. Empty if all waits
@@ -92,6 +101,14 @@ pub fn waited(micros: u64, late: impl FnOnce() -> Vec<String>) {
             }
         }
     });
+}
+
+/// The error for a request that meets one of the limits that follow from the node's memory. Unlike
+/// other causes of `SlowDown`, such as a contended key, these limits are a problem of the node.
+#[must_use]
+pub fn limit_reached(message: String) -> StoreError {
+    let _ = WAITS.try_with(|waits| waits.has_met_limit.store(true, Relaxed));
+    StoreError::Overloaded { message }
 }
 
 #[cfg(test)]

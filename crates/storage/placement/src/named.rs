@@ -167,6 +167,9 @@ fn wider_warning(layout: &Layout, pool: usize, wider: &PoolSpec) -> String {
             };
             format!("add them with {}", command("widen", wider, &parity))
         }
+        Ok(None) if old.tolerance.parity == 0 => {
+            format!("make them a mirror with {}", command("widen", wider, ""))
+        }
         Ok(None) => format!(
             "they add no space, or the pool would survive too few failures, so add more drives, \
              accept that with {}",

@@ -36,6 +36,8 @@ pub struct WideningOutcome {
     pub new: PoolShape,
     /// Its usable bytes afterwards.
     pub new_bytes: u64,
+    /// Whether the command names the new parity.
+    pub is_parity_named: bool,
 }
 
 impl WideningOutcome {
@@ -58,9 +60,9 @@ impl WideningOutcome {
         let old = self.old.tolerance;
         let new = self.new.tolerance;
         let mut drawbacks = Vec::new();
-        // On the same drives, more parity always costs space, and the operator has asked for it.
-        let is_parity_raise = self.has_same_drives() && new.parity > old.parity;
-        if !is_parity_raise && (self.new.gain_percent(&self.old) == 0 || self.is_size_limited()) {
+        if !self.is_for_safety()
+            && (self.new.gain_percent(&self.old) == 0 || self.is_size_limited())
+        {
             drawbacks.push(format!(
                 "gain no space ({} usable instead of {})",
                 show_bytes(self.new_bytes),
@@ -96,20 +98,45 @@ impl WideningOutcome {
             let steps = self.old.steps_beyond(&self.new).into_iter();
             steps.min_by_key(|step| step.nodes * step.drives_per_node)
         };
+        let others = same_drives.map_or_else(|| self.weaker_choice(), |_| None).unwrap_or_default();
         let Some(better) = same_drives.or_else(larger) else {
-            return "a better choice is another pool, with `adminctl pool add`".to_owned();
+            return format!("a better choice is another pool, with `adminctl pool add`{others}");
         };
         let drives = same_drives.map_or_else(|| format!("{better} and "), |_| String::new());
+        let parity = self.new.tolerance.parity;
+        let others = match parity > self.old.tolerance.parity && !self.is_parity_named {
+            true => {
+                format!("{others}; to get more parity instead of space, give `--parity {parity}`")
+            }
+            false => others,
+        };
         format!(
-            "a better choice is {drives}`--parity {}`, which adds {}% and {}",
+            "a better choice is {drives}`--parity {}`, which adds {}% and {}{others}",
             better.tolerance.parity,
             better.gain_percent(&self.old),
             better.tolerance
         )
     }
 
-    const fn has_same_drives(&self) -> bool {
-        self.old.nodes == self.new.nodes && self.old.drives_per_node == self.new.drives_per_node
+    /// The highest parity with which the same drives would add space, if this parity adds none.
+    fn weaker_choice(&self) -> Option<String> {
+        let shapes = PoolShape::with_each_parity(self.new.nodes, self.new.drives_per_node).ok()?;
+        let gaining = shapes.into_iter().rfind(|it| it.gain_percent(&self.old) > 0)?;
+        (self.new.gain_percent(&self.old) == 0).then(|| {
+            format!(
+                "; on these drives, `--parity {}` would add {}%, but the pool then only {}",
+                gaining.tolerance.parity,
+                gaining.gain_percent(&self.old),
+                gaining.tolerance
+            )
+        })
+    }
+
+    /// Whether the widening is for more parity, so that it need not add space. Without `--parity`,
+    /// an operator who adds a disk to a protected pool most likely wants space.
+    const fn is_for_safety(&self) -> bool {
+        let old = self.old.tolerance.parity;
+        self.new.tolerance.parity > old && (self.is_parity_named || old == 0)
     }
 
     /// Whether the shape would add space, but small disks leave less than half a percent of that.

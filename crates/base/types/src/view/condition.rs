@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BackupView, DestinationView, HardwareView, HealView, NodeWarning, NodeWorkerView,
-    QuarantineView, ReplicationPause, SizesView,
+    QuarantineView, RefusalSeries, ReplicationPause, ReplyTimes, SizesView,
 };
 
 /// A node's own condition.
@@ -27,6 +27,10 @@ pub struct NodeConditionView {
     pub sizes: SizesView,
     /// The number of its recent requests that failed with a 5xx status other than 501.
     pub failed_requests: u64,
+    /// The requests that it keeps refusing.
+    pub refusals: Vec<RefusalSeries>,
+    /// How quickly its peers reply. Links that have not been up for long are left out.
+    pub reply_times: Vec<ReplyTimes>,
     /// The health of its hardware.
     pub hardware: HardwareView,
     /// Its warnings.

@@ -24,6 +24,21 @@ pub struct PeerLink {
     pub detail: String,
 }
 
+/// How quickly a peer has replied to the recent probes of a link. A probe touches no drive, so its
+/// time is that of the network and of the two processes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplyTimes {
+    /// The peer's URL.
+    pub peer: String,
+    /// The number of late replies in the older and in the newer half of the probes.
+    pub late: [u32; 2],
+    /// The number of probes in both halves together.
+    pub probes: u32,
+    /// The total time of the late replies.
+    pub late_micros: u64,
+}
+
 /// A link that is down although both of its nodes are running.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

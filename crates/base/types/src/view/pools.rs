@@ -26,6 +26,8 @@ pub struct PoolsView {
     pub obstacles: Vec<String>,
     /// Whether the move lacks space, and `pool cancel` would be accepted and has enough of it.
     pub can_cancel_for_space: bool,
+    /// What an operator still has to do after the command has finished; empty if nothing.
+    pub next_step: String,
 }
 
 /// A pool and its part in the current move.

@@ -101,7 +101,9 @@ fn look(storage: &dyn Storage, path: &str) -> DirectoryContents {
         Ok(disk) => disk,
         // The directory is created together with its drive.
         Err(error) if error.is_not_found() => return DirectoryContents::Blank,
-        Err(error) => return unusable(&error),
+        Err(error) => {
+            return unusable(&format!("{error}; check its disk, then unmount and mount it again"));
+        }
     };
     match Identity::load(&*disk) {
         Err(fault) => unusable(&fault),

@@ -53,16 +53,33 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     let seconds_left = bytes_left.checked_div(progress.bytes_per_second);
     let pool = |index| pool_status(&layout, index, &cluster, &manager.volumes, in_progress);
     let lacks_space = in_progress && progress.blockers.iter().any(|it| it.lacks_space);
+    let pools = Vec::from_iter((0..layout.pools.len()).map(pool));
+    let widened = pools.last().filter(|_| command == "widen" && !in_progress);
+    let next_step = widened.map(|new| after_widening(&layout, new));
     PoolsView {
         can_cancel_for_space: lacks_space && has_space_to_cancel(manager).await,
-        pools: (0..layout.pools.len()).map(pool).collect(),
+        pools,
         command: command.to_owned(),
         in_progress,
         planned_bytes: if layout.adding().is_some() { 0 } else { goal.planned_bytes },
         seconds_left: seconds_left.filter(|_| in_progress && !progress.paused),
         progress,
         obstacles,
+        next_step: next_step.flatten().unwrap_or_default(),
     }
+}
+
+/// What is left to do once a widening has finished: nothing if it only changed the parity.
+fn after_widening(layout: &Layout, new: &PoolStatus) -> Option<String> {
+    let pool = &layout.pools[new.pool.index as usize];
+    let has_grown = pool.slots().count() > layout.pools[pool.widens?].slots().count();
+    has_grown.then(|| {
+        format!(
+            "the volumes of every node should name the pool as {}; where they do not yet, change \
+             them and restart that node, one node at a time",
+            new.argument
+        )
+    })
 }
 
 /// Whether a dry run of `pool cancel` is accepted, and no pool would end up more than full.

@@ -88,9 +88,11 @@ impl WidenCommand<'_> {
             )));
         }
         let settings = self.parity_settings(&layout, old).await;
+        let is_parity_named = parity.is_some();
         let parity = parity.or_else(|| kept_parity(&layout, old, &spec, &settings));
         let joining = layout.with_widening(old, &spec, parity, self.manager.random.as_ref());
-        self.start_widening(&layout, &joining.map_err(invalid)?, &volumes, options).await
+        let joining = joining.map_err(invalid)?;
+        self.start_widening(&layout, &joining, &volumes, is_parity_named, options).await
     }
 
     /// Moves the objects back to the old pool.
@@ -165,6 +167,7 @@ impl WidenCommand<'_> {
         layout: &Layout,
         joining: &Layout,
         volumes: &PoolVolumes,
+        is_parity_named: bool,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
         let (old, new) = joining.widening().expect("a widening was just added to the layout");
@@ -179,6 +182,7 @@ impl WidenCommand<'_> {
             old_bytes: spaces[old].usable_bytes,
             new: PoolShape::of_pool(&joined, new),
             new_bytes: usable_bytes,
+            is_parity_named,
         };
         check_outcome(&outcome, plan.check(&joined, &spaces, options.force), options.force)?;
         let keys = LargeKeys(self.manager.engine.moves.clone());

@@ -177,10 +177,7 @@ impl Parts {
             },
         };
         let reason = match fenced {
-            Some(cause) => format!(
-                "its device failed ({cause}); check the device and restart its node, or replace \
-                 the drive"
-            ),
+            Some(cause) => format!("its device failed ({cause}); check the kernel log"),
             None if facts.standing == Standing::Joining => JOINING.to_owned(),
             None => suspicion.or_else(|| notice(core, self.lsm.notice())).unwrap_or_default(),
         };

@@ -24,7 +24,7 @@ use holdfast_engine_api::{
     StoreError,
     fair_pool::{FairPool, PoolGrant, RequestPriority},
     wait_queue::{AdmissionRefusal, CountGuard, WaitQueue},
-    waits::UserHash,
+    waits::{UserHash, limit_reached},
 };
 use holdfast_types::limits;
 use parking_lot::Mutex;
@@ -330,7 +330,7 @@ fn admitted<T>(entered: Result<T, AdmissionRefusal>, what: &str) -> Result<T, St
             AdmissionRefusal::Full => "and the queue is full",
             AdmissionRefusal::Late => "and the request timed out in the queue",
         };
-        StoreError::Overloaded { message: format!("limit on {what} reached, {why}") }
+        limit_reached(format!("limit on {what} reached, {why}"))
     };
     entered.map_err(refused)
 }

@@ -77,7 +77,8 @@ impl SetState {
         drives.health.publish(self.health, self.away_confirmed_at(drives.knobs.probe_every));
         let set = drives.index;
         match (before.is_down(slot), self.health.is_down(slot)) {
-            (false, true) if event != HealthEvent::Stuck => {
+            // A process that shuts down closes its own drives.
+            (false, true) if event != HealthEvent::Stuck && !drives.runner.is_stopped() => {
                 tracing::warn!(%set, drive = %drives.address(slot), "drive is down");
             }
             (true, false) if event == HealthEvent::ProbedHealthy => {

@@ -6,6 +6,7 @@ use holdfast_drive_api::{DriveFacts, DriveReply, node::Node};
 use holdfast_placement::{DriveSlot, PoolState};
 use holdfast_types::{
     DriveCause, DriveId, DriveState, NodeIndex,
+    drive_path::volume_of,
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, PoolView, SetSpaceView, SetView},
 };
 
@@ -250,6 +251,16 @@ fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, Vec<String>) {
             "{count} of its drives are out of service, and too few are left to recover without \
              them; bring some back or, if they are permanently lost, see what `adminctl pool \
              abandon {pool} --set {index} --dry-run` would give up"
+        )
+    } else if let ([missing], 2) = (&gone[..], quorum.n())
+        && rebuilding.iter().all(|id| *id == missing.drive)
+    {
+        // The other drive has every object, and admits a blank one without `set recover`.
+        format!(
+            "a mirror needs both of its drives for writes; bring {}{} back, or mount an empty disk \
+             there, which is rebuilt from the other one",
+            missing.node,
+            volume_of(&missing.path)
         )
     } else if left < quorum.write() && !named.is_empty() {
         dead_drives = named;

@@ -178,15 +178,21 @@ fn divide_file_systems<'a>(
 /// drives in its set. The drive keeps its `last` size if that is known, and otherwise gets the
 /// smallest size among `others`. It is assumed to store as many bytes as the most used of them, up
 /// to its own size.
+///
+/// Its last report may count files that will be deleted, such as those of a pool that a widening
+/// has retired since. It is therefore assumed to lose no more of its disk than the others do.
 fn estimate(last: Option<DriveSpace>, others: &[DriveSpace]) -> DriveSpace {
     let smallest = others.iter().copied().min_by_key(DriveSpace::shard_space_bytes);
     let size = last.or(smallest).unwrap_or_default();
+    let overhead = |it: &DriveSpace| it.capacity_bytes.saturating_sub(it.shard_space_bytes());
+    let usual = others.iter().map(overhead).max().map(|it| size.capacity_bytes.saturating_sub(it));
+    let shard_space = size.shard_space_bytes().max(usual.unwrap_or_default());
     let used = others.iter().map(|other| other.used_bytes).max().unwrap_or(size.used_bytes);
-    let used_bytes = used.min(size.shard_space_bytes());
+    let used_bytes = used.min(shard_space);
     DriveSpace {
         capacity_bytes: size.capacity_bytes,
         used_bytes,
-        free_bytes: size.shard_space_bytes() - used_bytes,
+        free_bytes: shard_space - used_bytes,
         lacks_inodes: false,
     }
 }
@@ -307,9 +313,19 @@ mod tests {
         let mut shares = DriveShares::default();
         let large = facts(1, 7, 50, 800);
         assert_eq!(assign::<2>(&mut shares, &[&large]), [(1000, 50, 810); 2], "never seen");
-        assign::<2>(&mut shares, &[&large, &facts(2, 8, 50, 100)]);
-        assert_eq!(assign::<2>(&mut shares, &[&facts(1, 7, 80, 770)])[1], (1000, 80, 80));
-        assert_eq!(assign::<2>(&mut shares, &[]), [(1000, 80, 780), (1000, 50, 110)]);
+        let small = DriveFacts { capacity_bytes: 300, ..facts(2, 8, 50, 100) };
+        assign::<2>(&mut shares, &[&large, &small]);
+        assert_eq!(assign::<2>(&mut shares, &[&facts(1, 7, 80, 770)])[1], (300, 80, 80));
+        assert_eq!(assign::<2>(&mut shares, &[]), [(1000, 80, 780), (300, 50, 110)]);
+    }
+
+    /// Regression: a disk died during a widening, while the old pool had most of its space. After
+    /// the widening, that last report made the pool look full.
+    #[test]
+    fn dead_disk_is_not_limited_by_the_files_of_a_retired_pool() {
+        let dead = DriveFacts { state: DriveState::Faulty, ..facts(2, 8, 30, 50) };
+        let shares = assign::<2>(&mut DriveShares::default(), &[&facts(1, 7, 400, 490), &dead]);
+        assert_eq!(shares, [(1000, 400, 500); 2]);
     }
 
     #[test]

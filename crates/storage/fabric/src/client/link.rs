@@ -316,8 +316,12 @@ pub(super) async fn probe_until_lost(session: &ClientSession, config: &RemoteCon
             () = pause => {}
         }
         let request = probe(number == settings::PROBES_PER_LARGE);
+        let sent = config.clock.monotonic_micros();
         match timeout(settings::KEEP_ALIVE_TIMEOUT, session.exchange(false).call(&request)).await {
-            Ok(Ok(_)) => {}
+            Ok(Ok(_)) => {
+                let micros = config.clock.monotonic_micros().saturating_sub(sent);
+                session.probe_times.lock().add(micros);
+            }
             Ok(Err(fault)) => {
                 let why = fault.error(&config.url, DriveId::NIL);
                 tracing::warn!(node = config.url, "node health probe failed: {why}");

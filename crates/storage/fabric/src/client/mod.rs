@@ -8,6 +8,7 @@ pub mod call;
 pub mod dial;
 pub mod exchange;
 pub mod link;
+mod probe_times;
 pub mod reads;
 mod runtime_link;
 pub mod session;
@@ -27,7 +28,7 @@ use holdfast_proto::v1::{self, startup_client::StartupClient};
 use holdfast_types::{
     ClusterId, DriveId, ErrorClass, SharedLevel, limits,
     seam::{Clock, Random},
-    view::PeerLink,
+    view::{PeerLink, ReplyTimes},
 };
 use tokio::{runtime::Handle, sync::watch};
 use tonic::Status;
@@ -143,6 +144,12 @@ impl RemoteNode {
     #[must_use]
     pub fn link_state(&self) -> PeerLink {
         self.link.view(&self.config)
+    }
+
+    /// How quickly the node replies; `None` unless the link has been up for a while.
+    #[must_use]
+    pub fn reply_times(&self) -> Option<ReplyTimes> {
+        self.link.current()?.probe_times.lock().view(&self.config.url)
     }
 
     /// Why the node is unreachable, if the cause is that the clocks differ too much.

@@ -16,6 +16,7 @@ use holdfast_proto::{
     v1::{self, control_client::ControlClient, startup_client::StartupClient},
 };
 use holdfast_types::{ClusterId, ErrorClass, node_url::UNKNOWN_HOST_SUFFIX};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::{
     Status,
@@ -34,6 +35,7 @@ use crate::{
 use super::{
     dial::{PeerActivity, channel},
     exchange::Exchange,
+    probe_times::ProbeTimes,
     reads::ReadStreams,
     signer::{CallSigner, SignedChannel},
 };
@@ -86,6 +88,7 @@ pub struct ClientSession {
     bulk: Vec<BulkConnection>,
     reads: ReadStreams,
     broken: watch::Sender<bool>,
+    pub(super) probe_times: Mutex<ProbeTimes>,
     /// Signs the session's requests.
     pub signer: CallSigner,
     /// The peer.
@@ -129,6 +132,7 @@ impl ClientSession {
             exchanges,
             bulk: bulk.collect(),
             broken,
+            probe_times: Mutex::default(),
             signer,
             peer,
         })

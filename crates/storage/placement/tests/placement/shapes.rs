@@ -12,7 +12,13 @@ fn shape((nodes, drives, parity): (usize, usize, u8)) -> PoolShape {
 
 fn outcome(old: PoolShape, new: PoolShape) -> WideningOutcome {
     let bytes = |shape: PoolShape| shape.data_drives() as u64 * TIB;
-    WideningOutcome { old, old_bytes: bytes(old), new, new_bytes: bytes(new) }
+    WideningOutcome {
+        old,
+        old_bytes: bytes(old),
+        new,
+        new_bytes: bytes(new),
+        is_parity_named: false,
+    }
 }
 
 fn small_shapes() -> impl Iterator<Item = PoolShape> {
@@ -42,7 +48,8 @@ fn next_steps_need_no_force_and_no_smaller_step_is_good() {
             let drives = (old.drives_per_node + 1..step.drives_per_node).map(|it| (old.nodes, it));
             let smaller = nodes.chain(drives).map(|it| PoolShape::with_each_parity(it.0, it.1));
             for new in smaller.flatten().flatten() {
-                assert!(outcome(old, new).objection().is_some(), "{old:?} {new:?}");
+                let is_mirror = old.tolerance.parity == 0;
+                assert!(is_mirror || outcome(old, new).objection().is_some(), "{old:?} {new:?}");
             }
         }
     }
@@ -59,7 +66,8 @@ fn a_bad_widening_names_its_drawback_and_a_better_choice() {
         ((5, 4, 4), (5, 6, 4), "fewer nodes than now (1 instead of 2)", "`--parity 6`"),
         ((1, 4, 2), (3, 4, 2), "a new cluster of that shape (0 instead of 1)", "`--parity 4`"),
         ((1, 5, 2), (1, 6, 3), "gain no space", "`--parity 2`, which adds 33%"),
-        ((1, 1, 0), (1, 2, 1), "gain no space", "1 node with 3 drives"),
+        ((1, 3, 1), (1, 4, 2), "instead of space, give `--parity 2`", "`--parity 1`"),
+        ((4, 4, 4), (5, 4, 4), "on these drives, `--parity 3` would add 17%", "6 nodes"),
     ] {
         let text = outcome(shape(old), shape(new)).objection().unwrap_or_default();
         assert!(text.contains(drawback), "{text}");
@@ -68,8 +76,13 @@ fn a_bad_widening_names_its_drawback_and_a_better_choice() {
 }
 
 #[test]
-fn more_parity_on_the_same_drives_needs_no_force() {
-    assert_eq!(outcome(shape((4, 4, 4)), shape((4, 4, 8))).objection(), None);
+fn more_parity_needs_no_force_if_it_is_named_or_the_first() {
+    for (old, new) in [((4, 4, 4), (4, 4, 8)), ((1, 3, 1), (1, 4, 2))] {
+        let named = WideningOutcome { is_parity_named: true, ..outcome(shape(old), shape(new)) };
+        assert_eq!(named.objection(), None);
+    }
+    let mirror = outcome(shape((1, 1, 0)), shape((1, 2, 1)));
+    assert_eq!(WideningOutcome { new_bytes: TIB / 2, ..mirror }.objection(), None);
 }
 
 #[test]
