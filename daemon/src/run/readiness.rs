@@ -24,18 +24,6 @@ const UNREADY_AFTER: u32 = 3;
 /// The interval between readiness checks during startup.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-impl Running {
-    /// Names a drive that limits its set, while the owner of a single machine still reads the log.
-    async fn warn_of_small_drives(&self) {
-        if self.drives.is_some() && self.members.others.now().is_empty() {
-            let cluster = self.engine.overview.cluster().await;
-            for problem in holdfast_admin::find_small_drives(&cluster) {
-                tracing::warn!("{}", problem.sentence());
-            }
-        }
-    }
-}
-
 impl Process {
     /// Waits until the cluster accepts writes, runs the import and provisioning, and reports ready.
     /// If the node lacks a secret or key that the cluster uses, it stays unready.
@@ -105,7 +93,7 @@ impl Process {
                 ));
             }
         }
-        running.warn_of_small_drives().await;
+        warn_of_small_drives(running).await;
         Ok(())
     }
 
@@ -144,6 +132,16 @@ impl Process {
         loop {
             self.tell("WATCHDOG=1");
             tokio::time::sleep(every).await;
+        }
+    }
+}
+
+/// Names a drive that limits its set, while the owner of a single machine still reads the log.
+async fn warn_of_small_drives(running: &Running) {
+    if running.drives.is_some() && running.members.others.now().is_empty() {
+        let cluster = running.engine.overview.cluster().await;
+        for problem in holdfast_admin::find_small_drives(&cluster) {
+            tracing::warn!("{}", problem.sentence());
         }
     }
 }

@@ -124,7 +124,7 @@ def test_one_node_may_stop_and_two_may_not(small):
     for node in small.endpoints:
         until("repairs should finish", lambda n=node: small.adminctl("status", "stop", n, check=False).returncode == 0)
     text = small.adminctl("status").stdout
-    titles = [line.split()[0] for line in text.splitlines()]
+    titles = [line.split()[0] for line in text.splitlines() if not line.startswith(" ")]
     assert titles == ["problems", "online", "capacity", "restart", "safety", "parity", "version"], text
     assert "may stop now" in text and "% full" in small.adminctl("status", "capacity").stdout, text
     assert small.adminctl("status", "stop", small.endpoints[2]).returncode == 0

@@ -185,8 +185,8 @@ impl<'a> Shortage<'a> {
         }
         // Re-encoding would need space on that drive too.
         if let Some(limiting) = self.limiting_drive() {
-            let (cause, advice) = (limiting.describe(), limiting.advice());
-            return Fix::hardware(format!("{cause}; {advice}; or {DELETE}"));
+            let cause = limiting.describe();
+            return Fix::hardware(format!("{cause}; {}; or {DELETE}", limiting.advice()));
         }
         self.fix_for_reencoding().unwrap_or_else(|| Fix::hardware(self.more_space()))
     }

@@ -243,7 +243,7 @@ fn listed_drives_wait_for_a_command_that_fits_their_shape() {
         (&["/d{1...5}"], &["/d6"], "'/d6' --parity 2`, or restore"),
         (&["/d{1...1}"], &["/d{2...4}"], "pool widen '/d1' '/d2' '/d3' '/d4'`, or restore"),
         (&["http://a/d"], &["http://b{1...2}/d{1...2}"], "separate pool with `adminctl pool add"),
-        (&["/a"], &["/b"], "`adminctl pool widen '/a' '/b' --force`"),
+        (&["/a"], &["/b"], "a mirror with `adminctl pool widen '/a' '/b'`"),
         (&["/a"], &["/b", "/c"], "`adminctl pool widen '/a' '/b' '/c'`, or restore"),
         (&["/a"], &["/b{1...2}"], "`adminctl pool widen '/a' '/b1' '/b2'`, or restore"),
         (&["/a", "/b"], &["/c", "/d's"], r"pool with `adminctl pool add '/c' '/d'\''s'`"),
