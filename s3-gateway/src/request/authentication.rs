@@ -229,6 +229,8 @@ async fn signer(
     access_key: &str,
     token: Option<&str>,
 ) -> S3Result<(Caller, String)> {
+    // SDKs send an empty token if its environment variable is set but empty.
+    let token = token.filter(|token| !token.is_empty());
     let signer = users.signer(access_key, token).await.map_err(s3_error)?;
     signer.ok_or_else(|| {
         let named = [("AWSAccessKeyId", access_key)];

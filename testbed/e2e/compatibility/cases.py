@@ -4,13 +4,14 @@ import base64
 import itertools
 import random
 import re
+import zlib
 from collections import ChainMap
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
-from compatibility.operations import EVERYDAY, OCCASIONAL, SETTINGS, Operation, content, prepare, stored
+from compatibility.operations import EVERYDAY, MODEL, OCCASIONAL, SETTINGS, Operation, content, prepare, stored
 from compatibility.stores import CALLERS, Connection, Request, Store, Way, md5
 
 CONNECTIONS = 5
@@ -91,6 +92,25 @@ EXTRAS = [
     *map(parameter, ["start-after=dir/a", "fetch-owner=true", "max-uploads=1", "max-parts=1", "key-marker=dir/a"]),
     *map(parameter, ["partNumber=1", "response-content-type=text/plain", "cache-buster=1"]),
 ]
+# SDKs repeat what they know about a file in each request of its upload. A part of the cases is the whole file.
+FILE = b"new"
+CRC32 = {"x-amz-checksum-crc32": base64.b64encode(zlib.crc32(FILE).to_bytes(4)).decode()}
+OF_FILES = [
+    Extra("the file's MD5", {"content-md5": md5(FILE)}),
+    Extra("the file's CRC32", CRC32),
+    Extra("the file's CRC32 from an SDK", CRC32 | {"x-amz-sdk-checksum-algorithm": "CRC32"}),
+    *(
+        Extra(f"a {kind} CRC32", {"x-amz-checksum-algorithm": "CRC32", "x-amz-checksum-type": kind})
+        for kind in ("FULL_OBJECT", "COMPOSITE")
+    ),
+    header("x-amz-sdk-checksum-algorithm: CRC32"),
+    header(f"x-amz-mp-object-size: {len(FILE)}"),
+    header(f"x-amz-decoded-content-length: {len(FILE)}"),
+    header("content-encoding: gzip"),
+    header("expires: 0"),
+]
+# An environment variable that is set but empty.
+EMPTY_TOKEN = header("x-amz-security-token: ")
 # On a bucket, this would select another operation.
 BUCKET_SUBRESOURCE = parameter("policy")
 
@@ -142,12 +162,24 @@ class Outcome:
         return "; ".join(filter(None, [self.result, self.content, self.stored]))
 
 
+def empty_options(operation: Operation) -> list[Extra]:
+    """Each header that botocore knows for an operation, as SDKs send an option that is set to ""."""
+    shape = MODEL.operation_model(operation.name.split()[0]).input_shape
+    places = [member.serialization for member in shape.members.values()]
+    names = {it["name"].lower() for it in places if it.get("location") == "header"} - {"content-length"}
+    return [Extra(f"an empty {name}", {name: ""}) for name in sorted(names)]
+
+
 def generate(seed: int, samples: int) -> list[Case]:
     """The combinations that applications are likely to send, and `samples` of all the others."""
     operations = EVERYDAY + OCCASIONAL + SETTINGS
     uploads = [it for it in EVERYDAY if it.name in ("PutObject", "CopyObject", "CreateMultipartUpload")]
     downloads = [it for it in EVERYDAY if it.name == "GetObject"]
+    multipart = [it for it in EVERYDAY + OCCASIONAL if it.subject == "upload"]
     likely = [
+        *itertools.starmap(Case, itertools.product(uploads + multipart, ["root"], OF_FILES, SPELLINGS)),
+        *(Case(it, extra=extra) for it in EVERYDAY + multipart for extra in empty_options(it)),
+        *(Case(it, extra=EMPTY_TOKEN) for it in EVERYDAY),
         *itertools.starmap(Case, itertools.product(operations, CALLERS)),
         *itertools.starmap(Case, itertools.product(EVERYDAY, ["root"], EXTRAS)),
         *itertools.starmap(Case, itertools.product(uploads, CALLERS[1:], PRIVILEGED)),
@@ -159,7 +191,7 @@ def generate(seed: int, samples: int) -> list[Case]:
     ]
     indirect = [
         *itertools.starmap(Case, itertools.product(operations, ["root", "app"])),
-        *itertools.starmap(Case, itertools.product(uploads + downloads, ["root"], EXTRAS)),
+        *itertools.starmap(Case, itertools.product(uploads + downloads, ["root"], [*EXTRAS, EMPTY_TOKEN])),
     ]
     likely += [replace(case, way=way) for case in indirect for way in INDIRECT_WAYS]
     likely += [

@@ -72,6 +72,21 @@ DIFFERENCES = [
         holdfast="400 InvalidArgument|501",
     ),
     Difference(
+        UNKNOWN,
+        Reason.DATA,
+        "The client believes that a size or digest has been checked, although it is wrong or cannot be compared.",
+        case=r"(Copy|UploadPartCopy).* with the file's CRC32|(Put|Copy|Create).* with x-amz-mp-object-size"
+        r"|Complete.* with (the file's MD5|a COMPOSITE CRC32)",
+        holdfast="400",
+    ),
+    Difference(
+        UNKNOWN,
+        Reason.DATA,
+        "An append that has lost its offset would replace the object.",
+        case=r"PutObject .* with an empty x-amz-write-offset-bytes",
+        holdfast="501",
+    ),
+    Difference(
         "A bucket subresource on an object, as in `a.jpg?policy`",
         Reason.DATA,
         "A request for a bucket's setting would replace or delete an object.",
@@ -96,7 +111,7 @@ DIFFERENCES = [
         CONDITIONS,
         Reason.ENCRYPTION,
         "The client believes that a key protects an upload or a source that does not have that key.",
-        case=r"(UploadPart|CompleteMultipartUpload|CopyObject|ListParts).* with SSE-C",
+        case=r"(UploadPart|CompleteMultipartUpload|CopyObject|ListParts).* with (SSE-C|an empty .*-customer-)",
         holdfast="400",
     ),
     Difference(
@@ -193,8 +208,16 @@ DIFFERENCES = [
         case=r"Complete.* with (retention|x-amz-object-lock|x-amz-bypass)"
         r"|(?!(Get|Head|Put|Copy)Object |Create|Upload).* with SSE-C"
         r"|UploadPart.* with x-amz-server-side-encryption:"
-        r"|.* with (retention|x-amz-object-lock|x-amz-copy-source-range).* \(empty",
+        r"|.* with (retention|x-amz-object-lock|x-amz-copy-source-range).* \(empty"
+        r"|.* with an empty (x-amz-object-lock|x-amz-copy-source-range)",
         minio="400|501",
+    ),
+    Difference(
+        ERRORS,
+        Reason.AWS,
+        "A request without a body has no `Content-MD5` to check.",
+        case=r"(Abort|Copy|Create|List|UploadPartCopy).* with the file's MD5 \(empty",
+        minio="400 InvalidDigest",
     ),
     Difference(
         ERRORS,

@@ -170,7 +170,7 @@ def prepare(connection: Connection, operation: Operation, caller: str, number: i
         case "upload":
             values["upload"] = create(Request("POST", path, {"uploads": ""})).texts("UploadId")[0]
             if operation.name == "CompleteMultipartUpload":
-                part = Request("PUT", path, PART | {"uploadId": values["upload"]}, body="part")
+                part = Request("PUT", path, PART | {"uploadId": values["upload"]}, body="new")
                 values["etag"] = create(part).headers["etag"]
         case "setting":
             values["bucket"] = "locked" if operation.setting in ("object-lock", "versioning") else "settings"
