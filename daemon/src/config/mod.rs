@@ -268,8 +268,7 @@ impl Config {
             is_for_minio: false,
             commit: "",
         };
-        config.check_together()?;
-        Ok(config)
+        config.check_together().map(|()| config)
     }
 
     /// Checks that a node or gateway gives every protection that the settings ask for.

@@ -373,7 +373,8 @@ def test_tink_decrypts_the_drive_with_the_root_key_alone(cluster, s3, bucket):
     body = random.randbytes(300_000)
     context = base64.b64encode(b'{"made for": "Tink"}')
     kms = MODES["kms"] | {"SSEKMSEncryptionContext": context.decode()}
-    etag = s3.put_object(Bucket=bucket, Key="whole", Body=body, **kms)["ETag"].strip('"')
+    md5 = base64.b64encode(hashlib.md5(body).digest()).decode()
+    etag = s3.put_object(Bucket=bucket, Key="whole", Body=body, ContentMD5=md5, **kms)["ETag"].strip('"')
     at = {"Bucket": bucket, "Key": "parts"}
     at["UploadId"] = s3.create_multipart_upload(**at, **kms)["UploadId"]
     part = {"PartNumber": 7, "ETag": s3.upload_part(**at, PartNumber=7, Body=body)["ETag"]}

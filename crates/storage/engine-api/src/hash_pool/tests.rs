@@ -4,8 +4,11 @@ use std::future::poll_fn;
 
 use super::*;
 
+/// Repeats a pattern, because unoptimised code is slow for each byte. Its length is a prime, so
+/// slices differ.
 fn body(len: usize, seed: usize) -> Bytes {
-    (0..len).map(|at| (at * 7 + seed * 13 + at / 251) as u8).collect()
+    let pattern: Vec<u8> = (0..4099).map(|at| (at * 7 + seed * 13 + at / 251) as u8).collect();
+    Bytes::from(pattern.repeat(len.div_ceil(pattern.len()))).slice(..len)
 }
 
 /// A machine whose bodies always share lanes.
