@@ -51,6 +51,8 @@ def test_the_tables_of_the_sizing_page_are_the_output_of_the_command() -> None:
 def test_a_plan_shows_bytes_and_starts_its_steps_from_the_given_parity() -> None:
     sizes = [row["usable_bytes"] for row in plan(5, 4, "--drive-size", "15.36TB")["parities"]]
     assert sizes == [drives * 15_360_000_000_000 for drives in (18, 16, 14, 12, 10)]
+    unequal = plan(1, 3, "--drive-size", "4TB,3TB,500GB")
+    assert (unequal["parities"][0]["usable_bytes"], unequal["unused_bytes"]) == (10**12, 6 * 10**12)
     assert "6 nodes with 4 drives each and --parity 4: 16 drives" in run_plan("--nodes", 4, "--drives", 4).stdout
     assert "8 nodes with 4 drives each and --parity 8" in run_plan("--nodes", 4, "--drives", 4, "--parity", 8).stdout
 
@@ -64,6 +66,7 @@ def test_a_plan_shows_bytes_and_starts_its_steps_from_the_given_parity() -> None
         ("--nodes 1 --drives 4 --parity 3", "use 1, 2"),
         ("--nodes 1 --drives 4 --drive-size 4", "a number and a unit"),
         ("--nodes 1 --drives 4 --drive-size 0TB", "above 0"),
+        ("--nodes 1 --drives 4 --drive-size 1TB,2TB", "or 4 sizes"),
     ],
 )
 def test_an_impossible_plan_is_refused(args: str, cause: str) -> None:
