@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from harness import BIN, run, shared, until
 from support.metrics import metric_sum
+from support.preloads import compile_library
 from support.units import MIB
 
 FOREVER_MS = 1_000_000
@@ -18,9 +19,8 @@ FOREVER_MS = 1_000_000
 @contextmanager
 def slow_node(folder, drives):
     """Yields a node and the control file of slow_disk.c."""
-    library = folder / "slow_disk.so"
     control = folder / "slow"
-    run("cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_disk.c"))
+    library = compile_library(Path(__file__).with_name("slow_disk.c"), folder)
     env = {"LD_PRELOAD": library, "SLOW_DISK": control, "HOLDFAST_MEMORY": "16GiB"}
     with shared(1, drives, env=env) as cluster:
         cluster.s3().create_bucket(Bucket="data")

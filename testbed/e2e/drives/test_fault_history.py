@@ -5,8 +5,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from botocore.exceptions import ClientError
-from harness import run, shared, until
+from harness import shared, until
 from rotting import drive_of, flip, places
+from support.preloads import compile_library
 
 
 def problems(cluster, code, node=1):
@@ -19,9 +20,7 @@ def restart(cluster, node=1, how="stop-node"):
 
 
 def preload(folder, name):
-    library = folder / f"{name}.so"
-    run("cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name(f"{name}.c"))
-    return library
+    return compile_library(Path(__file__).with_name(f"{name}.c"), folder)
 
 
 def test_corrupt_shards_are_remembered_until_the_disk_is_swapped():

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 from daemon_logs import SLED_IO_PANIC
-from harness import run, shared, until
+from harness import shared, until
+from support.preloads import compile_library
 
 
 @pytest.mark.provokes(SLED_IO_PANIC)
 def test_a_panic_of_sled_affects_only_the_index_of_its_drive(folder):
     """Small drives write a checkpoint every few megabytes. It fails in one drive's index, which is then closed."""
-    library = folder / "failing_sync.so"
     link = folder / "failing"
-    run("cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("failing_sync.c"))
+    library = compile_library(Path(__file__).with_name("failing_sync.c"), folder)
     with shared(1, 4, scale="1/1024", env={"LD_PRELOAD": library, "FAILING_SYNC_LINK": link}) as cluster:
         s3 = cluster.s3()
         s3.create_bucket(Bucket="data")
