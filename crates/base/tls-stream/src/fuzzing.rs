@@ -10,7 +10,7 @@ use rustls::{ConnectionTrafficSecrets, Error, ExtractedSecrets, ProtocolVersion}
 use tokio::io::{AsyncRead as _, ReadBuf};
 
 use crate::{
-    record::RecordKey,
+    record::TrafficKey,
     session::{KeySchedule, TlsSession},
     stream::TlsStream,
 };
@@ -29,7 +29,7 @@ const NEXT_KEY: u8 = 0xfe;
 #[must_use]
 pub fn parse_records(is_tls13: bool, mut records: &[u8]) -> bool {
     let version = if is_tls13 { ProtocolVersion::TLSv1_3 } else { ProtocolVersion::TLSv1_2 };
-    let new_key = || RecordKey::new(version, fixed_secrets()).expect("ring has the cipher");
+    let new_key = || TrafficKey::new(version, fixed_secrets()).expect("ring has the cipher");
     let mut key = new_key();
     let mut wire = Vec::new();
     while let &[kind, length, ref rest @ ..] = records {

@@ -51,7 +51,7 @@ pub(crate) fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, Error> {
 }
 
 /// The key for one direction of a connection, and the number of its next record.
-pub(crate) struct RecordKey {
+pub(crate) struct TrafficKey {
     key: LessSafeKey,
     iv: [u8; NONCE_LEN],
     sequence: u64,
@@ -60,7 +60,7 @@ pub(crate) struct RecordKey {
     explicit_bytes: usize,
 }
 
-impl RecordKey {
+impl TrafficKey {
     /// Takes a sequence number and secrets as rustls returns them.
     ///
     /// # Errors

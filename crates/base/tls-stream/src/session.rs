@@ -12,7 +12,7 @@ use rustls::{
     HandshakeType, InvalidMessage, PeerMisbehaved, ProtocolVersion,
 };
 
-use crate::record::{CONTENT_BYTES_MAX, OVERHEAD_BYTES_MAX, RecordKey, record_bytes, unexpected};
+use crate::record::{CONTENT_BYTES_MAX, OVERHEAD_BYTES_MAX, TrafficKey, record_bytes, unexpected};
 
 /// The most records in a row that carry no data. Without a limit, a peer could keep a reader busy
 /// with empty records, key updates, tickets or warnings.
@@ -62,8 +62,8 @@ pub(crate) struct OpenedRecords {
 pub(crate) struct TlsSession {
     version: ProtocolVersion,
     schedule: Box<dyn KeySchedule>,
-    sending: RecordKey,
-    receiving: RecordKey,
+    sending: TrafficKey,
+    receiving: TrafficKey,
     /// The most records that one key may encrypt: the cipher's confidentiality limit.
     pub(crate) records_per_key_max: u64,
     /// Whether the peer has asked for a key update. One answers any number of requests.
@@ -88,8 +88,8 @@ impl TlsSession {
         Ok(Self {
             version,
             schedule,
-            sending: RecordKey::new(version, secrets.tx)?,
-            receiving: RecordKey::new(version, secrets.rx)?,
+            sending: TrafficKey::new(version, secrets.tx)?,
+            receiving: TrafficKey::new(version, secrets.rx)?,
             records_per_key_max,
             owes_key_update: false,
             message: Vec::new(),
@@ -252,7 +252,7 @@ impl TlsSession {
             return Err(InvalidMessage::InvalidKeyUpdate.into());
         };
         self.owes_key_update |= is_requested == 1;
-        self.receiving = RecordKey::new(self.version, self.schedule.next_receiving()?)?;
+        self.receiving = TrafficKey::new(self.version, self.schedule.next_receiving()?)?;
         Ok(())
     }
 
@@ -260,7 +260,7 @@ impl TlsSession {
         if !self.is_tls13() {
             return Err(Error::EncryptError);
         }
-        let next = RecordKey::new(self.version, self.schedule.next_sending()?)?;
+        let next = TrafficKey::new(self.version, self.schedule.next_sending()?)?;
         let not_requesting = [u8::from(HandshakeType::KeyUpdate), 0, 0, 1, 0];
         self.sending.seal(ContentType::Handshake, out, |out| out.extend(not_requesting));
         self.sending = next;

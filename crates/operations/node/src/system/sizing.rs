@@ -123,8 +123,6 @@ pub struct Sizes {
 pub struct TransferSizes {
     /// One read of a shard, one frame between nodes, and one write to a client.
     pub chunk_bytes: usize,
-    /// The socket read buffer of an accepted TLS connection. rustls reads only a few KiB at a time.
-    pub tls_read_bytes: usize,
     /// The bytes that an accepted TLS connection encrypts before it writes to its socket.
     pub tls_write_bytes: usize,
     /// One read of a request body on HTTP/1, which an idle connection may keep as its buffer.
@@ -136,23 +134,17 @@ pub struct TransferSizes {
 }
 
 impl TransferSizes {
-    /// Sizes that add no buffers to the defaults of rustls. The TLS read buffer has one byte, the
-    /// smallest size that tokio allows, so reads bypass it.
+    /// The sizes for little memory, or many connections.
     pub const SMALL: Self = Self {
         chunk_bytes: CHUNK_BYTES,
-        tls_read_bytes: 1,
         tls_write_bytes: 64 << 10,
         body_read_bytes: 64 << 10,
         frame_bytes: holdfast_fabric::settings::FRAME_BYTES,
         large_connections: 0,
     };
 
-    const LARGE: Self = Self {
-        chunk_bytes: CHUNK_BYTES_LARGE,
-        tls_read_bytes: 64 << 10,
-        tls_write_bytes: 256 << 10,
-        ..Self::SMALL
-    };
+    const LARGE: Self =
+        Self { chunk_bytes: CHUNK_BYTES_LARGE, tls_write_bytes: 256 << 10, ..Self::SMALL };
 
     /// The sizes for a node with this much memory.
     pub const fn of(memory_bytes: u64) -> Self {
@@ -172,13 +164,7 @@ impl TransferSizes {
         // A paused client keeps the chunks of one write, so fewer connections get large writes.
         let is_few = connections <= self.large_connections / 2;
         let chunk_bytes = if is_few { CHUNK_BYTES_LARGE } else { self.chunk_bytes };
-        Self {
-            chunk_bytes,
-            body_read_bytes: 512 << 10,
-            frame_bytes,
-            tls_read_bytes: 256 << 10,
-            ..self
-        }
+        Self { chunk_bytes, body_read_bytes: 512 << 10, frame_bytes, ..self }
     }
 }
 
