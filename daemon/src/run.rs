@@ -74,12 +74,12 @@ use holdfast_node::{
 };
 use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec, Scheme};
 use holdfast_tls::Certs;
+use holdfast_tls_stream::TlsAcceptor;
 use holdfast_types::{
     ClusterId, ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use self::sizes::{node_sizes, transfer_sizes};
@@ -166,9 +166,9 @@ impl Running {
     }
 
     /// Returns if this node turns out to belong to another cluster than its drives do.
-    async fn watch_membership(&self) -> FatalError {
+    async fn watch_membership(&self, clock: &dyn Clock) -> FatalError {
         let Some((host, startup)) = &self.called else { return std::future::pending().await };
-        Box::pin(foreign_callers::watch(host, startup, &self.members)).await
+        Box::pin(foreign_callers::watch(host, startup, &self.members, clock)).await
     }
 
     /// Keeps this node up to date with the stored cluster level. Never returns.
@@ -223,8 +223,8 @@ pub async fn run(
         () = &mut stop => Ok(ExitReason::Signal),
         ending = process.end_orders.given() => Ok(ending),
         failure = serve => Err(failure),
-        failure = running.watch_membership() => Err(failure),
-        never = running.watch_secret() => never,
+        failure = running.watch_membership(&*process.clock) => Err(failure),
+        never = running.watch_secret(&*process.clock) => never,
         () = process.feed_watchdog(env) => Ok(ExitReason::Signal),
     };
     // A restart is reported as a reload, because systemd kills a service that reports STOPPING and

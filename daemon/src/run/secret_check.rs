@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use holdfast_engine_api::StoreError;
+use holdfast_types::seam::Clock;
 
 use super::Running;
 
@@ -23,13 +24,13 @@ impl Running {
     /// Repeats [`Self::check_secret`] until it passes. If another node creates or rewraps the key
     /// ring after that, this node stays ready, because one node's setting must not stop all others.
     /// Never returns.
-    pub(super) async fn watch_secret<T>(&self) -> T {
+    pub(super) async fn watch_secret<T>(&self, clock: &dyn Clock) -> T {
         let mut has_passed = false;
         loop {
             if !has_passed || self.router.secret_problem().is_some() {
                 has_passed = self.check_secret().await;
             }
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(clock.align_pause(CHECK_EVERY)).await;
         }
     }
 

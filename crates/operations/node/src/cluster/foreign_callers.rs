@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::Host;
 use holdfast_placement::Scheme;
+use holdfast_types::seam::Clock;
 
 use crate::{
     cluster::{
@@ -20,10 +21,15 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Surveys each calling node that is not in this cluster, until it has responded once. Returns when
 /// one of them shows that this node serves the wrong store.
-pub async fn watch(host: &Host, startup: &Arc<LocalStartup>, nodes: &ClusterNodes) -> FatalError {
+pub async fn watch(
+    host: &Host,
+    startup: &Arc<LocalStartup>,
+    nodes: &ClusterNodes,
+    clock: &dyn Clock,
+) -> FatalError {
     let mut known = BTreeSet::new();
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep(clock.align_pause(CHECK_EVERY)).await;
         known.extend(nodes.others.now().iter().map(|peer| peer.name().to_owned()));
         // A node that connects while it starts names no cluster, and so is not refused.
         for url in host.take_foreign_callers().into_iter().chain(host.callers()) {
