@@ -150,7 +150,7 @@ mod tests {
         for n in 1..=SHARDS_MAX as u8 {
             let replicas = Codec::of(1, n);
             assert!(replicas.rows[..usize::from(n)].iter().all(|row| row[0] == 1));
-            Codec::of(n, n).encode(&vec![&[1][..]; usize::from(n)], &mut [Vec::new(); 0]);
+            Codec::of(n, n).encode(&vec![&[1][..]; usize::from(n)], &mut Vec::<Vec<u8>>::new());
         }
     }
 }

@@ -178,7 +178,8 @@ fn by_bytes<const M: usize>(
     for (row, result) in results.iter_mut().enumerate() {
         for (at, sum) in result.iter_mut().enumerate().skip(start) {
             let product = |(factors, payload): (&[&NibbleTables; M], &&[u8])| {
-                let (NibbleTables { low, high }, byte) = (factors[row], payload[at]);
+                let NibbleTables { low, high } = factors[row];
+                let byte = payload[at];
                 low[usize::from(byte & 15)] ^ high[usize::from(byte >> 4)]
             };
             sum.write(factors.iter().zip(payloads).map(product).fold(0, |sum, term| sum ^ term));

@@ -492,7 +492,8 @@ async fn open_count(node: &NodeHandle) -> Option<u64> {
 
 /// Uploads and accepts a body with one shard. Returns the shard, and a read of all of it.
 async fn store_shard(node: &dyn Node, size: usize) -> (bytes::Bytes, ShardRead) {
-    let (operation, geometry) = (OperationId(2), Geometry::new(1, 1, size as u64));
+    let operation = OperationId(2);
+    let geometry = Geometry::new(1, 1, size as u64);
     let salt = Salt { operation, drive: DriveId(1), shard: ShardIndex(0) };
     let shard = encode_body(&geometry, &vec![7; size], &[salt]).remove(0);
     let (drive, shard_index) = (DriveId(1), ShardIndex(0));

@@ -247,7 +247,8 @@ impl BodyReader {
         buffer: &Buffer,
     ) -> Result<bool, StoreError> {
         let _counted = self.bodies.admission.reader();
-        let (link, streams) = (&self.bodies.admission.link, run[0].streams());
+        let link = &self.bodies.admission.link;
+        let streams = run[0].streams();
         let _streams = link.count_streams(streams);
         let mut readers = run.iter().map(|piece| {
             let window_bytes = link.window_bytes(streams, piece.stream_bytes());

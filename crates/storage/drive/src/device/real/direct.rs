@@ -58,7 +58,8 @@ pub(super) fn read_direct(file: &File, offset: u64, buf: &mut [u8]) -> io::Resul
 /// Reads the whole blocks around a range from a direct descriptor, and returns the range.
 pub(super) fn read_direct_new(file: &File, offset: u64, len: usize) -> io::Result<Bytes> {
     let skip = (offset % BLOCK_U64) as usize;
-    let (start, whole) = (offset - skip as u64, (skip + len).next_multiple_of(BLOCK));
+    let start = offset - skip as u64;
+    let whole = (skip + len).next_multiple_of(BLOCK);
     let mut blocks = aligned_buffer(whole);
     read_at_least(skip + len, |read| append(file, start + read as u64, whole - read, &mut blocks))?;
     Ok(blocks.freeze().slice(skip..skip + len))

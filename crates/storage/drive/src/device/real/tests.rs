@@ -98,7 +98,8 @@ fn reads_into_new_memory_never_return_more_than_the_file_has() {
     let start = 5 << 30;
     file.write_at(start, &bytes).unwrap();
     for (from, len) in [(0, BLOCK), (7, BLOCK), (BLOCK, BLOCK + 100), (2 * BLOCK + 99, 1)] {
-        let (offset, expected) = (start + from as u64, &bytes[from..from + len]);
+        let offset = start + from as u64;
+        let expected = &bytes[from..from + len];
         // Some file systems cannot read without waiting.
         assert!(file.try_read_new(offset, len).unwrap().is_none_or(|read| read == expected));
         assert!(file.read_medium_new(offset, len).unwrap() == expected, "{from}+{len}");

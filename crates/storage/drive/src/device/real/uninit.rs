@@ -26,7 +26,8 @@ pub(super) fn read_without_waiting(file: &File, offset: u64, len: usize) -> Opti
     let mut bytes = Vec::<u8>::with_capacity(len);
     let slice = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: len };
     // The call takes the offset in two words. A 64-bit kernel ignores the high one.
-    let (low, high) = (offset as c_long, (offset >> 32) as c_long);
+    let low = offset as c_long;
+    let high = (offset >> 32) as c_long;
     let [file, count, flags] = [file.as_raw_fd(), 1, libc::RWF_NOWAIT].map(c_long::from);
     // SAFETY: the call writes only to the `len` bytes of capacity that `slice` describes.
     let read = unsafe {
