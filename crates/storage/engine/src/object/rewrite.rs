@@ -7,14 +7,15 @@
 //! - The body is small enough to be stored inside its entry, where a read finds it in one round. If
 //!   such a body is unreadable, a revision refers to the old bytes instead, so that a legal hold
 //!   can still be lifted.
-//! - A copy onto itself turns the parts of an object into one, as a new checksum requires.
+//! - A copy onto itself needs a new checksum. Reading the bytes may take longer than an epoch of a
+//!   move, and only a write with an upload continues under a newer stamp.
 //! - Some drive lacks the bytes, and would accept the new entry without marking its shard as
 //!   missing. This is possible if the write is a copy onto itself, which takes a new order.
 
 use std::future::ready;
 
 use bytes::Bytes;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
@@ -222,10 +223,10 @@ impl MetadataRewrite<'_> {
         let can_refer = !is_inline
             && match sums {
                 DigestPolicy::Stay => true,
-                DigestPolicy::Fresh(_) if !old.parts.is_empty() => false,
-                _ => is_on_every_drive(set, query, &found.candidate).await?,
+                DigestPolicy::Copied => is_on_every_drive(set, query, &found.candidate).await?,
+                DigestPolicy::Fresh(_) => false,
             };
-        if can_refer && !matches!(sums, DigestPolicy::Fresh(_)) {
+        if can_refer {
             return Ok(refer(meta));
         }
         let size = entry.body_len();
@@ -233,22 +234,18 @@ impl MetadataRewrite<'_> {
             Err(StoreError::BelowQuorum { .. }) if drives_notice => return Ok(refer(meta)),
             outcome => outcome?,
         };
-        let mut body = match sums {
+        let body = match sums {
             DigestPolicy::Fresh(kind) => digested(stored, (old, &(0..size)), kind),
             DigestPolicy::Stay | DigestPolicy::Copied => undigested(stored),
         };
-        let with_digest = |BodyDigest { etag, checksum }| match sums {
-            DigestPolicy::Fresh(_) => ObjectMeta { etag, checksum, parts: PartList::EMPTY, ..meta },
-            DigestPolicy::Stay | DigestPolicy::Copied => meta,
-        };
-        if can_refer {
-            while body.try_next().await?.is_some() {}
-            return Ok(refer(with_digest(body.digest())));
-        }
         let key = &query.route.key;
         let received = set.bodies.receive(query.scope, key, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "a rewrite keeps the object's size");
-        let meta = with_digest(received.digest);
+        let BodyDigest { etag, checksum } = received.digest;
+        let meta = match sums {
+            DigestPolicy::Fresh(_) => ObjectMeta { etag, checksum, parts: PartList::EMPTY, ..meta },
+            DigestPolicy::Stay | DigestPolicy::Copied => meta,
+        };
         Ok((Draft::record(operation, meta.to_bytes()).with_data(received.data), meta))
     }
 }

@@ -398,7 +398,7 @@ async fn new_metadata_does_not_hide_a_change_of_encryption() {
     }
 }
 
-/// A new checksum is computed from the bytes. They are stored again only if they are in parts.
+/// A new checksum is computed from the bytes, which are stored again in one piece.
 #[tokio::test(start_paused = true)]
 async fn a_new_checksum_reads_the_bytes() {
     let (engine, _nodes) = with_keys().await;
@@ -410,7 +410,7 @@ async fn a_new_checksum_reads_the_bytes() {
         let mut digester = Digester::new(Some(Algorithm::Crc32));
         digester.update(&bytes);
         assert_eq!(BodyDigest { etag: meta.etag, checksum: meta.checksum }, digester.finish());
-        assert_eq!(writers(&engine, key).await == stored, key == "whole");
+        assert!(writers(&engine, key).await != stored && meta.parts.is_empty(), "{key}");
     }
 }
 

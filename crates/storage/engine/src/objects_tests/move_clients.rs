@@ -125,16 +125,20 @@ async fn a_slow_copy_onto_itself_ends_while_the_epoch_keeps_rising() {
     let pools = Pools::new(4).await;
     let engine = &pools.gateway;
     let bytes = put_in_parts(engine).await;
-    delay_reads(&pools.cluster.nodes, 150);
-    let copy = CopyObject {
-        source: get_of("k"),
-        bucket: "b".to_owned(),
-        key: "k".into(),
-        checksum_algorithm: Some("CRC32".to_owned()),
-        ..CopyObject::default()
-    };
-    let copied = with_rising_epoch(&pools, engine.store.copy_object(copy)).await.unwrap();
-    assert!(copied.target.meta.parts.is_empty(), "the bytes were stored again");
+    // The second copy finds the object in one piece.
+    for algorithm in ["CRC32", "CRC32C"] {
+        sleep(Duration::from_secs(1)).await;
+        delay_reads(&pools.cluster.nodes, 150);
+        let copy = CopyObject {
+            source: get_of("k"),
+            bucket: "b".to_owned(),
+            key: "k".into(),
+            checksum_algorithm: Some(algorithm.to_owned()),
+            ..CopyObject::default()
+        };
+        let copied = with_rising_epoch(&pools, engine.store.copy_object(copy)).await.unwrap();
+        assert!(copied.target.meta.parts.is_empty(), "the bytes were stored again");
+    }
     assert!(read_whole(engine, "k").await == bytes);
 }
 
