@@ -139,7 +139,7 @@ fn find_slow(
     Some(problem(DRIVE_SLOW, what, Fix::hardware(fix)).on_drive(drive))
 }
 
-fn count(number: u64, noun: &str) -> String {
+pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 

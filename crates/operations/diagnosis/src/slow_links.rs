@@ -3,7 +3,10 @@
 //! Every write waits for most nodes of its set, so one of them can slow down all clients. Only a
 //! difference counts: if all links are late, the whole cluster is busy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use holdfast_types::{node_url::authority_of, view::ReplyTimes};
 
@@ -71,14 +74,30 @@ pub(crate) fn find(Reports { cluster, nodes, .. }: &Reports<'_>) -> Vec<Problem>
     let of_node = |node: &str| {
         Vec::from_iter(slow.iter().filter(|(ends, _)| ends.contains(&node)).map(|(_, link)| *link))
     };
-    let is_at_fault = |node: &&str| {
-        let count = of_node(node).len();
-        count > 1 && 2 * count > links.keys().filter(|ends| ends.contains(node)).count()
-    };
-    let at_fault: BTreeSet<&str> = slow.iter().flat_map(|it| *it.0).filter(is_at_fault).collect();
-    let single = slow.iter().filter(|(ends, _)| !ends.iter().any(|end| at_fault.contains(end)));
+    let all: BTreeSet<&str> = links.keys().flatten().copied().collect();
+    let mut worst_first = Vec::from_iter(all.iter().copied());
+    worst_first.sort_by_cached_key(|node| Reverse(of_node(node).len()));
+    // A link to a node that is at fault says nothing about its other end.
+    let mut at_fault = BTreeSet::new();
+    for node in worst_first {
+        let own = links.iter().filter(|(ends, _)| ends.contains(&node));
+        let own = Vec::from_iter(own.filter(|(ends, _)| is_unexplained(**ends, &at_fault)));
+        let count = own.iter().filter(|(_, link)| is_slow(link)).count();
+        if count > 1 && 2 * count > own.len() {
+            at_fault.insert(node);
+        }
+    }
+    // If most nodes are late, the cluster is busy, and the others are merely idle.
+    if 2 * at_fault.len() > all.len() {
+        return Vec::new();
+    }
+    let single = slow.iter().filter(|(ends, _)| is_unexplained(**ends, &at_fault));
     let nodes = at_fault.iter().map(|node| describe_node(node, &of_node(node)));
     nodes.chain(single.map(|(ends, link)| describe_link(**ends, link))).collect()
+}
+
+fn is_unexplained(ends: LinkEnds<'_>, at_fault: &BTreeSet<&str>) -> bool {
+    !ends.iter().any(|end| at_fault.contains(end))
 }
 
 fn describe_node(node: &str, links: &[&LinkReplies]) -> Problem {
@@ -135,8 +154,10 @@ mod tests {
             let found = problems(count, |_, to| if to == 2 { [6, 5] } else { [0, 0] });
             assert_eq!(found, ["node-slow 2"]);
         }
-        let found = problems(8, |_, to| if to < 2 { [6, 6] } else { [0, 0] });
-        assert_eq!(found, ["node-slow 0", "node-slow 1"]);
+        for count in [4, 8] {
+            let found = problems(count, |_, to| if to < 2 { [6, 6] } else { [0, 0] });
+            assert_eq!(found, ["node-slow 0", "node-slow 1"]);
+        }
     }
 
     #[test]
@@ -148,6 +169,7 @@ mod tests {
     #[test]
     fn busy_cluster_or_short_stall_is_no_problem() {
         assert_eq!(problems(4, |_, _| [9, 9]), [""; 0]);
+        assert_eq!(problems(8, |_, to| if to < 6 { [6, 6] } else { [0, 0] }), [""; 0], "two idle");
         assert_eq!(problems(4, |_, to| if to == 2 { [7, 7] } else { [1, 1] }), [""; 0]);
         assert_eq!(problems(4, |_, to| if to == 2 { [0, 12] } else { [0, 0] }), [""; 0]);
     }

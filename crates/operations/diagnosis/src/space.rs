@@ -21,7 +21,7 @@ use crate::{
     fix::Fix,
     hardware::DRIVE_WARNING,
     problem::{Problem, codes, critical, join, name_sets, problem},
-    sizes::{DRIVE_TOO_SMALL, LimitingDrive, can_spare_a_drive},
+    sizes::{COPY_SHARED_DISK, DRIVE_TOO_SMALL, LimitingDrive, can_spare_a_drive, shares_its_disk},
 };
 
 codes! {
@@ -122,10 +122,11 @@ impl<'a> Shortage<'a> {
         self.sets.iter().flat_map(|set| drives_of(self.reports.cluster, set.set))
     }
 
-    /// The small drive that the shortage is due to, if its disk can be swapped now.
+    /// The one small drive that the shortage is due to, if its disk can be swapped now.
     fn limiting_drive(&self) -> Option<LimitingDrive<'a>> {
-        let mut sets = self.sets.iter().filter(|set| can_spare_a_drive(set));
-        sets.find_map(|set| LimitingDrive::of(self.reports.cluster, set))
+        let sets = self.sets.iter().filter(|set| can_spare_a_drive(set));
+        let mut found = sets.filter_map(|set| LimitingDrive::of(self.reports.cluster, set));
+        found.find(|limiting| limiting.others_as_small == 0)
     }
 
     fn percent(&self) -> u64 {
@@ -251,6 +252,9 @@ impl<'a> Shortage<'a> {
                  disk there; or ",
                 paths()
             )),
+            2 | 3 if cluster.drives.iter().any(shares_its_disk) => {
+                Some(format!("{COPY_SHARED_DISK}; or "))
+            }
             2 | 3 if can_spare_a_drive(set) => Some(format!(
                 "swap the disks at {} for larger, empty ones, each after the rebuild of the one \
                  before; or ",
@@ -485,6 +489,39 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    /// Regression: the advice was to swap the disk, with two of the three drives on it.
+    #[test]
+    fn disk_with_several_drives_is_copied_and_never_swapped() {
+        for (used_bytes, third_bytes) in [(0, 9000), (900, 9000), (900, 1010)] {
+            let mut cluster = cluster(used_bytes, SetSpaceView::default());
+            cluster.nodes = vec![holdfast_types::view::NodeView::default()];
+            cluster.drives.pop();
+            let set = &mut cluster.sets[0];
+            (set.drives, set.drives_serving, set.read_failures_left) = (3, 3, Some(1));
+            cluster.drives[2].capacity_bytes = third_bytes;
+            for drive in &mut cluster.drives[..2] {
+                drive.share = Some(drive.space());
+                drive.capacity_bytes *= 2;
+            }
+            let found = crate::tests::find(&cluster, &[]);
+            let cures = String::from_iter(found.into_iter().map(|it| it.cure));
+            assert!(cures.contains("`cp -a`") && !cures.contains("swap"), "{cures}");
+        }
+    }
+
+    /// Regression: after one disk was replaced with a larger one, only a swap that gains nothing
+    /// was advised for the full set.
+    #[test]
+    fn set_with_several_small_drives_is_advised_to_add_capacity() {
+        let mut cluster = cluster(900, SetSpaceView::default());
+        cluster.sets[0].read_failures_left = Some(2);
+        cluster.drives[0].capacity_bytes += 3000;
+        cluster.drives[0].free_bytes += 3000;
+        let found = crate::tests::find(&cluster, &[]);
+        assert!(found[0].has_code(SPACE_LOW) && found[0].cure.contains("pool add"), "{found:?}");
+        assert!(found[1].what.contains("1010 B, like 2 other drives"), "{found:?}");
     }
 
     #[test]
