@@ -2,8 +2,8 @@
 
 use http::{HeaderValue, Request, header};
 
-/// The domains below which each bucket has its website. A domain itself serves the bucket that has
-/// its name.
+/// A list of names, each of which serves the bucket of that name. Every bucket also has its website
+/// below the first one. Hosts below the others, such as `s3.example.com`, are left to S3.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebsiteDomain(String);
 
@@ -36,8 +36,7 @@ impl WebsiteDomain {
         if self.0.split(',').any(|domain| domain == name) {
             return Some(name);
         }
-        let fronts = self.0.split(',').filter_map(|it| name.strip_suffix(it)?.strip_suffix('.'));
-        fronts.min_by_key(|front| front.len()).map(str::to_owned)
+        name.strip_suffix(self.0.split(',').next()?)?.strip_suffix('.').map(str::to_owned)
     }
 }
 
@@ -53,7 +52,7 @@ mod tests {
             ("A.Docs.WEB.example.:9000", Some("a.docs")),
             ("web.example:443", Some("web.example")),
             ("www.web.example", Some("www.web.example")),
-            ("docs.www.web.example", Some("docs")),
+            ("s3.shop.test", None),
             ("Shop.test", Some("shop.test")),
             ("cobweb.example", None),
             ("docs.web.example.org", None),

@@ -114,7 +114,7 @@ const DRIVES: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_WEBSITE_DOMAIN",
             "No websites",
-            "The domain below which buckets are served as [websites](websites.md)",
+            "The domain of [websites](websites.md), then hosts named like buckets, with commas",
         ),
         Setting::new(
             "HOLDFAST_REGION",
