@@ -117,6 +117,8 @@ impl LogSegments {
         if self.has_running_job || is_enough {
             return None;
         }
+        // A drive that has just opened gets here before its first tick has freed any segment.
+        self.recycle(core);
         let segments = &mut core.table.usage.segments;
         let free = segments.take_free(wanted).or_else(|| segments.take_free(least));
         if free.is_none() && core.micros() < self.after {

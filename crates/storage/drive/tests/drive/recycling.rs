@@ -96,6 +96,7 @@ fn shards_are_moved_a_part_at_a_time() {
 }
 
 /// Regression: each start began a segment, and a few small objects kept the previous one in use.
+/// A drive's actor also asked for the next segment before any had been freed.
 #[test]
 fn restarts_do_not_grow_the_log() {
     let disk = SimDisk::new(1 << 30);
@@ -103,6 +104,9 @@ fn restarts_do_not_grow_the_log() {
     let mut rig = Rig::with(Arc::new(disk.clone()), options);
     for n in 1..=12 {
         rig.put(&format!("k{n}"), n, b"a small object").unwrap();
+        while let Some(job) = rig.drive.urgent_job_for_log() {
+            rig.drive.job_done(job.run());
+        }
         rig.settle(&format!("k{n}"), n).unwrap();
         for _ in 0..3 {
             rig.drive.begin_checkpoint();
