@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from console import console_url
-from harness import free_port, until
+from harness import costly, free_port, until
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, running_minio
 from support.ldap_node import ROOT_KEYS, Node, keys_in
 from support.ldap_server import BASE, GROUPS, LOOKUP, PACKAGE, PASSWORD, PEOPLE, Slapd
@@ -144,6 +144,7 @@ def test_console_accepts_ldap_and_local_users(slapd, node, tabs):
     tabs(url).sign_in("local-user", "local-password")
 
 
+@costly
 def test_console_attaches_policies_to_ldap_users_and_groups(slapd, node, tabs):
     user = slapd.add_user("hana")
     group = slapd.add_group("Editors", user)
@@ -249,6 +250,7 @@ def test_a_silent_or_broken_server_is_an_outage(slapd, folder, reply):
             assert node.put(ROOT_KEYS) == "ok"
 
 
+@costly
 @pytest.mark.parametrize("source", ["server", pytest.param("drives", marks=pytest.mark.long("CI imports online"))])
 def test_import_brings_ldap_policies_and_keys(slapd, folder, source):
     name = f"gil-{source}"
@@ -270,6 +272,7 @@ def test_import_brings_ldap_policies_and_keys(slapd, folder, source):
         assert "diagnostics" in node.mc("idp", "ldap", "policy", "entities", "new", "--user", name)
 
 
+@costly
 def test_the_import_at_startup_suspends_users_who_have_left(slapd, folder):
     users = [slapd.add_user(name) for name in ("stays", "leaves")]
     keys = []

@@ -11,7 +11,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from console import add_user, allow, console_url, root_keys
-from harness import BIN, client, run, shared
+from harness import BIN, client, costly, run, shared
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +62,7 @@ def test_provisioning_keeps_the_rules_of_a_bucket_policy(cluster, tmp_path):
     user.put_object(Bucket="applied", Key="k")
 
 
+@costly
 def test_console_keeps_the_rules_until_they_are_switched(cluster, tabs):
     user = import_policy(cluster, "edited")
     tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from botocore.exceptions import ClientError
-from harness import shared, until
+from harness import costly, shared, until
 from rotting import drive_of, flip, places
 from support.preloads import compile_library
 
@@ -98,6 +98,7 @@ def test_a_drive_that_keeps_failing_is_named_until_its_faults_are_cleared(folder
         assert not problems(cluster, "disk-failing")
 
 
+@costly
 def test_repeated_crashes_are_named_and_ordinary_restarts_are_not():
     with shared(3, 1) as cluster:
         record = cluster.drive(2, 1) / "manifest/faults"
@@ -112,6 +113,7 @@ def test_repeated_crashes_are_named_and_ordinary_restarts_are_not():
         assert not problems(cluster, "node-crashing")
 
 
+@costly
 def test_the_only_drive_of_a_node_is_compared_with_its_set(folder):
     control = folder / "slow"
     with shared(4, 1, env={"LD_PRELOAD": preload(folder, "slow_disk"), "SLOW_DISK": control}) as cluster:

@@ -3,7 +3,7 @@
 import urllib.error
 import urllib.request
 
-from harness import TIMEOUT, shared, until
+from harness import TIMEOUT, costly, shared, until
 from support.minio_admin import call
 
 
@@ -43,6 +43,7 @@ def test_a_link_between_two_other_nodes_is_one_problem_and_keeps_the_rest_runnin
         until("the problem should end", lambda: not about_nodes(1) and may_stop(cluster, 4) == (True, 200))
 
 
+@costly
 def test_a_restart_of_the_cluster_is_refused_while_a_link_is_broken():
     """Nodes 1 and 4 cannot be spared, so any restart would be an outage."""
     with shared(4, 1) as cluster:

@@ -5,7 +5,7 @@ import os
 import re
 
 import pytest
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from support.mc import find_mc
 from support.metrics import metric_value, samples, scrape
 from support.mounted_node import KEYS, SCALED, needs_mounts
@@ -166,6 +166,7 @@ def test_abandoned_uploads_are_shown_and_kept_by_default():
         assert open_uploads(s3) == ["left"]
 
 
+@costly
 def test_abandoned_uploads_are_found_in_every_bucket_that_has_one():
     """The drives name those buckets, in more than one page. Later uploads are in buckets that the count has not met."""
     with shared(2, 2, scale="1/65536") as cluster:

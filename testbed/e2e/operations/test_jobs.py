@@ -5,7 +5,7 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from support.mc import find_mc
 from support.releases import NEW, RELEASED_LEVEL
 from support.releases import old as old
@@ -61,6 +61,7 @@ def test_lifecycle_continues_after_a_restart():
         assert deleted == stored["counts"]["deleted"] + left - 1
 
 
+@costly
 def test_lifecycle_divides_a_large_bucket_into_parts():
     with shared(2, 1) as cluster:
         s3 = cluster.s3()

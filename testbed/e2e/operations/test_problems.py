@@ -4,7 +4,7 @@ import json
 import os
 
 import pytest
-from harness import BIN, free_port, run, shared, until, wait_ready
+from harness import BIN, costly, free_port, run, shared, until, wait_ready
 from support.kms_nodes import ENV, FIRST, SECRET, start_all
 from support.kms_nodes import nodes as nodes
 from support.metrics import samples, scrape
@@ -88,6 +88,7 @@ def test_a_broken_link_between_sites_is_one_problem_at_each_and_the_standby_name
             assert faults(sites.b)[0]["remedy"]["loses_data"]
 
 
+@costly
 def test_the_advice_for_a_node_that_is_gone_for_good_ends_its_problem():
     with shared(4, 1) as cluster:
         objects = fill(cluster.s3(), 10)

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 from console import console_url, expect, root_keys
-from harness import BIN, TIMEOUT, shared
+from harness import BIN, TIMEOUT, costly, shared
 
 
 @pytest.fixture
@@ -37,6 +37,7 @@ def test_adminctl_asks_at_a_terminal_and_needs_yes_in_a_script(cluster):
     assert offline_at_terminal(cluster, fourth, b"", "--yes") == 0
 
 
+@costly
 def test_console_warns_of_a_failure_after_the_dialog_opened(cluster, tabs):
     tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from event_targets import Webhook, set_rule
-from harness import shared, until
+from harness import costly, shared, until
 from support.members import drives, wait_taken_in
 from support.metrics import scrape
 from support.pools import fill, operator, stored
@@ -92,6 +92,7 @@ def test_workers_that_panic_are_reported_replaced_and_restarted():
         until("the audit log should continue", lambda: "CreateBucket" in audit.read_text())
 
 
+@costly
 @pytest.mark.provokes(r"panicked at .*\n.*injected fault")
 def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_have_panicked():
     with shared(2, 2, env={"RUST_BACKTRACE": "0"}) as cluster, Webhook() as hook:
@@ -158,6 +159,7 @@ def test_the_commands_in_status_resume_all_paused_work():
         assert commands() == set() and stored(cluster.s3()) == objects
 
 
+@costly
 def test_a_standby_follows_and_takes_over_while_the_first_node_cannot_reach_it():
     with shared(2, 2) as primary, shared(1, 1) as standby:
         first, second = nodes_by_name(primary)

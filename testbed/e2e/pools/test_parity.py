@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import BIN, Cluster, Daemon, client, free_port, run, until, wait_ready
+from harness import BIN, Cluster, Daemon, client, costly, free_port, run, until, wait_ready
 from support.salvaging import KEYS, LOGIN, SECRET, Salvage, Store
 
 MINIO = "MINIO_STORAGE_CLASS_STANDARD"
@@ -183,6 +183,7 @@ def test_a_pool_that_is_appended_to_the_volumes_gets_the_setting(node):
     until("the pool should be added", lambda: node.parities() == [1, 2])
 
 
+@costly
 def test_pool_add_chooses_the_parity_and_objects_move_to_it(folder):
     cluster = Cluster(folder, 2, 2)
     try:

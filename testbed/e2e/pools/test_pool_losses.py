@@ -2,11 +2,12 @@
 
 import random
 
-from harness import shared, until
+from harness import costly, shared, until
 from support.doomed_shards import DOOMED, corrupt_doomed_shards
 from support.pools import MOVE_TIMEOUT, operator, stored
 
 
+@costly
 def test_intact_objects_move_first_and_losses_are_accepted_with_a_drive_offline():
     with shared(1, 4) as cluster:
         s3 = cluster.s3(1)

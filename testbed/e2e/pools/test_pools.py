@@ -9,7 +9,7 @@ import threading
 from contextlib import contextmanager
 
 import pytest
-from harness import Cluster, client, free_port, is_ready, retry_on, run, until, wait_ready
+from harness import Cluster, client, costly, free_port, is_ready, retry_on, run, until, wait_ready
 from support.mc import find_mc
 from support.pools import (
     MOVE_TIMEOUT,
@@ -128,6 +128,7 @@ def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start,
     assert {drive["state"] for drive in cluster.ask("cluster", "info", node=new)["drives"]} == {"healthy"}
 
 
+@costly
 def test_a_decommission_survives_crashes_of_all_nodes_and_a_dead_drive_in_each_set(make, folder):
     cluster = make(2, 3)
     s3, admin = cluster.s3(1), operator(cluster)
@@ -238,6 +239,7 @@ def test_appending_the_argument_works_when_the_old_nodes_restart_first(start, fo
     assert stored(site.s3(2)) == objects
 
 
+@costly
 def test_a_longer_list_becomes_a_separate_pool_on_command(make):
     cluster = make(2, 2)
     objects = fill(cluster.s3(1), 20)
@@ -253,6 +255,7 @@ def test_a_longer_list_becomes_a_separate_pool_on_command(make):
     assert stored(cluster.s3(4)) == objects
 
 
+@costly
 def test_a_paused_move_outlasts_a_restart_and_mc_controls_moves(make, folder):
     cluster = make(1, 4)
     objects = fill(cluster.s3(1), 20)
@@ -359,6 +362,7 @@ def test_new_drives_in_a_node_replace_its_old_ones(start, folder):
     assert stored(client(url, *ROOT.values())) == objects
 
 
+@costly
 def test_nodes_follow_new_addresses(start, folder):
     def serve(node, ports):
         volumes = [f"http://127.0.0.1:{port}{folder}/n{n}d{drive}" for n, port in enumerate(ports) for drive in (1, 2)]

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import BIN, until
+from harness import BIN, costly, until
 from objects import put_in_parts
 from support.mounted_node import SCALED, needs_mounts
 from support.mounted_node import node as node
@@ -101,6 +101,7 @@ def space_problem(node):
     return found[0] if found else {}
 
 
+@costly
 @needs_mounts
 def test_a_cluster_that_fills_up_during_an_outage_frees_its_extra_parity(node):
     """Regression: clients took the space that re-encoding needed, so the cluster stayed full for good."""
@@ -149,6 +150,7 @@ def fill_first_pool(node, pools, size, count):
     return body
 
 
+@costly
 @needs_mounts
 @pytest.mark.parametrize("size", [MIB // 2, pytest.param(60_000, marks=pytest.mark.long("CI moves large objects"))])
 def test_a_move_waits_when_its_target_is_full_and_continues_with_more_space(node, size):

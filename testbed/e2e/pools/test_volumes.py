@@ -6,7 +6,7 @@ import shlex
 import shutil
 
 import pytest
-from harness import BIN, is_ready, run, until
+from harness import BIN, costly, is_ready, run, until
 from support.mounted_node import ENV, SCALED, needs_mounts
 from support.mounted_node import node as node
 from support.pools import Operator, Site, fill, stored
@@ -75,6 +75,7 @@ def test_listed_disks_wait_and_then_protect_the_first(start, folder):
     assert_survives_loss(site, disks, objects)
 
 
+@costly
 def test_listed_hosts_wait_and_a_blank_node_with_the_old_volumes_creates_no_store(start, folder):
     """Regression: the first node formed a cluster of its own after it had lost its disk."""
     site = Site(start, folder, [1] * 4)

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_ready
+from harness import BIN, Daemon, client, costly, free_port, is_ready, run, until, wait_ready
 from support.mounted_node import ENV, KEYS, SCALED, needs_mounts, needs_xfs
 from support.pools import MOVE_TIMEOUT, SECRET, Operator
 from support.units import MIB
@@ -236,6 +236,7 @@ def write_until_refused(disks):
         written += MIB
 
 
+@costly
 @pytest.mark.parametrize("ending", ["finish", pytest.param("cancel", marks=pytest.mark.long("CI finishes one"))])
 def test_a_widening_ends_although_clients_fill_the_cluster(disks, ending):
     """Regression (INV-SPACE-2): clients took the space of the move, and `pool cancel` was then refused."""
@@ -278,6 +279,7 @@ def test_a_widening_finishes_although_one_key_has_a_third_of_the_data_and_a_disk
     assert all(s3.get_object(Bucket="history", Key="k", VersionId=it)["Body"].read() == body for it in versions)
 
 
+@costly
 def test_a_widening_is_refused_beforehand_if_a_key_could_not_move(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4)
@@ -298,6 +300,7 @@ def test_a_widening_is_refused_beforehand_if_a_key_could_not_move(disks):
     assert os.listdir(disks.path(5)) == []
 
 
+@costly
 def test_shared_disks_count_once_and_a_dead_one_is_replaced(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4, percent=5)
@@ -327,6 +330,7 @@ def test_shared_disks_count_once_and_a_dead_one_is_replaced(disks):
     disks.verify()
 
 
+@costly
 def test_old_and_new_volumes_work_before_during_and_after(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4)
@@ -403,6 +407,7 @@ def test_drives_that_are_restored_beside_a_newer_disk_are_not_deleted(disks):
     disks.verify()
 
 
+@costly
 def test_restored_drives_are_kept_after_the_loss_is_accepted(disks):
     """INV-WIDEN-1: the snapshots are from the middle of the move, and the added disk has none."""
     disks.mount(1, 2, 3, 4, 5)
@@ -461,6 +466,7 @@ def test_one_of_two_pools_on_one_file_system_is_widened_after_a_cancel(disks):
     disks.verify()
 
 
+@costly
 def test_a_widening_that_cannot_work_changes_nothing(disks):
     disks.mount(1, 2, 3, 4)
     disks.serve(4, percent=40)
@@ -500,6 +506,7 @@ def test_a_pool_in_subdirectories_of_mounted_disks_is_added(disks):
     disks.wait_healthy(4)
 
 
+@costly
 def test_four_nodes_grow_to_five(disks):
     disks.is_cluster = True
     disks.mount(1, 2, 3, 4, 5)

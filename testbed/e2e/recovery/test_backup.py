@@ -8,7 +8,7 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import BIN, client, free_port, is_ready, run, until
+from harness import BIN, client, costly, free_port, is_ready, run, until
 from support.backups import COMMAND, assert_command_is_named, damage_first, error_of, flip, keys_of
 from support.backups import form as form
 
@@ -16,6 +16,7 @@ from support.backups import form as form
 PADDING = {"padding": "p" * 1500}
 
 
+@costly
 def test_copies_taken_node_by_node_restore_on_other_hosts(form):
     """INV-ACCEPT-2. Each change after the third copy is on 2 of 8 drives, and objects need 4."""
     nodes = form(4, 2)
@@ -86,6 +87,7 @@ def test_copies_taken_node_by_node_restore_on_other_hosts(form):
     nodes.assert_contents(expected)
 
 
+@costly
 def test_a_drive_that_its_set_can_rebuild_is_not_accepted(form):
     nodes = form(4, 1)
     nodes.back_up(3)
@@ -185,6 +187,7 @@ def test_an_unfinished_command_is_reported_after_a_restart_and_can_be_repeated(f
     nodes.assert_contents(expected)
 
 
+@costly
 @pytest.mark.parametrize(("drives", "damaged"), [(1, 1), (4, 3)])
 def test_a_lost_range_shows_no_older_values_and_takes_writes_again(form, drives, damaged):
     nodes = form(1, drives)

@@ -4,7 +4,7 @@ import os
 import signal
 
 import pytest
-from harness import BIN, Daemon, run, until, wait_ready
+from harness import BIN, Daemon, costly, run, until, wait_ready
 from support.backups import ROOT, SECRETS, SETTINGS, Nodes, keys_of
 from support.backups import form as form
 
@@ -81,6 +81,7 @@ def test_a_drill_at_new_addresses_never_meets_its_original(form, copy_of):
     live.assert_contents(expected | later)
 
 
+@costly
 def test_a_copy_whose_volumes_name_some_of_the_original_addresses_does_not_start(form, copy_of):
     live = form(4, 1)
     expected = live.put("old", 100_000)
@@ -112,6 +113,7 @@ def test_nodes_that_were_started_with_wrong_host_names_return_with_the_old_volum
     live.assert_contents(expected | live.put("new", 100_000))
 
 
+@costly
 @pytest.mark.parametrize("is_from_backup", [True, False])
 def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form, folder, request, is_from_backup):
     """Before that, it has open connections, because all copies were taken at once and have a quorum."""
@@ -135,6 +137,7 @@ def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form
     assert keys_of(mirror.s3()) == ["before"]
 
 
+@costly
 def test_a_drill_that_was_accepted_at_the_same_addresses_is_refused_by_its_original(form, copy_of):
     """The original is down during the drill, and returns while one node of the drill still runs."""
     live = form(3, 1)
@@ -156,6 +159,7 @@ def test_a_drill_that_was_accepted_at_the_same_addresses_is_refused_by_its_origi
     live.assert_contents(expected)
 
 
+@costly
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_drill_replicates_only_when_it_is_told_to(form, copy_of, folder, request, count):
     mirror = Nodes(folder / "mirror", 1, 1)

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import run, until
+from harness import costly, run, until
 from support.backups import Nodes
 from support.salvaging import INCOMPLETE, Salvage
 
@@ -58,6 +58,7 @@ def drives_in(folder, *names):
     return [drive for name in names for drive in sorted((folder / name).glob("[0-9]"))]
 
 
+@costly
 def test_a_backup_during_which_objects_were_added_is_intact(copies, folder):
     root, bodies = copies
     result = Salvage(drives_in(root, "added0", "added1", "added2", "added3"), folder / "out")
@@ -87,6 +88,7 @@ def test_copies_of_different_times_are_not_one_backup(copies, folder):
         assert result.code == INCOMPLETE and result.statuses()["after-2"] == "lost", result.output
 
 
+@costly
 @pytest.mark.parametrize("groups", [[[0, 1, 2, 3]], [[0], [1], [2], [3]]], ids=["together", "one-by-one"])
 def test_snapshots_with_writes_in_flight_are_intact(folder, groups):
     """Nodes are frozen while they are copied, and clients keep adding objects."""
@@ -131,6 +133,7 @@ def test_snapshots_with_writes_in_flight_are_intact(folder, groups):
     assert result.code == 0 and before <= set(result.current()), result.output
 
 
+@costly
 def test_a_backup_of_several_erasure_sets_is_intact(folder):
     """Only the first set stores the record of the backup."""
     nodes = Nodes(folder, 3, 6)

@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from harness import shared, until
+from harness import costly, shared, until
 from objects import listed
 from support.destination_proxy import proxy_to
 from support.replication import (
@@ -90,6 +90,7 @@ def test_an_unreadable_object_holds_back_only_itself(sites):
     until("the problems should end", lambda: not problems(primary, proxy.url), details=lambda: problems(primary, ""))
 
 
+@costly
 def test_deletes_reach_a_full_standby_and_a_renamed_object_keeps_a_name(sites):
     primary, standby, proxy = sites
     s3 = primary.s3()
@@ -115,6 +116,7 @@ def test_deletes_reach_a_full_standby_and_a_renamed_object_keeps_a_name(sites):
     assert listed(standby.s3(), "data") == ["new", "new-name"]
 
 
+@costly
 def test_a_full_standby_keeps_every_renamed_object_of_one_size(sites):
     primary, standby, proxy = sites
     s3 = primary.s3()
@@ -133,6 +135,7 @@ def test_a_full_standby_keeps_every_renamed_object_of_one_size(sites):
     wait_for_keys(standby, "data", old)
 
 
+@costly
 def test_the_recovery_point_waits_for_an_unblocked_write_that_the_standby_refuses(sites):
     primary, standby, proxy = sites
     refuse(proxy, "refused")

@@ -6,6 +6,7 @@ import os
 
 import pytest
 from console import console_url, expect
+from harness import costly
 from objects import listed
 from support.destination_proxy import proxy_to
 from support.replicated_objects import MIB, put_parts
@@ -148,6 +149,7 @@ def test_the_first_copy_has_started_when_add_returns(pair):
         assert bucket in [job["bucket"] for job in pair.source.ask("jobs", "list")["jobs"] if job["kind"] == "repair"]
 
 
+@costly
 def test_the_console_adds_a_destination_and_shows_the_verdict_of_its_first_copy(pair, tabs):
     bucket = pair.new_bucket()
     for key in ("in/a", "out"):

@@ -217,6 +217,7 @@ def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
     assert found["reads"] > 100 and found["failed"] == 0 and found["last_pass"]["drives"] == 16, json.dumps(found)
 
 
+@costly
 def test_a_wiped_drive_under_load_is_rebuilt_with_proof(folder):
     """One wipe beside a light load."""
     found = section(folder, "--only", "rebuild", "--percent", 3, "--seed", 2, "--megabytes", 50)
@@ -232,6 +233,7 @@ def test_histories_stay_linearizable_while_pools_change(folder):
     assert found["pool_commands"].count("add") == 1
 
 
+@costly
 def test_faults_of_drives_and_links(cluster):
     """Goal: a drive that hangs and a link that is cut are noticed by nobody but the cluster; both end.
     Method: stock clients write and read through the nodes concerned meanwhile."""
@@ -250,6 +252,7 @@ def test_faults_of_drives_and_links(cluster):
     assert run(BIN / "testbed", "fault", "--dir", cluster.dir, "cut-link", 1, 1, check=False).returncode == 1
 
 
+@costly
 def test_a_moment_of_all_nodes_ends_no_upload(folder):
     """The story: each node gave up the drive that hung there, and an upload lacked them all. Goal: it waits for them.
     Method: a drive of each of 8 nodes stands still for some seconds in the midst of a body."""

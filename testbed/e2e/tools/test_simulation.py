@@ -113,11 +113,13 @@ def test_a_two_way_pair_converges_and_replays():
     assert summary["rare_paths"].get("replica echo") and summary["rare_paths"]["recovery point checked"], summary
 
 
+@costly
 @pytest.mark.parametrize("failover", ["switch", "promote"])
 def test_sites_converge_after_a_failover_under_faults(failover):
     simulate(f"--seeds 1 --replication {failover} --shapes 1x4 --faults kill --overlap 1 --wan-faults lossy")
 
 
+@costly
 def test_a_standby_keeps_its_recovery_point_when_the_clock_steps_back_after_the_first_copy():
     summary = simulate("--seeds 29 --replication promote")
     assert summary["faults"]["skew"] and summary["faults"]["wan-stall"], summary
@@ -139,6 +141,7 @@ def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():
     assert all(summary["rare_paths"].get(path) for path in REPLICATION_PATHS), summary
 
 
+@costly
 def test_the_last_copy_survives_each_incident():
     """INV-REPLICA-5. Each seed takes one case of an incident."""
     options = f"--replication {','.join(INCIDENTS)} --shapes 1x4 --faults none --wan-faults none"
@@ -147,6 +150,7 @@ def test_the_last_copy_survives_each_incident():
     assert all(summary["rare_paths"][count] for _, count in INCIDENTS.values()), summary
 
 
+@costly
 @pytest.mark.parametrize("seed", [4, 6, 8], ids=["rule", "mirror", "two-way"])
 def test_status_names_the_repair_of_a_destination_that_was_restored(seed):
     """INV-REPAIR-1. The operator runs only that command, and the destination then has all objects."""
@@ -166,6 +170,7 @@ def test_status_names_the_command_that_fetches_what_a_source_has_abandoned():
     assert summary["rare_paths"]["versions restored on advice"], summary
 
 
+@costly
 def test_a_mistaken_promotion_is_taken_back():
     summary = simulate("--seeds 1 --replication mistake --shapes 1x4 --faults none --wan-faults none", requests=50)
     assert summary["rare_paths"]["promotion taken back"], summary
@@ -189,6 +194,7 @@ def test_a_missing_guard_of_the_last_copy_is_caught_by_reading_the_objects(folde
     assert LAST_COPY_BUGS[bug] in report["violations"][0], printed
 
 
+@costly
 @pytest.mark.parametrize("seed", [1013720, 1021810])
 def test_seeds_of_incidents_that_once_failed_pass(seed):
     """In the first, a restored source had to fetch a copy that was later than its waiting delete. In the second, a
@@ -202,6 +208,7 @@ def test_one_full_drive_does_not_stop_writes_at_parity_1():
     simulate("--seeds 2000001")
 
 
+@costly
 @pytest.mark.parametrize("seed", [1013507, 1014882, 1014436, 1017011, 1018588, 1020126, 1021512, 4000251])
 def test_seeds_that_once_failed_pass(seed):
     """In the first, CreateBucket met a step of the registry's move. In the second, a PUT found an open version
