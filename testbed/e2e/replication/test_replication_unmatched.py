@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import TIMEOUT, shared, until
+from harness import TIMEOUT, costly, shared, until
 from objects import listed
 from support.destination_proxy import proxy_to
 from support.replicated_objects import put_all_shapes, put_parts, seen
@@ -26,6 +26,7 @@ from support.replication import (
 )
 
 
+@costly
 def test_a_repair_fetches_what_the_primary_lost_but_not_what_it_deleted(own_pair):
     """INV-REPAIR-2. Deletes that never reach the standby stand for the loss."""
     primary, standby = own_pair
