@@ -251,7 +251,7 @@ def test_a_silent_or_broken_server_is_an_outage(slapd, folder, reply):
 
 
 @costly
-@pytest.mark.parametrize("source", ["server", pytest.param("drives", marks=pytest.mark.long("CI imports online"))])
+@pytest.mark.parametrize("source", ["server", pytest.param("drives", marks=pytest.mark.long("it takes much CPU time"))])
 def test_import_brings_ldap_policies_and_keys(slapd, folder, source):
     name = f"gil-{source}"
     user = slapd.add_user(name, rf"Gil\, José {source}")

@@ -12,7 +12,7 @@ from compatibility.stores import PASSWORD, Store, add_user, imported, policy
 
 TOOLS = ROOT / "target/ci-applications/bin"
 pytestmark = [
-    pytest.mark.long("CI sends the same requests in test_minio_differences.py"),
+    pytest.mark.long("it takes much CPU time"),
     pytest.mark.skipif(not (TOOLS.exists() and MINIO and MC), reason="needs `.ci/install-tools --long`"),
 ]
 

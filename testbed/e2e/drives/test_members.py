@@ -154,7 +154,7 @@ def test_a_drive_that_comes_back_older_is_taken_in_anew(cluster):
     assert_served_everywhere(cluster, "stale", bodies)
 
 
-@pytest.mark.long("CI lets the drives of one node change places")
+@pytest.mark.long("it takes much CPU time")
 def test_drives_that_change_places_between_nodes_are_found(cluster):
     """After maintenance two drives are back in the wrong machines, each in the other's slot: both serve where they are,
     every node finds them, nothing is rebuilt. Then a drive dies, and one of another node is put into its slot: a new

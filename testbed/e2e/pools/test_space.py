@@ -152,7 +152,7 @@ def fill_first_pool(node, pools, size, count):
 
 @costly
 @needs_mounts
-@pytest.mark.parametrize("size", [MIB // 2, pytest.param(60_000, marks=pytest.mark.long("CI moves large objects"))])
+@pytest.mark.parametrize("size", [MIB // 2, pytest.param(60_000, marks=pytest.mark.long("it takes much CPU time"))])
 def test_a_move_waits_when_its_target_is_full_and_continues_with_more_space(node, size):
     for drive in (1, 2, 3, 4):
         node.mount_memory(drive, 128)

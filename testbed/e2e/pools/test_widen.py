@@ -237,7 +237,7 @@ def write_until_refused(disks):
 
 
 @costly
-@pytest.mark.parametrize("ending", ["finish", pytest.param("cancel", marks=pytest.mark.long("CI finishes one"))])
+@pytest.mark.parametrize("ending", ["finish", pytest.param("cancel", marks=pytest.mark.long("it takes much CPU time"))])
 def test_a_widening_ends_although_clients_fill_the_cluster(disks, ending):
     """Regression (INV-SPACE-2): clients took the space of the move, and `pool cancel` was then refused."""
     disks.mount(1, 2, 3, 4, 5)

@@ -276,7 +276,7 @@ def test_intact_objects_in_a_lost_range_can_be_salvaged_and_survive_its_acceptan
     nodes.assert_contents(intact)
 
 
-@pytest.mark.long("CI accepts a range on three of four drives")
+@pytest.mark.long("it takes much CPU time")
 def test_intact_objects_survive_a_range_that_every_drive_has_lost(form):
     nodes = form(1, 4)
     intact = {}
@@ -320,7 +320,7 @@ def test_a_bucket_whose_record_is_lost_keeps_its_objects_under_a_new_name(form):
     nodes.s3().create_bucket(Bucket="data")
 
 
-@pytest.mark.long("CI restores a complete backup, and starts the newest copy first")
+@pytest.mark.long("it takes much CPU time")
 @pytest.mark.parametrize(("missing", "other_hosts"), [(False, False), (True, False), (True, True)])
 def test_a_backup_restores_oldest_first_and_without_one_node(form, missing, other_hosts):
     nodes = form(4, 2)

@@ -79,7 +79,7 @@ def test_power_cuts_of_a_drive():
         assert code == 1 and found["violations"], (bug, json.dumps(found))
 
 
-@pytest.mark.long("CI has power cuts catch two other planted bugs")
+@pytest.mark.long("it takes much CPU time")
 @pytest.mark.usefixtures("mounts")
 def test_a_power_cut_catches_blocks_used_too_early():
     code, found = report("powercut", "--runs", 60, "--sabotage", "extent-reused-early")
@@ -226,7 +226,7 @@ def test_a_wiped_drive_under_load_is_rebuilt_with_proof(folder):
     assert found["during"]["requests"] > 0 and found["scrub"]["found"] == 0, json.dumps(found)
 
 
-@pytest.mark.long("CI moves objects between pools under a light load, and through crashes")
+@pytest.mark.long("it takes much CPU time")
 def test_histories_stay_linearizable_while_pools_change(folder):
     found = section(folder, "--only", "moves", "--percent", 3)
     assert found["checked"] > 100 and {"cancel", "decommission"} <= set(found["pool_commands"]), json.dumps(found)

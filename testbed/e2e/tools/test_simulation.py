@@ -133,7 +133,7 @@ def test_a_switch_finishes_while_one_node_cannot_reach_the_standby(fault):
     assert summary["faults"][f"wan-{fault}"] == 1, summary
 
 
-@pytest.mark.long("CI runs three seeds")
+@pytest.mark.long("it takes much CPU time")
 @pytest.mark.timeout(3600)
 def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():
     summary = simulate("--seeds 1..48 --replication one-way,two-way,mirror,site,switch,promote")
@@ -176,7 +176,7 @@ def test_a_mistaken_promotion_is_taken_back():
     assert summary["rare_paths"]["promotion taken back"], summary
 
 
-@pytest.mark.long("CI runs one case of each incident")
+@pytest.mark.long("it takes much CPU time")
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("incident", INCIDENTS)
 def test_the_last_copy_survives_every_case_of_an_incident_under_faults(incident):
