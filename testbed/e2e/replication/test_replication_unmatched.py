@@ -90,6 +90,7 @@ def test_a_two_way_repair_restores_a_version_only_on_request(pair):
     assert listed(one.s3(), bucket) == ["own", "replica"]
 
 
+@costly
 @pytest.mark.parametrize(("choice", "left"), [("remove", []), ("restore", ["deleted"])])
 def test_a_delete_under_a_disabled_rule_holds_the_recovery_point_until_a_decision(pair, choice, left):
     """INV-REPAIR-1 and INV-REPAIR-2: a version that was written at the destination is left alone."""

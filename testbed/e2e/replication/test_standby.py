@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import BIN, client, free_port, is_ready, run, shared, until
+from harness import BIN, client, costly, free_port, is_ready, run, shared, until
 from support.destination_proxy import proxy_to
 from support.replication import create_versioned, root_keys, two_clusters, versions, with_keys
 from support.s3_calls import allow_public_acls, read
@@ -461,6 +461,7 @@ def test_a_promoted_site_applies_its_file(tmp_path):
         until("the user should be created", lambda: can_sign_in(b, ("ann", "ann-secret-key")))
 
 
+@costly
 @pytest.mark.parametrize("text", ["{}", "buckets: [{name: local}]"], ids=["empty", "other"])
 def test_the_file_of_a_promoted_site_locks_out_no_user_of_the_primary(tmp_path, text):
     """In Kubernetes, the files of both sites have the same path."""

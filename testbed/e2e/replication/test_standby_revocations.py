@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from harness import client, free_port, is_ready, until, wait_ready
+from harness import client, costly, free_port, is_ready, until, wait_ready
 from support.dialects import check_policies, count_headers, write_policies
 from support.releases import NEW, restart
 from support.releases import old as old
@@ -147,6 +147,7 @@ def test_the_later_of_two_promotions_wins_whatever_the_terms(sites):
     wait_role(a, "demoted")
 
 
+@costly
 def test_revocations_name_the_site_that_lacks_them_and_reach_it_later(sites):
     """INV-SITE-10."""
     a, b = sites.a, sites.b

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.exceptions import ClientError
 from console import console_url, expect, root_keys
-from harness import ROOT, TIMEOUT, Cluster, Daemon, free_port, run, shared, until
+from harness import ROOT, TIMEOUT, Cluster, Daemon, costly, free_port, run, shared, until
 from support.replication import two_clusters
 from support.sites import Sites
 
@@ -246,6 +246,7 @@ def test_a_domain_that_shares_an_origin_is_refused(folder: Path, domain: str, ot
     assert "invalid HOLDFAST_WEBSITE_DOMAIN" in daemon.output()
 
 
+@costly
 def test_the_console_sets_and_removes_a_website(cluster: Cluster, tabs: Any) -> None:
     s3 = cluster.s3()
     s3.create_bucket(Bucket="edited")

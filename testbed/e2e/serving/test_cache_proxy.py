@@ -20,7 +20,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from harness import BIN, ROOT, TIMEOUT, client, free_port, is_ready, run, shared, until
+from harness import BIN, ROOT, TIMEOUT, client, costly, free_port, is_ready, run, shared, until
 from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, find_program, running_minio
 from support.hub_models import content_hash, content_key, damage, download_original, push, read_files
 from support.metrics import documented, samples
@@ -314,6 +314,7 @@ def test_a_removed_kms_key_ends_the_hits(holdfast, cache_of):
     until("the store's errors should pass through", lambda: results() == ("pass", "pass"))
 
 
+@costly
 def test_hf_download_fetches_only_the_files_that_a_commit_changes(holdfast, cache_of, folder):
     cache = cache_of(holdfast)
     hub = HubClient(cache.url, hub_client(holdfast.cluster).token)
@@ -355,6 +356,7 @@ def test_a_commit_that_claims_another_files_hash_does_not_supply_that_files_byte
         assert get(cache.s3(holdfast.keys), f"{directory}/{commit}/w.bin", "hub", Range="bytes=0-")[1][2] == body
 
 
+@costly
 def test_200_readers_stay_within_the_memory(holdfast, cache_of):
     cache = cache_of(holdfast, HOLDFAST_MEMORY="256MiB")
     part = os.urandom(8 * MIB)
@@ -520,6 +522,7 @@ def test_a_local_pin_finds_the_region_of_minio(cache_of, folder):
         cache_of(store, HOLDFAST_CACHE_PINS="s3://models", **add_cache_key(store, folder)).wait_for_requests(1)
 
 
+@costly
 def test_after_a_new_readme_hub_and_s3_clients_hit_the_weights_that_were_warmed(holdfast, nodes, cache_of, folder):
     cache = cache_of(holdfast, **add_cache_key(holdfast, folder))
     s3 = cache.s3(holdfast.keys)

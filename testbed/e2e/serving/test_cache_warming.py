@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import BIN, TIMEOUT, shared, until
+from harness import BIN, TIMEOUT, costly, shared, until
 from support.cache_gateway import Gateway, put, put_parts
 from support.hub_pulls import keys
 from support.hub_upstream import pull_upstream
@@ -195,6 +195,7 @@ def test_a_pin_of_a_tag_follows_the_tag(nodes, start, folder):
     nodes.adminctl("cache", "forget", "acme/model")
 
 
+@costly
 def test_a_pin_follows_a_move_to_another_pool(start, folder):
     with shared(1, 2) as nodes:
         nodes.s3(1).create_bucket(Bucket="models")
@@ -220,6 +221,7 @@ def test_a_pin_follows_a_move_to_another_pool(start, folder):
         assert progress(nodes, gateway, "s3://models/")["total_bytes"] == len(body)
 
 
+@costly
 def test_warm_names_each_gateway_that_lacks_the_data(nodes, start, folder):
     put(nodes, "wanted", MIB)
     warm = ("cache", "warm", "s3://models/wanted", "--pin")
@@ -276,6 +278,7 @@ def test_a_pin_for_some_machines_leaves_the_others_alone(nodes, start, folder):
     assert "there is no machine" in refused(nodes, "cache", "warm", "s3://models/chosen", "--on", "c*")
 
 
+@costly
 def test_a_pushed_readme_moves_no_weights(nodes, start, folder):
     files = {"model.bin": os.urandom(4 * MIB), "README.md": b"first"}
 
@@ -446,6 +449,7 @@ def test_a_terminal_shows_a_progress_bar(nodes, start, folder):
     assert b"[####################] 100 %, 1.0 MiB of 1.0 MiB, 1 of 1 machines ready" in output
 
 
+@costly
 def test_the_console_shows_who_has_what_and_withdraws_a_pin(nodes, start, folder, tabs):
     put(nodes, "shown", MIB)
     gateway = Gateway(nodes, start, folder / "cache", "64MiB")

@@ -5,7 +5,7 @@ import os
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import in_ci_over, until
+from harness import costly, in_ci_over, until
 from objects import Writers, digest, listed, put_in_parts, wait_full_width
 from support.awkward_keys import KEYS
 
@@ -38,6 +38,7 @@ def test_every_node_shows_the_same(cluster):
     assert gone.value.response["Error"]["Code"] == "NoSuchBucket"
 
 
+@costly
 @in_ci_over("http")
 def test_writers_of_one_key_at_all_nodes_are_told_200(cluster):
     """Training jobs write one "latest" from every rank. Each is told 200 at once, nobody has to try again, and the last
@@ -70,6 +71,7 @@ def wait_offline(cluster, count):
     until(f"{count} drives should be offline", is_seen, details=lambda: states(cluster))
 
 
+@costly
 @in_ci_over("https")
 def test_a_node_dies_while_clients_write(cluster):
     """A stock client's retries hide the death of a node; restarted, it catches up by itself to full width. Clients
@@ -107,6 +109,7 @@ def test_kill_nine_of_all_and_a_lost_index(cluster):
         writers.assert_kept(node)
 
 
+@costly
 @in_ci_over("https")
 def test_adminctl_tells_what_there_is(cluster):
     """Exit 0 however ill the cluster is; JSON has every drive, and a dead node's drives are offline."""

@@ -10,7 +10,7 @@ import signal
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import BIN, free_port, run, shared, until
+from harness import BIN, costly, free_port, run, shared, until
 from support.cache_gateway import Gateway, put, put_parts
 from support.units import MIB
 
@@ -115,6 +115,7 @@ def damage(chance, files):
                 file.write(chance.choice(files).read_bytes())
 
 
+@costly
 @pytest.mark.parametrize(("seed", "memory"), [(1, "off"), (2, "4MiB")])
 def test_seeded_changes_behind_the_cache_cause_no_wrong_byte_or_error(nodes, start, folder, seed, memory):
     """INV-CACHE-1, INV-CACHE-3: objects are overwritten and deleted at a node, while the cache's files are damaged,
@@ -186,6 +187,7 @@ def run_seed(chance, writer, start_gateway, prefix):
     gateway.wait_for_problem("the disk is too full for")
 
 
+@costly
 def test_a_missing_or_shared_directory_is_reported_and_retried(nodes, start, folder):
     body = put(nodes, "shared", 2 * MIB)
     first = Gateway(nodes, start, folder / "disk/cache", "64MiB")

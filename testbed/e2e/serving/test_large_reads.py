@@ -9,7 +9,7 @@ import ssl
 from urllib.parse import urlsplit
 
 import pytest
-from harness import client, free_port, shared, wait_ready
+from harness import client, costly, free_port, shared, wait_ready
 from support.metrics import metric_sum
 from support.units import MIB
 
@@ -51,6 +51,7 @@ def test_cached_reads_fetch_nothing_from_peers_and_are_never_stale():
         assert get(reader, "model") == BODY[::-1]
 
 
+@costly
 def test_small_ranges_cross_the_network_without_their_blocks():
     with shared(4, 1) as cluster:
         s3 = cluster.s3(1)

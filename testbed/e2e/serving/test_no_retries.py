@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from harness import shared, until
+from harness import costly, shared, until
 from objects import listed, put_in_parts, wait_full_width
 
 MIB = 1 << 20
@@ -118,6 +118,7 @@ def test_rolling_restart_fails_no_request(cluster_in_memory):
     wait_full_width(cluster, "strict", ["long"])
 
 
+@costly
 @pytest.mark.parametrize(("size", "rounds"), [(1000, 60), (9 * MIB, 4)])
 def test_unconditional_writers_of_a_hot_key_all_succeed(cluster, size, rounds):
     bodies = [bytes([number]) * size for number in range(8)]

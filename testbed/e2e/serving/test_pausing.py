@@ -3,12 +3,13 @@
 import os
 import time
 
-from harness import in_ci_over
+from harness import costly, in_ci_over
 
 # Whoever is held up is told 503, or waits for 50 s for his turn.
 HELD_UP_SECONDS = 45
 
 
+@costly
 @in_ci_over("https")
 def test_clients_that_pause_hold_up_nobody(cluster):
     """Twenty clients read a byte of 64 MiB and stop. Others read and write through the same node at once and without a

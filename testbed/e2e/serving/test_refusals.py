@@ -10,7 +10,7 @@ import urllib.parse
 
 import daemon_logs
 import pytest
-from harness import BIN, TIMEOUT, Daemon, client, free_port, is_taken, run, until, wait_ready
+from harness import BIN, TIMEOUT, Daemon, client, costly, free_port, is_taken, run, until, wait_ready
 
 ENV = {
     "HOLDFAST_ROOT_USER": "someuser",
@@ -159,6 +159,7 @@ def test_one_wrong_clock_stops_nobody_else(trio, ahead):
     assert "clock check with" in wrong.output(), wrong.output()[-2000:]
 
 
+@costly
 def test_clocks_that_were_ahead_once(trio, ahead):
     """Three nodes whose clocks are all ahead take writes; with the clocks right again every kind of write goes on, at
     once and after another restart. Drives hold promises of that future, each another one: writes were 503 until real

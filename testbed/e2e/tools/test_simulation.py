@@ -256,6 +256,7 @@ def test_options_that_cancel_each_other_are_refused(option, value):
     assert done.returncode != 0 and "leaves none" in done.stderr
 
 
+@costly
 def test_two_runs_of_a_seed_are_equal():
     simulate("--seeds 1 --twice --shapes 3x1 --workloads uploads,copies,events,locks,encryption,buckets,pools")
 
@@ -273,17 +274,20 @@ def test_a_run_does_not_depend_on_its_path_environment_or_logs(folder):
     assert " s node3 INFO holdfast_daemon::run::readiness: ready" in other.stderr
 
 
+@costly
 def test_a_rolling_restart_never_costs_the_quorum():
     summary = simulate("--seeds 1 --shapes 4x1 --workloads uploads,copies --faults rolling --overlap 1 --clients 4")
     assert "fault: no quorum" not in summary["explained"], summary
 
 
+@costly
 @pytest.mark.parametrize("shape", ["4x1", "1x4"])
 def test_a_drive_that_is_rolled_back_is_rebuilt(shape):
     summary = simulate(f"--seeds 1 --shapes {shape} --workloads objects --faults rollback --overlap 1")
     assert summary["faults"]["rollback"] >= 2, summary
 
 
+@costly
 @pytest.mark.parametrize("disaster", [*LOST_NODES.split(","), "full-cluster", "slow-drive", "partial-partition"])
 def test_the_advice_of_status_restores_full_redundancy_after_a_disaster(disaster):
     summary = simulate(f"--seeds 1..2 --shapes 4x4 --disasters {disaster}", requests=5)
