@@ -5,7 +5,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from harness import shared, until
+from harness import costly, shared, until
 from support.pools import operator
 
 
@@ -60,6 +60,7 @@ def assert_uses_all_runtimes(cluster, job):
     assert min(used.values()) > used.total() / 7 / 5, used
 
 
+@costly
 def test_a_rebuild_and_a_move_use_all_runtimes():
     with shared(2, 2, env={"HOLDFAST_RUNTIMES": "8"}) as cluster:
         s3 = cluster.s3(1)

@@ -11,7 +11,7 @@ import boto3
 import pytest
 import urllib3
 from botocore.exceptions import ClientError
-from harness import client, run
+from harness import client, costly, run
 
 CASES = r"""
 import shutil
@@ -85,6 +85,7 @@ def test_skipped(): Path("fixed").exists() or pytest.skip("a tool is missing")
 """
 
 
+@costly
 @pytest.mark.parametrize("workers", [0, 2])
 def test_a_second_run_repeats_only_the_tests_that_have_not_passed(tmp_path, workers):
     (tmp_path / "test_cases.py").write_text(RESUMED_CASES)

@@ -2,7 +2,7 @@
 
 import json
 
-from harness import BIN, run, shared
+from harness import BIN, costly, run, shared
 
 
 def interleave(cluster, workloads, *options, check=True):
@@ -10,6 +10,7 @@ def interleave(cluster, workloads, *options, check=True):
     return run(*command, "--json", *options, check=check, timeout=400)
 
 
+@costly
 def test_comparison_sees_extra_work_and_wrong_bytes():
     with shared(1, 1) as cluster:
         row = json.loads(interleave(cluster, "range:4", "--extra-requests", 150).stdout)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from harness import BIN, ROOT, Cluster, free_port, is_taken, run, shared, until
+from harness import BIN, ROOT, Cluster, costly, free_port, is_taken, run, shared, until
 from support.metrics import samples, scrape
 
 SECRET = "0123456789abcdef0123456789abcdef"
@@ -64,6 +64,7 @@ def write_plan(folder: Path, cluster: Cluster, way: str, machines: list[str]) ->
     return plan
 
 
+@costly
 def test_a_matrix_of_two_machines(clusters: list[Cluster], load_machines: list[str], tmp_path: Path) -> None:
     """Goal: plain and TLS end up in one report, and nothing stays on the servers. Method: first the cluster without
     TLS, then the one with it, which takes in the result of the first."""
@@ -92,6 +93,7 @@ def test_the_small_matrix_takes_clusters(clusters: list[Cluster]) -> None:
     assert len(done.stdout.splitlines()) == 36 and "DELETE 64 MiB, TLS" in done.stdout, done
 
 
+@costly
 def test_a_cached_get_is_served_from_the_read_cache_and_a_cold_get_is_not(tmp_path: Path) -> None:
     plan = tmp_path / "plan.toml"
     plan.write_text('objects = { "1MiB" = 4 }\nseconds = 1\nwarm_up = 0\nput_space = "8MiB"\nconcurrency = 2')

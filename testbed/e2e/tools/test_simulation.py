@@ -296,11 +296,13 @@ def test_the_advice_of_status_restores_full_redundancy_after_a_disaster(disaster
         assert summary["rare_paths"]["remedy: deletion"] == 2, summary
 
 
+@costly
 def test_a_wait_that_status_hides_is_caught(folder):
     (report,), printed = run(f"testbed reliability --only controls --bugs wait-hidden --evidence {folder}")
     assert "status shows no problem, but work has waited" in report["violations"][0], printed
 
 
+@costly
 def test_concurrent_writers_all_succeed():
     summary = simulate("--seeds 1 --shapes 4x1 --workloads uploads,writers --faults none --clients 8 --burst 30")
     assert not summary["explained"], summary

@@ -4,7 +4,7 @@ import uuid
 
 import pytest
 from console import console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 
 ODD = "a b+c?d#%20 日本.txt"
 
@@ -64,6 +64,7 @@ def test_rename_keeps_the_attributes_and_refuses_a_name_in_use(tab, s3):
     assert "AllUsers" in str(s3.get_object_acl(**at)["Grants"])
 
 
+@costly
 def test_folders_are_renamed_and_copied_around_existing_objects(tab, s3):
     bucket = create(s3, {"a/": b"", "a/1": b"1", "a/d/2": b"2", "ab": b"3", "b/": b"", "b/1": b"old"})
     other = create(s3, {})
@@ -82,6 +83,7 @@ def test_folders_are_renamed_and_copied_around_existing_objects(tab, s3):
     assert contents(s3, bucket) == {"a/1": b"1", "b/d/2": b"2", "ab": b"3", "b/": b"", "b/1": b"old"}
 
 
+@costly
 def test_rename_keeps_an_original_whose_copy_is_unconfirmed_or_outdated(tab, s3):
     bucket = create(s3, {"a": b"first"})
 

@@ -5,7 +5,7 @@ import re
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 
 CHANGED = "has changed since this page was loaded"
 
@@ -79,6 +79,7 @@ def test_lifecycle_form_shows_and_keeps_every_condition(tab, s3, bucket):
     expect(summary).to_be_in_viewport(ratio=1)
 
 
+@costly
 def test_rule_dialogs_change_one_rule_of_the_stored_list(tab, s3, bucket):
     put_rules(s3, bucket, rule("removed"))
     tab.open("settings", bucket=bucket)
@@ -101,6 +102,7 @@ def test_rule_dialogs_change_one_rule_of_the_stored_list(tab, s3, bucket):
     assert get_rules(s3, bucket) == [rule("first", Status="Disabled")]
 
 
+@costly
 def test_change_between_the_last_read_and_the_write_is_kept(tab, s3, bucket):
     def overtake(route):
         if route.request.method == "PUT":
@@ -117,6 +119,7 @@ def test_change_between_the_last_read_and_the_write_is_kept(tab, s3, bucket):
         assert get_rules(s3, bucket) == [rule(name)]
 
 
+@costly
 def test_policy_dialogs_keep_newer_statements(tab, s3, bucket):
     def put(*statements):
         s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": statements}))
@@ -184,6 +187,7 @@ def test_a_refresh_keeps_selected_text(tab):
     assert tab.page.evaluate("String(getSelection())") == old.text_content()
 
 
+@costly
 def test_stale_bucket_forms_are_refused(tab, cluster, s3, bucket):
     at = {"Bucket": bucket}
     default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}, "BucketKeyEnabled": True}
@@ -211,6 +215,7 @@ def test_stale_bucket_forms_are_refused(tab, cluster, s3, bucket):
     assert s3.get_bucket_encryption(**at)["ServerSideEncryptionConfiguration"]["Rules"] == [default]
 
 
+@costly
 def test_unreadable_settings_are_not_shown_as_empty(tabs, cluster, s3, bucket):
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
     deny = allow("s3:GetBucketAcl s3:GetBucketPublicAccessBlock", "*", Effect="Deny")
@@ -221,6 +226,7 @@ def test_unreadable_settings_are_not_shown_as_empty(tabs, cluster, s3, bucket):
     tab.sees("You may not read the bucket's ACL")
 
 
+@costly
 def test_object_forms_leave_a_replaced_object_alone(tab, s3, bucket):
     at = {"Bucket": bucket, "Key": "k"}
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
@@ -239,6 +245,7 @@ def test_object_forms_leave_a_replaced_object_alone(tab, s3, bucket):
     refused(tab, "Save", "503")
 
 
+@costly
 def test_delete_keeps_objects_that_were_not_counted(tab, s3, bucket):
     s3.put_object(Bucket=bucket, Key="dir/old")
     tab.open("objects", bucket=bucket)
@@ -250,6 +257,7 @@ def test_delete_keeps_objects_that_were_not_counted(tab, s3, bucket):
     assert [it["Key"] for it in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["dir/new"]
 
 
+@costly
 def test_create_forms_do_not_change_what_exists(tab, cluster, s3, bucket):
     s3.put_object(Bucket=bucket, Key="dir/", Metadata={"mode": "755"})
     tab.open("objects", bucket=bucket)

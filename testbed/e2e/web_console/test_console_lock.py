@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 from console import console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +44,7 @@ def test_settings_enable_object_lock_with_a_default_retention(tab, cluster):
     tab.sees("New versions have no retention by default.")
 
 
+@costly
 def test_new_buckets_get_versioning_or_object_lock(tab, cluster):
     s3 = cluster.s3()
     for bucket, option, lock_controls in [("versioned", "Versioning", 0), ("locked", "Object lock", 1)]:
@@ -60,6 +61,7 @@ def test_new_buckets_get_versioning_or_object_lock(tab, cluster):
         assert tab.button("Place legal hold").count() == lock_controls
 
 
+@costly
 def test_deleting_a_retained_version_needs_the_bypass(tab, cluster):
     s3 = cluster.s3()
     s3.create_bucket(Bucket="retained", ObjectLockEnabledForBucket=True)
@@ -75,6 +77,7 @@ def test_deleting_a_retained_version_needs_the_bypass(tab, cluster):
     assert "Versions" not in s3.list_object_versions(Bucket="retained")
 
 
+@costly
 def test_object_page_edits_retention_and_legal_hold(tab, cluster):
     s3 = cluster.s3()
     s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)

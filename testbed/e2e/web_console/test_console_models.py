@@ -7,7 +7,7 @@ import re
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 from huggingface_hub import HfApi, errors
 from support import minio_admin
 from support.hub_models import content_key, damage, put
@@ -202,6 +202,7 @@ def test_a_huge_or_malformed_card_takes_bounded_work(tab, cluster):
     assert len(tab.page.locator(".markdown").text_content()) < 200_000
 
 
+@costly
 def test_history_tags_and_rolls_back_and_removes(tab, cluster, hub, push):
     first = push("web/m", {"w.bin": WEIGHTS, "step": b"1"}, "Train for one epoch")
     second = push("web/m", {"step": b"2"}, "<b>Diverge</b>")
@@ -231,6 +232,7 @@ def test_history_tags_and_rolls_back_and_removes(tab, cluster, hub, push):
     assert hub.files("web/m") == {"w.bin": WEIGHTS, "step": b"1"}
 
 
+@costly
 @pytest.mark.parametrize("action", ["untag", "roll back", "remove", "remove untagged", "tag", "warm"])
 def test_an_action_on_a_page_that_is_out_of_date_is_refused(tab, cluster, push, action):
     name = "stale/" + action.replace(" ", "-")

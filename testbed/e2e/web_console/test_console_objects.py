@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import shared, until
+from harness import costly, shared, until
 
 PART = 16 << 20
 HOSTILE = [
@@ -61,6 +61,7 @@ def read(s3, bucket, key):
     return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
 
 
+@costly
 def test_browse_jump_search_and_delete_a_folder(tab, s3, bucket):
     logs = {f"logs/{n:03}.log": b"x" for n in range(230)}
     put_all(s3, bucket, logs | {"logs/old/Needle.log": b"", "logs-kept": b"", "logs2/kept": b""})
@@ -127,6 +128,7 @@ def test_html_and_svg_objects_cannot_run(tab, s3, bucket):
     assert tab.page.evaluate("[localStorage.ran, document.cookie]") == [None, ""]
 
 
+@costly
 def test_previews_and_damaged_headers(tab, s3, bucket):
     pyarrow = pytest.importorskip("pyarrow")
     from pyarrow import parquet
@@ -159,6 +161,7 @@ def test_previews_and_damaged_headers(tab, s3, bucket):
     expect(tab.page.locator("audio")).to_have_js_property("duration", 1)
 
 
+@costly
 def test_edit_metadata_and_tags(tab, s3, bucket):
     at = {"Bucket": bucket, "Key": "a b+c"}
     s3.put_object(**at, Body=b"text", CacheControl="max-age=5", ACL="public-read", Metadata={"kept": "1"})

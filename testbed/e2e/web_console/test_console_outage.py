@@ -5,7 +5,7 @@ import re
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import BIN, run, shared, until
+from harness import BIN, costly, run, shared, until
 
 NOISE = re.compile("transport error|os error|upgrade all nodes|are upgraded|set recover|pool abandon|lost drive")
 
@@ -18,6 +18,7 @@ def check_status(cluster, sentence):
     assert not NOISE.search(text := status()), text
 
 
+@costly
 def test_drives_that_were_taken_offline_are_not_called_lost(tabs):
     with shared(1, 4) as cluster:
         tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
