@@ -20,6 +20,8 @@ DEPLOY = "deploy.md: 5. Create credentials and certificates"
 STAND_INS = """
 all() { bash -c "${1//\\/etc/../node/etc}"; }
 adminctl() { :; }
+chown() { :; }
+systemctl() { :; }
 skopeo() { :; }
 kubectl() { openssl rand -hex 8; }
 helm() { openssl rand -hex 8; }
@@ -30,6 +32,9 @@ date() { echo today; }
 def type_in(directory, block):
     """Goes on after a failed command, as an interactive shell does. Returns the files and the secret variables."""
     directory.mkdir(exist_ok=True)
+    if "all " not in block:
+        # It is typed on the node itself, whose settings must not be those of this machine.
+        block = block.replace("/etc/default/", "./")
     script = f"{STAND_INS}\n{{\n{block}\n}} >&2\nenv | grep _PASSWORD="
     done = run("bash", "-c", script, cwd=directory, env={"PATH": os.environ["PATH"]}, check=False)
     files = {path.relative_to(directory).as_posix(): path for path in directory.rglob("*") if path.is_file()}
@@ -39,8 +44,8 @@ def type_in(directory, block):
 def test_the_known_recipes_are_found():
     assert DEPLOY in RECIPES
     assert {name.partition(".md")[0] for name in RECIPES} >= {
-        "applications",
         "kubernetes",
+        "one-machine",
         "provisioning",
         "quickstart",
     }
