@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from event_targets import Webhook, set_rule
-from harness import client, free_port, shared, until, wait_ready
+from harness import client, costly, free_port, shared, until, wait_ready
 from support.single_node import KEYS
 
 PAGES = {
@@ -47,6 +47,7 @@ def anonymous_status(cluster, path):
         return error.code
 
 
+@costly
 def test_a_failing_target_is_shown_and_its_events_are_discarded(tab, cluster):
     cluster.adminctl("events", "set", "jobs:webhook", "endpoint=http://127.0.0.1/", "enable=off")
     cluster.s3().create_bucket(Bucket="watched")
@@ -96,6 +97,7 @@ def test_a_webhook_is_added_gets_events_and_is_removed(tab, cluster):
     cluster.s3().delete_bucket(Bucket="announced")
 
 
+@costly
 @pytest.mark.parametrize(
     ("kind", "fields"),
     [
@@ -114,6 +116,7 @@ def test_a_broker_is_added_after_its_name_is_corrected(tab, cluster, kind, field
     cluster.adminctl("events", "remove", f"broker:{kind}")
 
 
+@costly
 def test_event_rules_are_added_edited_and_removed(tab, cluster):
     arn = "arn:minio:sqs::rules:webhook"
     cluster.adminctl("events", "set", "rules:webhook", "endpoint=http://127.0.0.1/", "enable=off")
@@ -148,6 +151,7 @@ def test_event_rules_are_added_edited_and_removed(tab, cluster):
     cluster.adminctl("events", "remove", "rules:webhook")
 
 
+@costly
 def test_a_job_is_paused_and_cancelled(tab, cluster):
     tab.open("jobs")
     rows = tab.scope().get_by_role("row")
@@ -162,6 +166,7 @@ def test_a_job_is_paused_and_cancelled(tab, cluster):
     cluster.adminctl("jobs", "pace", "rewrap", 100)
 
 
+@costly
 def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):
     tab.open("kms")
     tab.click("Create key")
@@ -188,6 +193,7 @@ def test_a_missing_root_key_is_not_ok_even_before_the_first_key(tabs, start, fol
     expect(row).to_contain_text(re.compile("set HOLDFAST_KMS_KEY.*Needs attention"))
 
 
+@costly
 def test_an_administrator_chooses_the_id_and_secret_of_a_key(tab, cluster):
     def fill(access_key, secret_key):
         tab.click("Create access key")
@@ -263,6 +269,7 @@ def test_users_groups_policies_and_keys(tab, tabs, cluster):
     assert [user["policies"] for user in cluster.ask("user", "list") if user["user"] == "ann"] == [["readonly"]]
 
 
+@costly
 def test_default_encryption_is_set_and_survives_a_change_of_metadata(tab, cluster):
     s3 = cluster.s3(1)
     s3.create_bucket(Bucket="vault")
@@ -290,6 +297,7 @@ def test_default_encryption_is_set_and_survives_a_change_of_metadata(tab, cluste
     assert (head["ContentType"], head["SSEKMSKeyId"]) == ("text/x-changed", "default")
 
 
+@costly
 def test_bucket_quota(tab, cluster):
     s3 = cluster.s3(1)
     s3.create_bucket(Bucket="capped")
@@ -383,6 +391,7 @@ def test_charts_show_requests_to_other_nodes(tab, cluster):
     until("the chart should show traffic", has_traffic)
 
 
+@costly
 def test_drive_commands_reach_the_node_that_owns_the_drive(tab, cluster):
     cluster.wait_healthy()
     tab.open("overview")

@@ -5,7 +5,7 @@ import re
 
 import pytest
 from console import console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 from support.pools import fill, operator, stored
 
 
@@ -15,6 +15,7 @@ def cluster():
         yield made
 
 
+@costly
 def test_the_console_adds_and_decommissions_a_pool(cluster, tabs):
     fill(cluster.s3(1), 10)
     volumes = cluster.start_pool(1, 4)

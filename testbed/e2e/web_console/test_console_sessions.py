@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import ROOT, TIMEOUT, client, free_port, is_taken, shared, until, wait_ready
+from harness import ROOT, TIMEOUT, client, costly, free_port, is_taken, shared, until, wait_ready
 from identity_provider import Provider
 from support.console_api import post_keys, send, sign_in
 
@@ -247,6 +247,7 @@ def test_openid_sign_in(tabs, provider, urls):
     expect(tab.button("Sign in")).to_be_visible()
 
 
+@costly
 def test_a_gateway_behind_a_proxy_with_a_path_prefix(tabs, cluster, start):
     port, console_port = free_port(), free_port()
     env = {name: cluster.facts["env"][name] for name in cluster.facts["env"] if name != "HOLDFAST_VOLUMES"}
@@ -281,6 +282,7 @@ def test_a_gateway_behind_a_proxy_with_a_path_prefix(tabs, cluster, start):
         proxy.shutdown()
 
 
+@costly
 def test_an_upload_over_tls_survives_killing_the_consoles_node(tabs, folder):
     """The node dies between the parts of an upload. The session and the upload continue when it is back."""
     file = folder / "large.bin"

@@ -7,7 +7,7 @@ import random
 
 import pytest
 from console import console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 
 ROWS = [["name, first, last", "price"], ['Zoë "Z"; Ltd', "1,5 €"], ["Ann", ""]]
 CELLS = "rows => rows.map(row => [...row.cells].map(cell => cell.textContent))"
@@ -43,6 +43,7 @@ def saved(rows=ROWS, **dialect):
     return text.getvalue()
 
 
+@costly
 def test_csv_encodings_separators_and_titles(tab, preview):
     files = {
         "bom.csv": saved(quoting=csv.QUOTE_ALL).encode("utf-8-sig"),
@@ -82,6 +83,7 @@ def test_random_tables_are_read_as_python_wrote_them(tab):
         assert found == rows, text
 
 
+@costly
 def test_parquet_types_of_duckdb_and_pyarrow(preview, tmp_path):
     duckdb = pytest.importorskip("duckdb")
     parquet = pytest.importorskip("pyarrow.parquet")

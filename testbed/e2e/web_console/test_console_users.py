@@ -4,7 +4,7 @@ import json
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import client, shared
+from harness import client, costly, shared
 from support.s3_calls import allow_public_acls
 
 FILES = "s3:GetObject s3:PutObject s3:DeleteObject"
@@ -52,6 +52,7 @@ def test_a_user_with_one_prefix_clicks_through_to_it_and_renames_there(sign_in, 
     tab.sees("AccessDenied")
 
 
+@costly
 def test_a_bucket_policy_leads_only_its_principal_to_an_upload_folder(sign_in, cluster):
     carl, dora = (add_user(cluster, name, allow("s3:GetObject", "absent/*")) for name in ("carl", "dora"))
     cluster.s3().create_bucket(Bucket="drop")
@@ -64,6 +65,7 @@ def test_a_bucket_policy_leads_only_its_principal_to_an_upload_folder(sign_in, c
     sign_in(dora).sees("No buckets that you may use")
 
 
+@costly
 def test_name_patterns_offer_the_controls_that_they_allow(sign_in, cluster):
     patterns = [allow(FILES, "first/report-?.csv"), allow("s3:*", "team-*")]
     tab = sign_in(add_user(cluster, "erin", may_list("first", "report-*", "notes*"), *patterns))
@@ -84,6 +86,7 @@ def test_name_patterns_offer_the_controls_that_they_allow(sign_in, cluster):
     expect(offered).to_have_count(0)
 
 
+@costly
 def test_a_user_changes_their_password_and_stays_signed_in(sign_in, cluster):
     name, old = add_user(cluster, "fred", allow("s3:ListBucket", "first"))
     new = "a new password"

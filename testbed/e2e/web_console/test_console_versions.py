@@ -2,7 +2,7 @@
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import shared
+from harness import costly, shared
 from support.s3_calls import ids, read, write
 
 
@@ -31,6 +31,7 @@ def control(tab, version, name):
     return tab.page.locator("tr", has_text=version).get_by_role("button", name=name, exact=True)
 
 
+@costly
 def test_settings_edit_versioning_and_rules_for_versions(tab, s3):
     s3.create_bucket(Bucket="settings")
     tab.open("settings", bucket="settings")
@@ -89,6 +90,7 @@ def test_preview_download_restore_and_delete_a_version(tab, tabs, cluster, s3):
     expect(reader.button("Download version")).to_have_count(2)
 
 
+@costly
 def test_find_and_restore_deleted_objects(tab, s3):
     create_versioned(s3, "bin")
     for key in ("dir/a", "dir/b", "live"):
@@ -130,6 +132,7 @@ def test_restore_spares_an_upload_that_replaced_the_null_marker(tab, s3):
     assert read(s3, "paused", "k") == b"new"
 
 
+@costly
 def test_a_folder_shows_an_object_behind_many_delete_markers(tab, s3):
     create_versioned(s3, "littered")
     for batch in range(6):

@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from console import Tab, add_user, allow, console_url, expect, root_keys
-from harness import client, free_port, is_ready, shared, until
+from harness import client, costly, free_port, is_ready, shared, until
 from identity_provider import Provider
 from support.cache_gateway import Gateway
 from support.console_api import send, sign_in
@@ -139,6 +139,7 @@ def test_pages_can_neither_use_nor_replace_the_session(cluster, uploader, proxie
     assert "Contents" not in s3.list_objects_v2(Bucket="pages", Prefix="written")
 
 
+@costly
 def test_reports_with_scripts_and_pdfs_open_through_presigned_urls(cluster, proxied, open_tab):
     s3 = client(proxied[0], *root_keys(cluster))
     s3.put_object(Bucket="pages", Key="a.pdf", Body=PDF, ContentType="application/pdf")
