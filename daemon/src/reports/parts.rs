@@ -10,6 +10,7 @@ use holdfast_admin::{
     reports::{ReportStream, keys},
 };
 use holdfast_drive_api::node::Node as _;
+use holdfast_node::cluster::widening_space::{find_full_disk, pools_to_widen};
 use holdfast_placement::{PoolSpec, volume_warnings};
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
 use holdfast_types::{
@@ -79,7 +80,19 @@ impl NodeParts {
         let sources = self.sources.clone();
         let mut warnings = self.warnings();
         let commit = self.commit.to_owned();
+        let layout = sources.engine.membership.current_layout();
+        let widened = pools_to_widen(&self.pools, &layout);
         one(async move {
+            if !widened.is_empty() {
+                let cluster = sources.engine.overview.cluster().await;
+                let full = find_full_disk(&widened, &layout, &cluster, &sources.sizes);
+                // The warnings about added drives come first among those about volumes.
+                let advice = warnings.iter_mut().find(|it| it.kind == WarningKind::Volumes);
+                if let Some((advice, full)) = advice.zip(full) {
+                    advice.text =
+                        format!("{}. Before `pool widen`, make room: {full}", advice.text);
+                }
+            }
             let abandoned = async { sources.abandoned_counter()?.look().await };
             let ring = keys::status(&sources.engine.keys);
             let backup = tokio::time::timeout(BACKUP_TIME, backup_state(&sources));

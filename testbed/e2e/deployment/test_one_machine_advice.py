@@ -55,6 +55,12 @@ class Owner:
         self.node.daemon.stop()
         self.start()
 
+    def add(self, mib):
+        path = self.node.path(len(self.volumes) + 1)
+        self.plug(path, self.buy(mib))
+        self.volumes.append(path)
+        self.restart()
+
     def store(self, key):
         body = os.urandom(OBJECT_BYTES)
         if is_stored := self.node.put(key, body):
@@ -159,10 +165,7 @@ def full_disk(owner):
 
 
 def added_disk(owner):
-    path = owner.node.path(len(owner.volumes) + 1)
-    owner.plug(path, owner.buy(max(map(owner.size, owner.volumes))))
-    owner.volumes.append(path)
-    owner.restart()
+    owner.add(max(map(owner.size, owner.volumes)))
     assert "--force" not in owner.status()
     owner.follow_status("volumes-differ")
     drives = len(owner.volumes)
@@ -188,6 +191,18 @@ def test_the_advice_of_status_keeps_every_object_and_restores_writes(node, sizes
         node.until("the log should name the small disk", lambda: named in node.daemon.output())
     for bad_day in (bad_sector, missing_disk, full_disk, added_disk):
         bad_day(owner)
+
+
+@pytest.mark.long("CI adds a mirror to a disk that has room")
+def test_status_makes_room_on_a_disk_that_is_too_full_to_begin_a_widening(node):
+    owner = Owner(node, [64])
+    until("the disk should fill up", lambda: not owner.store(os.urandom(4).hex()))
+    owner.add(128)
+    [advice] = [line for line in owner.problems() if "[volumes-differ]" in line]
+    assert f"make room: http://127.0.0.1:{node.port}{owner.volumes[0]} has" in advice
+    owner.act_on(advice, [])
+    assert "make room" not in owner.status()
+    owner.follow_status("volumes-differ")
 
 
 @needs_xfs

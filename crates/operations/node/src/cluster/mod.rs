@@ -13,6 +13,7 @@
 //! | [`wait_logger`] | the log lines of a node that cannot start yet |
 //! | [`peers`] | the links to other nodes, by URL |
 //! | [`worker_peers`] | the queries with which nodes choose the one that runs a worker |
+//! | [`widening_space`] | the free space that a widening needs to begin |
 //! | [`nodes`] | the layout's nodes, and whether enough of them are online |
 
 pub mod addresses;
@@ -27,4 +28,5 @@ pub mod peers;
 pub mod unlisted_nodes;
 pub mod wait_logger;
 pub(crate) mod widening_check;
+pub mod widening_space;
 pub mod worker_peers;

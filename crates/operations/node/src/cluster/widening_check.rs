@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream::BoxStream};
 use holdfast_types::drive_path::volume_of;
 use serde::{Deserialize, Serialize};
 
+use super::widening_space::empty_drive_bytes;
 use crate::{
     drives::{
         directories::DriveDirectories,
@@ -18,9 +19,6 @@ use crate::{
     },
     node_sizes::NodeSizes,
 };
-
-/// The number of log segments that a drive has once it serves, including the spare ones.
-const FIRST_SEGMENTS: u64 = 7;
 
 /// Asks a node whether it can create drives. The reply is a [`WideningReply`].
 #[derive(Serialize, Deserialize)]
@@ -77,7 +75,7 @@ impl WideningQuery {
             let found = storage.file_system(path);
             let found = found.ok_or_else(|| format!("{path}: cannot read the size of its disk"))?;
             let drive = sizes.for_capacity(found.capacity_bytes).on_shared_disk();
-            let empty_drive_bytes = FIRST_SEGMENTS * drive.segment_bytes + drive.volumes.first / 2;
+            let empty_drive_bytes = empty_drive_bytes(sizes, found.capacity_bytes);
             let free_bytes =
                 found.free_bytes.saturating_sub(drive.volumes.reserve + empty_drive_bytes);
             Ok(VolumeSpace { device: found.device, free_bytes, empty_drive_bytes })

@@ -15,7 +15,7 @@ use holdfast_engine::LargeKeys;
 use holdfast_engine_api::StoreError;
 use holdfast_placement::{
     DriveSlot, Endpoint, Layout, ParitySettings, PlanError, PoolChange, PoolShape, PoolSpace,
-    PoolSpec, PoolState, WORK_RESERVE_PERCENT, WideningOutcome, kept_parity, parse_volumes,
+    PoolSpec, PoolState, WideningOutcome, kept_parity, parse_volumes,
 };
 use holdfast_services::control::CommandOptions;
 use holdfast_types::{
@@ -29,7 +29,10 @@ use holdfast_types::{
 use super::{
     PoolManager, adding::by_node, check_changeable, invalid, refused, shorten, view::plan_view,
 };
-use crate::cluster::widening_check::{VolumeSpace, WideningQuery, WideningReply};
+use crate::cluster::{
+    widening_check::{VolumeSpace, WideningQuery, WideningReply},
+    widening_space::check_disk,
+};
 
 /// The time limit for a node to check its volumes.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -320,17 +323,10 @@ fn usable_bytes(
                 old.iter().map(|it| it.free_bytes).sum(),
             ),
         };
-        let needed = count * space.empty_drive_bytes + all / 100 * WORK_RESERVE_PERCENT;
-        if free <= needed {
-            return Err(format!(
-                "the data does not fit: {}{} has {} free, and the move needs more than {} to \
-                 begin; delete objects, or add capacity with `adminctl pool add`",
-                joining.nodes[first.node.get()].url,
-                volume_of(&first.path),
-                show_bytes(free),
-                show_bytes(needed)
-            ));
-        }
+        let disk = (joining.nodes[first.node.get()].url.as_str(), first.path.as_str());
+        check_disk(disk, (all, free), count * space.empty_drive_bytes).map_err(|why| {
+            format!("the data does not fit: {why}; or add capacity with `adminctl pool add`")
+        })?;
         smallest = smallest.min(all / count);
     }
     Ok(pool.usable_bytes(|_| Some(smallest)).unwrap_or_default())
