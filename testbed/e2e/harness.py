@@ -203,7 +203,7 @@ class Cluster:
 
 
 # `.ci/run` has a time limit, and most tests take less than a CPU second.
-costly = pytest.mark.long("it takes more than five CPU seconds")
+costly = pytest.mark.long("it takes more than four CPU seconds")
 
 
 def in_ci_over(transport: str) -> pytest.MarkDecorator:

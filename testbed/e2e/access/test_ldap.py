@@ -132,6 +132,7 @@ def test_refresh_follows_the_server_but_not_its_outage(slapd, node):
     assert "readonly" in node.mc("idp", "ldap", "policy", "detach", "new", "readonly", "--user", user)
 
 
+@costly
 def test_console_accepts_ldap_and_local_users(slapd, node, tabs):
     node.adminctl("policy", "attach", "consoleAdmin", "--to", slapd.add_user("fay"))
     node.mc("admin", "user", "add", "new", "local-user", "local-password", keys=node.sign_in("fay"))
@@ -290,6 +291,7 @@ def test_the_import_at_startup_suspends_users_who_have_left(slapd, folder):
         assert [node.put(key) for key in keys] == ["InvalidAccessKeyId"] * 2
 
 
+@costly
 def test_an_import_without_ldap_settings_disables_the_keys_of_ldap_users(slapd, folder):
     user = slapd.add_user("early")
     login = {"SOURCE_ACCESS_KEY": ACCESS_KEY, "SOURCE_SECRET_KEY": SECRET_KEY}

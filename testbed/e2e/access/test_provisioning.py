@@ -413,6 +413,7 @@ def test_default_buckets_get_their_policy_only_when_they_are_created(node):
     assert node.anonymous("GET", "open") == 403
 
 
+@costly
 def test_nodes_that_start_together_apply_the_file_once(folder):
     (folder / "provision.yaml").write_text(MANUAL)
     env = {"HOLDFAST_PROVISION_FILE": str(folder / "provision.yaml"), "BACKUP_PASSWORD": "password-1"}

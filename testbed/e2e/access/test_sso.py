@@ -217,6 +217,7 @@ def test_a_workload_creates_no_key_unless_a_policy_allows_it(cluster, providers,
     assert "do not allow admin:CreateServiceAccount" in str(refusal)
 
 
+@costly
 def test_a_key_never_gets_the_permissions_of_another_client(cluster, providers, mc):
     endpoint = cluster.endpoints[0]
 

@@ -189,6 +189,7 @@ def mc(cluster, tmp_path_factory):
     return call
 
 
+@costly
 def test_mc_moves_files(mc, tmp_path):
     """What people do every day: files in and out, whatever their names; lists, searches, removal."""
     there, back = tmp_path / "there", tmp_path / "back"
@@ -459,6 +460,7 @@ def test_policies_keep_the_meaning_of_the_api_they_came_through(cluster, mc, tmp
         client(cluster.endpoints[1], "by-adminctl", "a secret key").list_objects_v2(Bucket="docs")
 
 
+@costly
 def test_policy_limits_the_lifetime_of_service_accounts(cluster, mc, tmp_path):
     """`svc:DurationSeconds` also refuses a key that never expires, with the operator that MinIO has for that."""
     too_long = {"NumericGreaterThanIfExists": {"svc:DurationSeconds": "7200"}}

@@ -165,6 +165,7 @@ def test_the_debian_packages_have_no_lintian_errors(folder):
     run("lintian", "--allow-root", "--fail-on", "error", *folder.glob("*.deb"), timeout=900)
 
 
+@costly
 def test_the_tarball_makes_a_node(machine):
     """Goal: other distributions get the same node. Method: the sums, then the commands of docs/install.md, which an
     upgrade repeats."""

@@ -9,7 +9,7 @@ import signal
 
 import pytest
 from containers import Container
-from harness import BIN, client, free_port, is_ready, run, until, wait_ready
+from harness import BIN, client, costly, free_port, is_ready, run, until, wait_ready
 from rotting import flip, places
 from support.mounted_node import ENV, KEYS, needs_mounts, needs_xfs
 from support.mounted_node import node as node
@@ -122,6 +122,7 @@ def test_a_service_creates_no_store_in_a_mistyped_path_until_its_cluster_is_wipe
     node.serve("11...12", env=env)
 
 
+@costly
 @pytest.mark.parametrize("listed", [1, 2])
 def test_blank_nodes_with_old_volumes_create_no_store_before_their_peers_start(start, folder, listed):
     """Only the last of the listed nodes has kept its system disk."""

@@ -271,6 +271,7 @@ def test_drives_that_the_set_cannot_spare_stay_closed_and_unchanged(store):
     assert [last_batch(path) for path in store.paths[1:3]] == before
 
 
+@costly
 @shape(3, 1)
 def test_a_stale_drive_is_kept_while_an_object_needs_its_shard(store):
     """Drive 1 misses some objects, and drive 0 loses its shards of them. Only the stale drive has any."""
@@ -292,6 +293,7 @@ def test_a_stale_drive_is_kept_while_an_object_needs_its_shard(store):
     store.until("an operator should be able to give it up", lambda: store.set_aside() == [2])
 
 
+@costly
 @shape(3, 1)
 def test_a_stale_drive_is_rebuilt_once_the_others_are_healed(store):
     store.kill(1)

@@ -15,7 +15,7 @@ from http.client import HTTPException
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import is_ready, until
+from harness import costly, is_ready, until
 from rotting import flip, places
 from support.kms_nodes import BODY, FIRST, SECOND, SECRET, start_all
 from support.kms_nodes import node as node
@@ -290,6 +290,7 @@ def test_kes_settings_stop_the_start(node):
     assert "KES and MinIO KMS are not supported" in node.daemon.output()
 
 
+@costly
 def test_rewrap_reaches_every_version_once_and_changes_no_object(node):
     node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
     node.s3.put_bucket_versioning(Bucket="safe", VersioningConfiguration={"Status": "Enabled"})

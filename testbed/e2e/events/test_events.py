@@ -12,7 +12,7 @@ import urllib.request
 import pytest
 from botocore.exceptions import ClientError
 from event_targets import Webhook, key_of, serving, set_rule
-from harness import BIN, ROOT, Cluster, client, free_port, run, shared, until, wait_ready
+from harness import BIN, ROOT, Cluster, client, costly, free_port, run, shared, until, wait_ready
 from minio_server import MC
 from support.mc import mc_env
 
@@ -117,6 +117,7 @@ def test_invalid_rules_and_settings_are_refused(nodes, hook):
     assert "needs auth_token again" in moved.stderr
 
 
+@costly
 @needs_mc
 def test_mc_manages_targets_and_rules(nodes, hook, folder):
     def mc(*args, check=True):

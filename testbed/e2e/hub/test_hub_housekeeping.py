@@ -276,6 +276,7 @@ def test_a_deleted_repository_leaves_nothing(cluster, hub, api, reader, folder):
     create(api, "o/doomed")
 
 
+@costly
 def test_a_move_keeps_commits_tags_and_privacy(cluster, hub, api, reader, folder):
     commits = create(api, "o/before", 2, private=True)
     api.create_tag("o/before", tag="v1", revision=commits[0])

@@ -108,6 +108,7 @@ def test_the_drives_of_a_running_minio_are_refused(cluster, folder, step):
     assert step("finish")["finished"] == ["live"]
 
 
+@costly
 @needs_minio
 def test_the_online_import_adds_what_is_encrypted(cluster, folder, step):
     with running_minio(folder, volumes=["old"]) as minio:
@@ -307,6 +308,7 @@ def add_object(folder):
     shutil.copytree(folder / "old/d1/plain/d0", folder / "old/d1/plain/later")
 
 
+@costly
 def test_a_start_says_finished_only_about_the_drives_as_they_are(start, folder):
     expected = unpack("single", folder)
     old = folder / "old/d1"

@@ -255,6 +255,7 @@ def test_tags_that_minio_leaves_out_of_its_listing_are_unknown(job):
     job.step("finish", "--accept-unknown", "tags,keys")
 
 
+@costly
 @pytest.mark.parametrize(("status", "code"), [(404, ""), (404, "NoSuchBucket"), (200, ""), (405, "")])
 def test_a_setting_that_cannot_be_read_is_kept(job, status, code):
     def refuse(exchange):
@@ -369,6 +370,7 @@ def test_a_listing_that_loops_is_a_problem(job):
         assert "does not advance" in job.refusal(name)
 
 
+@costly
 @pytest.mark.parametrize("versioning", ["", "Enabled", "Suspended"])
 def test_keys_that_minio_starts_to_hide_still_follow_the_source(job, versioning):
     job.create("a/changed", "a/deleted", "a/tagged", versioned=bool(versioning))

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from harness import ROOT, run
+from harness import ROOT, costly, run
 
 RULES = ROOT / "packaging/prometheus/alerts.yaml"
 CHART_JOB = "holdfast/default/store"
@@ -102,6 +102,7 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
     check(down, query, {"{}": 0})
 
 
+@costly
 @pytest.mark.parametrize(
     ("metric", "alert", "quiet", "alarming"),
     [

@@ -18,6 +18,7 @@ def may_stop(cluster, node):
         return command, refused.code
 
 
+@costly
 def test_a_link_between_two_other_nodes_is_one_problem_and_keeps_the_rest_running():
     """Node 1 used to see nothing wrong, and allowed node 4 to stop, which ended all writes at nodes 2 and 3."""
     with shared(4, 1) as cluster:

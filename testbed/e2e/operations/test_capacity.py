@@ -17,6 +17,7 @@ def capacity(node):
     return json.loads(node.adminctl("--json", "status", "capacity"))
 
 
+@costly
 @needs_mounts
 @pytest.mark.parametrize("disks", ["unequal", "shared"])
 def test_reports_agree_and_predict_what_fits(node, disks):

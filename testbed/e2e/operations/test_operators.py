@@ -9,7 +9,7 @@ import urllib.error
 import urllib.request
 
 import pytest
-from harness import BIN, TIMEOUT, run, shared, until
+from harness import BIN, TIMEOUT, costly, run, shared, until
 
 NODES = 4
 PASSWORD_IN_KEY = "holiday/{}/photo"
@@ -94,6 +94,7 @@ def test_machines_are_compared(small):
     assert not [line for line in strange.stdout.splitlines() if line.startswith("pass")], strange.stdout
 
 
+@costly
 def test_an_archive_has_all_but_secrets(small, folder):
     """Files of every node, and no secret in any of them, though one was used as a key and is in a request."""
     for secret in small.secrets:

@@ -59,6 +59,7 @@ class NodeFilter(Relay):
             super().serve(near)
 
 
+@costly
 @pytest.mark.provokes(r"panicked at .*\n.*injected fault")
 def test_workers_that_panic_are_reported_replaced_and_restarted():
     env = {"RUST_BACKTRACE": "0", "HOLDFAST_AUDIT_FILE": "audit.jsonl"}

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import botocore.exceptions
 import pytest
-from harness import is_ready, run, until
+from harness import costly, is_ready, run, until
 from support.mc import find_mc
 from support.pools import ROOT, Site, fill, stored
 from support.releases import ADDS_A_LEVEL, LEVEL
@@ -60,6 +60,7 @@ def test_a_pool_is_retired_only_when_the_other_nodes_can_do_without_it(start, fo
     assert stored(site.s3(1)) == objects
 
 
+@costly
 def test_a_dead_pool_is_abandoned_and_brings_nothing_back(start, folder):
     site = Site(start, folder, [2, 2]).form()
     admin = site.admin()

@@ -210,6 +210,7 @@ def form_two_of_three_pools(start, folder):
     return site, fill(site.s3(), 20), site.admin()
 
 
+@costly
 def test_appending_the_argument_adds_the_pool_once_most_nodes_list_it(start, folder):
     site, objects, admin = form_two_of_three_pools(start, folder)
     site.serve(2)
@@ -305,6 +306,7 @@ def test_only_the_new_pools_share_moves_and_at_the_given_rate(make):
     assert progress["bytes_moved"] / (progress["finished_micros"] - progress["started_micros"]) * 1e6 < 1.1 * rate
 
 
+@costly
 def test_a_single_drive_grows_into_a_cluster(start, folder):
     ports = [free_port() for _ in range(3)]
     urls = [f"http://127.0.0.1:{port}" for port in ports]

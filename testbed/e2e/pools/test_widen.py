@@ -350,6 +350,7 @@ def test_old_and_new_volumes_work_before_during_and_after(disks):
         assert ("leave out" in disks.problems()) == (count == 4)
 
 
+@costly
 def test_one_drive_grows_to_four_and_then_five(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(1)
@@ -431,6 +432,7 @@ def test_restored_drives_are_kept_after_the_loss_is_accepted(disks):
     assert all((disks.path(disk) / "volumes").exists() for disk in (1, 2, 3, 4))
 
 
+@costly
 def test_a_cancelled_widening_leaves_the_old_pool(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4)

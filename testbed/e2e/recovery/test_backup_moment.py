@@ -8,7 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
-from harness import BIN, Daemon, client, free_port, run, until, wait_ready
+from harness import BIN, Daemon, client, costly, free_port, run, until, wait_ready
 from support.backups import ROOT, SECRETS, SETTINGS, Nodes, keys_of
 from support.backups import form as form
 
@@ -113,6 +113,7 @@ def test_a_copy_does_not_end_its_void_backup(mirrored):
     assert keys_of(mirror.s3()) == []
 
 
+@costly
 def test_a_delete_is_remembered_after_its_gateway_and_all_nodes_were_killed(form, start_gateway):
     """The gateway is suspended during the start, so nothing can tell it about the backup."""
     nodes = form(3, 1)
@@ -132,6 +133,7 @@ def test_a_delete_is_remembered_after_its_gateway_and_all_nodes_were_killed(form
     assert "no backup is in progress" in refusal_of_finish(nodes)
 
 
+@costly
 def test_new_objects_and_restarts_do_not_spoil_a_backup(form):
     nodes = form(3, 1)
     nodes.s3().create_bucket(Bucket="versioned")

@@ -48,6 +48,7 @@ def assert_refused(daemon, cause):
     assert "restore drill" in daemon.output()
 
 
+@costly
 def test_a_drill_at_new_addresses_never_meets_its_original(form, copy_of):
     """The drill has no copy of node 3, whose original runs, and the original of node 1 is down."""
     live = form(4, 1)
@@ -100,6 +101,7 @@ def test_a_copy_whose_volumes_name_some_of_the_original_addresses_does_not_start
     live.assert_contents(expected)
 
 
+@costly
 def test_nodes_that_were_started_with_wrong_host_names_return_with_the_old_volumes(form):
     live = form(4, 1)
     expected = live.put("old", 100_000)

@@ -8,7 +8,7 @@ import signal
 import time
 
 import pytest
-from harness import BIN, run, until
+from harness import BIN, costly, run, until
 from support.salvaging import INCOMPLETE, Salvage, Store, put_all, put_parts
 
 PLAIN_KEYS = ["a.txt", "a/b", "dir/file", "sp ace/ü%2F\n", "x" * 255, "/".join(["y" * 204] * 5)]
@@ -209,6 +209,7 @@ def test_old_copies_bring_nothing_back_unmarked(folder, purged):
     assert (result.code, result.current()) == (INCOMPLETE, {"kept": b"old", "changed": b"new"})
 
 
+@costly
 def test_objects_are_found_before_during_and_after_a_move_between_pools(folder):
     store = Store(folder / "store", 2, pools="ab")
     first, second = store.drives[:2], store.drives[2:]

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from console import add_user, allow, console_url, expect
-from harness import BIN, ROOT, client, free_port, run, shared, until, wait_ready
+from harness import BIN, ROOT, client, costly, free_port, run, shared, until, wait_ready
 from support.metrics import scrape
 from support.replication import (
     Pair,
@@ -209,6 +209,7 @@ def test_a_deleted_bucket_sends_its_last_deletes_and_its_successor_nothing(pair)
     assert versions(destination.s3(), bucket) == []
 
 
+@costly
 def test_a_dead_destination_is_reported_by_every_node_and_can_be_removed():
     with shared(2, 2) as source, shared(1, 1) as destination:
         bucket = Pair(source, destination).replicated_bucket()

@@ -4,7 +4,7 @@ import json
 import os
 
 import pytest
-from harness import BIN, run, shared, until
+from harness import BIN, costly, run, shared, until
 from support.destination_proxy import proxy_to
 from support.pools import ROOT, Site, fill, stored
 from support.replication import refuse, root_keys, with_keys
@@ -55,6 +55,7 @@ def test_a_primary_that_abandons_a_pool_is_refused_and_nothing_is_lost(start, fo
             assert keys_in(standby, "rescue-term-3") == {f"data/null/{key}" for key in objects.keys() - left.keys()}
 
 
+@costly
 def test_a_standby_that_abandons_a_pool_has_no_recovery_point_until_it_is_complete(start, folder):
     """INV-SITE-6."""
     standby = Site(start, folder, [2, 2]).form()

@@ -3,7 +3,7 @@
 import threading
 
 import pytest
-from harness import TIMEOUT, client, shared, until
+from harness import TIMEOUT, client, costly, shared, until
 from minio_server import ACCESS_KEY, SECRET_KEY
 from objects import listed
 from support.destination_proxy import lose_first_responses, proxy_to
@@ -62,6 +62,7 @@ def test_an_encrypted_object_stays_encrypted_at_a_mirror(pair):
         assert destination.head_object(Bucket=bucket, Key="k").get("ServerSideEncryption") == mode
 
 
+@costly
 @pytest.mark.parametrize("refused", ["GET", "PUT"], ids=["like Garage", "like MinIO without a KMS"])
 def test_a_mirror_that_cannot_encrypt_gets_encrypted_objects_only_on_request(pair, proxy, refused):
     def refuse(request):

@@ -5,7 +5,7 @@ import re
 import shlex
 
 import pytest
-from harness import shared, until
+from harness import costly, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MINIO, SECRET_KEY, running_minio
 from objects import listed
 from support.destination_proxy import proxy_to
@@ -102,6 +102,7 @@ def test_a_standby_continues_a_mirror_and_its_unsent_deletes_need_a_decision(pai
         assert listed(pair.destination.s3(), "data") == ["written"]
 
 
+@costly
 def test_a_restored_source_does_not_revert_its_mirror_and_fetches_from_it(pair):
     """INV-REPAIR-2."""
     with shared(1, 1) as source:

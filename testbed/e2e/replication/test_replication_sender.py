@@ -5,7 +5,7 @@ import threading
 import time
 
 import pytest
-from harness import TIMEOUT, shared, until
+from harness import TIMEOUT, costly, shared, until
 from objects import listed
 from support.destination_proxy import lose_first_responses, proxy_to
 from support.replicated_objects import MIB, put_all_shapes, put_parts, seen, set_tags, tags_of
@@ -128,6 +128,7 @@ def test_retries_add_no_version_or_marker(pair, link):
     assert versions(pair.destination.s3(), bucket) == versions(source, bucket)
 
 
+@costly
 def test_changes_during_a_transfer_arrive_and_leave_no_upload(pair, link):
     bucket, proxy = link
     source, destination = (cluster.s3() for cluster in pair)

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from harness import run, shared, until
+from harness import costly, run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MINIO, SECRET_KEY, running_minio
 from support.destination_proxy import lose_first_responses, proxy_to
 from support.replicated_objects import HEADERS, MIB, put_all_shapes, put_parts, seen, set_tags, tags_of
@@ -239,6 +239,7 @@ def test_an_imported_bucket_replicates_back_without_sending_what_minio_has(sourc
     source.adminctl("replicate", "verify", bucket, "--content")
 
 
+@costly
 @pytest.mark.parametrize("arguments", [["add"], ["mirror", "--delete"]], ids=["replica", "mirror"])
 def test_keys_that_minio_cannot_store_harm_no_other_and_fail_until_they_are_deleted(source, minio, arguments):
     bucket = f"bucket-{next(bucket_numbers)}"

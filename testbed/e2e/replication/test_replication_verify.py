@@ -5,7 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import until
+from harness import costly, until
 from minio_server import ACCESS_KEY, MINIO, SECRET_KEY, running_minio
 from objects import listed
 from support.destination_proxy import proxy_to
@@ -121,6 +121,7 @@ def test_a_mirror_is_repaired_but_never_emptied(pair):
     assert mirror.get_object(Bucket=bucket, Key="content")["Body"].read() == b"body"
 
 
+@costly
 def test_a_standby_gets_lost_writes_and_loses_extra_versions(own_pair):
     primary, standby = own_pair
     s3 = primary.s3()

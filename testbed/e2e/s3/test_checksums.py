@@ -7,6 +7,7 @@ import zlib
 
 import pytest
 from botocore.exceptions import ClientError
+from harness import costly
 
 KINDS = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"]
 
@@ -95,6 +96,7 @@ def test_a_wrong_checksum_is_refused_and_nothing_is_stored(checked, kind):
     assert absent.value.response["ResponseMetadata"]["HTTPStatusCode"] == 404
 
 
+@costly
 @pytest.mark.parametrize("kind", KINDS)
 def test_parts_carry_checksums_too(checked, kind):
     cluster, tls = checked

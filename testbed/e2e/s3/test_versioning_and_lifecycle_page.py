@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from harness import costly
 from support.recipes import Page, Terminal, log_in_clients, quick_start, root_client
 
 VERSIONING, LIFECYCLE = Page("versioning.md"), Page("lifecycle.md")
@@ -21,6 +22,7 @@ def test_every_block_is_run() -> None:
     assert VERSIONING.count_blocks() | LIFECYCLE.count_blocks() == BLOCKS
 
 
+@costly
 def test_both_clients_enable_versioning_and_restore_a_version(terminal: Terminal) -> None:
     s3 = root_client(terminal)
     [enable] = VERSIONING.blocks("Versioning")

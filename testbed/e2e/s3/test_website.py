@@ -58,6 +58,7 @@ def publish(cluster: Cluster, bucket: str, configuration: dict[str, Any] = DOCUM
     return s3
 
 
+@costly
 def test_chromium_browses_what_the_manual_publishes(cluster: Cluster, console_browser: Any, folder: Path) -> None:
     files = {
         "index.html": '<link rel=stylesheet href=a.css><script type=module src=a.js></script><a href="ü b?q=1">Go</a>',
@@ -266,6 +267,7 @@ def test_the_console_sets_and_removes_a_website(cluster: Cluster, tabs: Any) -> 
         assert stored is None or stored.items() <= s3.get_bucket_website(Bucket="edited").items()
 
 
+@costly
 def test_the_console_shows_what_visitors_get(cluster: Cluster, tabs: Any) -> None:
     s3 = cluster.s3()
     s3.create_bucket(Bucket="shown")

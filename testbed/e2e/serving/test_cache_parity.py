@@ -12,7 +12,7 @@ from itertools import count
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import TIMEOUT, client, free_port, shared, until, wait_ready
+from harness import TIMEOUT, client, costly, free_port, shared, until, wait_ready
 from support.cache_gateway import put_parts
 from support.destination_proxy import proxy_to
 from support.metrics import samples
@@ -210,6 +210,7 @@ SCENARIOS = [
 ]
 
 
+@costly
 @pytest.mark.parametrize("has_disk", [False, pytest.param(True, marks=pytest.mark.long("CI runs it without a disk"))])
 def test_clients_see_the_same_through_a_cache_as_at_a_node(start, folder, has_disk):
     def env(port):

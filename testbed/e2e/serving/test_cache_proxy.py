@@ -414,6 +414,7 @@ def nodes(holdfast):
     return holdfast.cluster
 
 
+@costly
 def test_pins_reach_the_chosen_caches_also_if_they_join_or_restart_later(holdfast, nodes, cache_of, folder):
     secret = os.urandom(9 * MIB + 1)
     bodies = {"warm/a b+ü": MODEL, "warm/secret": secret, "warm/config": b"{}", "warm/empty": b""}
@@ -481,6 +482,7 @@ def test_the_key_of_a_cache_makes_no_other_key_and_keeps_its_password(holdfast, 
         assert "AccessDenied" in done.stderr, done
 
 
+@costly
 def test_local_pins_need_only_s3_and_one_that_fails_is_reported(store, nodes, cache_of, folder):
     store.s3.put_object(Bucket="models", Key="local/a b+ü", Body=MODEL)
     store.s3.put_object(Bucket="models", Key="local/empty", Body=b"")
@@ -511,6 +513,7 @@ def test_a_local_pin_works_in_front_of_the_last_release(cache_of, folder, old):
         assert cache.hits(cache.s3(store.keys), "model", MODEL)
 
 
+@costly
 def test_a_local_pin_finds_the_region_of_minio(cache_of, folder):
     if not (MINIO and MC):
         pytest.skip("MinIO is not installed")

@@ -129,6 +129,7 @@ def test_sse_c_objects_are_warmed_without_their_key(nodes, start, folder):
     assert is_cached(gateway, "customer", body, **key)
 
 
+@costly
 def test_a_pin_follows_its_keys_and_only_their_old_bytes_expire(nodes, start, folder):
     target = "s3://models/pin/"
     kept, old, deleted = (put(nodes, f"pin/{name}", 2 * MIB) for name in ("kept", "changed", "deleted"))
@@ -153,6 +154,7 @@ def test_a_pin_follows_its_keys_and_only_their_old_bytes_expire(nodes, start, fo
     until("everything should expire", lambda: not gateway.files())
 
 
+@costly
 def test_reads_do_not_evict_a_pin_and_a_pin_that_does_not_fit_is_reported(nodes, start, folder):
     gateway = Gateway(nodes, start, folder / "cache", "16MiB")
     model = put(nodes, "fits", 8 * MIB)

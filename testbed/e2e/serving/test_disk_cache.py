@@ -37,6 +37,7 @@ def test_a_model_is_served_from_disk_after_kill_9(nodes, start, folder):
     assert second.metric("disk_cache_hit_bytes_total") > hits
 
 
+@costly
 def test_a_scan_evicts_no_model_and_a_second_load_is_cached(nodes, start, folder):
     gateway = Gateway(nodes, start, folder / "cache", "24MiB").healthy()
     model = put(nodes, "kept", 12 * MIB)

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from functools import partial
 
-from harness import until
+from harness import costly, until
 from support.cost_probes import RULE, SMALL, GrowingStore, Probe
 from support.cost_table import (
     HUB_SIZES,
@@ -158,6 +158,7 @@ def test_costs_grow_only_with_what_their_rows_allow(start, folder):
     assert not faults, "\n".join(faults)
 
 
+@costly
 def test_the_hubs_costs_grow_only_with_what_their_rows_allow(start, folder):
     hub = GrowingHub(MeteredNode(start, folder, **SETTINGS))
     for size in HUB_SIZES:
@@ -170,6 +171,7 @@ def test_the_hubs_costs_grow_only_with_what_their_rows_allow(start, folder):
     assert not faults, "\n".join(faults)
 
 
+@costly
 def test_daily_rounds_with_nothing_due_grow_only_with_what_their_rows_allow(start, folder):
     node = MeteredNode(start, folder, HOLDFAST_SCALE=f"1/{SCALE}", **EXPIRY)
     store = GrowingStore(node)

@@ -18,7 +18,7 @@ from pathlib import Path
 import boto3
 import pytest
 from botocore.config import Config
-from harness import TIMEOUT, free_port, is_ready, shared, until
+from harness import TIMEOUT, costly, free_port, is_ready, shared, until
 from support.hub_models import push, read_files
 from support.metrics import samples
 from support.model_hub import SETTINGS
@@ -171,6 +171,7 @@ def test_mapped_and_mounted_directories_are_not_evicted(cluster, start, folder):
     LIBC.munmap(mapping, ctypes.c_size_t(MIB))
 
 
+@costly
 @pytest.mark.parametrize("options", [[], ["--pin"]], ids=["unpinned", "pinned"])
 def test_idle_directories_make_way_for_warming(cluster, start, folder, options):
     """The oldest directory is in use, as that of a long-running server is."""

@@ -26,6 +26,7 @@ def by_runtime(threads):
     return sum((Counter({name: nanos}) for (name, _), nanos in threads.items()), Counter())
 
 
+@costly
 @pytest.mark.parametrize("tls", [False, True])
 def test_all_runtimes_serve_requests_and_reconnect_to_a_restarted_peer(tls):
     with shared(2, 2, tls=tls, env={"HOLDFAST_RUNTIMES": "3"}) as cluster:

@@ -108,6 +108,7 @@ def test_more_seeds_pass_with_other_parities():
     simulate(f"--seeds 1..6 --shapes 4x1,3x2,4x4 --parities node,half --disasters {LOST_NODES}", requests=0)
 
 
+@costly
 def test_a_two_way_pair_converges_and_replays():
     summary = simulate("--seeds 1 --twice --replication two-way --shapes 1x4 --wan-faults late")
     assert summary["rare_paths"].get("replica echo") and summary["rare_paths"]["recovery point checked"], summary

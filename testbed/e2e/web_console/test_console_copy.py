@@ -44,6 +44,7 @@ def try_rename(tab, name, shown):
     tab.sees(shown)
 
 
+@costly
 def test_rename_keeps_the_attributes_and_refuses_a_name_in_use(tab, s3):
     bucket = create(s3, {"taken": b"other"})
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})

@@ -55,6 +55,7 @@ def tag_set(name):
     return {"TagSet": [{"Key": name, "Value": "1"}]}
 
 
+@costly
 def test_lifecycle_form_shows_and_keeps_every_condition(tab, s3, bucket):
     conditions = {"Prefix": "a\nb", "Tags": [{"Key": "use", "Value": "cache"}], "ObjectSizeLessThan": 500}
     put_rules(s3, bucket, rule("old", Filter={"And": conditions}, Expiration={"Date": "2020-03-01"}))
@@ -165,6 +166,7 @@ def test_public_access_is_shown_as_it_takes_effect(tab, s3, bucket):
         expect(state).to_have_text(shown)
 
 
+@costly
 def test_an_unused_empty_restriction_does_not_block_a_new_key(tab, cluster):
     tab.open("keys")
     tab.click("Create access key")

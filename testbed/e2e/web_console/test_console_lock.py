@@ -18,6 +18,7 @@ def tab(tabs, cluster):
     return tabs(console_url(cluster.log(1)), timezone_id="Asia/Tokyo").sign_in(*root_keys(cluster))
 
 
+@costly
 def test_settings_enable_object_lock_with_a_default_retention(tab, cluster):
     s3 = cluster.s3()
     s3.create_bucket(Bucket="settings")

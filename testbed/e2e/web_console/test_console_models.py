@@ -141,6 +141,7 @@ def test_repositories_are_searched_and_a_commit_shows_all_its_files(tab, cluster
     expect(tab.page.locator("tbody a")).to_have_text(["a.csv"])
 
 
+@costly
 def test_a_card_is_rendered(tab, push):
     push("acme/encoder", {"README.md": CARD.encode(), "config.json": b"{}", "loss.gif": PIXEL})
     tab.open("model", name="acme/encoder")
@@ -185,6 +186,7 @@ def test_a_card_runs_and_loads_nothing(tab, cluster):
     assert tab.page.evaluate("window.ran") is None
 
 
+@costly
 def test_a_huge_or_malformed_card_takes_bounded_work(tab, cluster):
     units = ["[", "[](", "![[]", "*", "**a ", "*a ", "_a ", "`", "`` ", "<", "<a ", "<!--", "http://", "- ", "> ", " "]
     units += ["a\n\n", "- a\n", "\n", "|", "|a|\n|-|\n", "#", "# a\n", "&", "\\", "~~a ", "```\n", "1. a\n  ", "[*_`"]

@@ -182,6 +182,7 @@ def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):
     expect(tab.page.get_by_text("is wrapped by root key secret:")).to_be_visible()
 
 
+@costly
 def test_a_missing_root_key_is_not_ok_even_before_the_first_key(tabs, start, folder):
     port = free_port()
     addresses = (f"--address=127.0.0.1:{port}", f"--console-address=127.0.0.1:{free_port()}")
@@ -213,6 +214,7 @@ def test_an_administrator_chooses_the_id_and_secret_of_a_key(tab, cluster):
     cluster.adminctl("accesskey", "remove", "legacy-app")
 
 
+@costly
 def test_users_groups_policies_and_keys(tab, tabs, cluster):
     tab.open("policies")
     tab.click("Create policy")
@@ -370,6 +372,7 @@ def test_bucket_settings(tab, cluster):
     tab.sees("BucketNotEmpty")
 
 
+@costly
 def test_trace_shows_requests_to_other_nodes(tab, cluster):
     s3 = cluster.s3(3)
     tab.open("trace")

@@ -42,6 +42,7 @@ def test_the_console_adds_and_decommissions_a_pool(cluster, tabs):
     expect(rows.nth(0)).to_contain_text("none left")
 
 
+@costly
 def test_the_console_widens_a_pool_after_showing_its_plan(cluster, tabs):
     objects = fill(cluster.s3(1), 10)
     tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))

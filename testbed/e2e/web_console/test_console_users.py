@@ -36,6 +36,7 @@ def click_through(tab, *names):
         tab.names().click()
 
 
+@costly
 def test_a_user_with_one_prefix_clicks_through_to_it_and_renames_there(sign_in, cluster):
     home = "home/${aws:username}/*"
     denied = [may_list("secret", "x/*"), allow("s3:*", "secret", Effect="Deny")]

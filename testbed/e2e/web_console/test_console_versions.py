@@ -61,6 +61,7 @@ def test_settings_edit_versioning_and_rules_for_versions(tab, s3):
     tab.sees("except the newest 2; delete all versions of deleted objects after 7 days")
 
 
+@costly
 def test_preview_download_restore_and_delete_a_version(tab, tabs, cluster, s3):
     create_versioned(s3, "notes")
     old, new = (write(s3, "notes", "a.txt", body) for body in (b"the old text", b"the new text"))
@@ -119,6 +120,7 @@ def test_find_and_restore_deleted_objects(tab, s3):
     expect(tab.page.locator("pre")).to_have_text("dir/b")
 
 
+@costly
 def test_restore_spares_an_upload_that_replaced_the_null_marker(tab, s3):
     create_versioned(s3, "paused")
     write(s3, "paused", "k", b"old")

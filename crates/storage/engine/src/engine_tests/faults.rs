@@ -244,6 +244,7 @@ async fn full_drives_are_named() {
 /// Acknowledged writes that still wait for a hung node stay within the limits on their number and
 /// bytes. During 2,000 PUTs no client waits for that node, and the memory is released in the end.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_hung_node_holds_bounded_room() {
     let knobs = crate::Knobs {
         background: false,

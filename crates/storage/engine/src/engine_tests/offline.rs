@@ -53,6 +53,7 @@ impl World {
 /// An idle healer lists no more records with 3,000 missed changes than with 600, still reports that
 /// work is left, and starts at once when the drive returns. It used to list all every second.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn idle_work_does_not_grow_with_missed_changes() {
     let world = with_workers(4);
     world.set_offline(3, true).await;

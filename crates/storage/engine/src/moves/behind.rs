@@ -105,6 +105,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn a_full_record_takes_the_start_of_the_window() {
         let (record, stayed) = handed(300_000, |at| at % 2 == 0);
         assert!(record.to_bytes().len() <= OWNERSHIP_BYTES_MAX);

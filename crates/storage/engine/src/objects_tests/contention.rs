@@ -92,6 +92,7 @@ async fn race(is_versioned: bool, skew: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn no_conditional_writer_of_a_hot_key_starves() {
     race(false, Duration::ZERO).await;
 }

@@ -294,6 +294,7 @@ async fn put_costs(sets: usize, clients: u64, has_rule: bool) -> (f64, Duration)
 
 /// Eight clients are one node's share of 32. A record for each event would cost over two requests.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn events_stay_within_their_budget_of_drive_requests() {
     for (sets, budget) in [(1, 0.65), (4, 0.9)] {
         let (without, _) = put_costs(sets, 8, false).await;

@@ -135,6 +135,7 @@ async fn change(engine: &Engine, live: &mut Vec<(String, UploadInfo)>, random: &
 /// healed, drives lose Settles, and some drives write their memtables to runs. With odd seeds, one
 /// node ignores the delimiter while it is listed.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn listings_with_a_delimiter_equal_a_model() {
     for seed in 0..8 {
         let random = SeededRandom::new(seed);

@@ -66,6 +66,7 @@ async fn bytes_moved(pools: &Pools) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn four_nodes_move_a_bucket_three_times_as_fast_as_one() {
     let mut times = Vec::new();
     for nodes in [1, 4] {
@@ -101,6 +102,7 @@ async fn a_large_node_copies_and_clears_each_key_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn nodes_share_the_parts_of_one_object() {
     let pools = Pools::new(4).await;
     let bytes = put_parts(&pools.gateway, 7).await;
@@ -139,6 +141,7 @@ async fn one_node_copies_the_versions_and_parts_of_a_key_concurrently() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn clients_read_their_writes_while_four_nodes_copy() {
     for seed in 1..=2 {
         let pools = Pools::new(6).await;

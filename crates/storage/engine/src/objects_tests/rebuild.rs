@@ -170,6 +170,7 @@ async fn a_slow_owner_shares_its_rebuild() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_full_drive_does_not_keep_the_other_from_counting() {
     let scene = Scene::filled().await;
     scene.lose_node().await;
@@ -351,6 +352,7 @@ impl Scene {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn every_worker_reports_its_panics_and_a_rebuild_finishes_after_them() {
     let scene = Scene::filled().await;
     scene.lose_node().await;

@@ -167,6 +167,7 @@ async fn parts_are_reencoded_in_batches() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_concurrent_put_delete_or_tag_succeeds_and_stays() {
     let mut outcomes = [0; 2];
     for step in 0..150 {
