@@ -325,8 +325,8 @@ impl SimulatedCluster {
         let mut args =
             vec!["server".to_owned(), "--address".to_owned(), format!("0.0.0.0:{NODE_PORT}")];
         args.extend(self.volumes(nodes.clone()));
-        let scale = if self.plan.has(Workload::Lifecycle) { 86_400 / DAY.as_secs() } else { 256 };
-        let scale = format!("1/{scale}");
+        let day = self.plan.day.or(self.plan.has(Workload::Lifecycle).then_some(DAY));
+        let scale = format!("1/{}", day.map_or(256, |day| 86_400 / day.as_secs()));
         let settings = [
             ("HOLDFAST_ROOT_USER", ROOT_USER),
             ("HOLDFAST_ROOT_PASSWORD", self.secret()),

@@ -18,12 +18,16 @@
 //! | `inventory` | What the drives hold and lack |
 //! | `pools` | The operator who retires and removes the first pool |
 //! | `replication` | The runs of two clusters that replicate |
+//! | `tiers` | The runs of a cluster with a faulty tier |
+//! | `history` | The clients' changes in those two kinds of runs, and which reads they allow |
+//! | `waiting` | Waiting for a state |
 //! | `report` | The result of a seed, and the summary of many |
 
 pub(crate) mod batch;
 mod cluster;
 mod disaster;
 mod faults;
+mod history;
 mod inventory;
 mod operator;
 mod plan;
@@ -33,6 +37,8 @@ mod replication;
 mod report;
 mod scenario;
 mod selection;
+mod tiers;
+mod waiting;
 mod workloads;
 
 pub use self::{

@@ -80,6 +80,8 @@ pub(super) struct Plan {
     /// Whether somebody pauses healing before the last fault, and forgets to resume it.
     pub pauses_healing: bool,
     pub disaster: Option<Disaster>,
+    /// The length of a day, if the run has rules of its own.
+    pub day: Option<Duration>,
 }
 
 impl Plan {
@@ -103,6 +105,7 @@ impl Plan {
             idle: Duration::from_secs(if random.random_ratio(1, 25) { 320 } else { 0 }),
             pauses_healing: stream(6).random_ratio(1, 4),
             disaster: pick_disaster(seed, selection),
+            day: None,
         };
         if plan.disaster.is_some() {
             let shape = draw_disaster_shape(selection, &mut stream(1));
@@ -113,7 +116,7 @@ impl Plan {
             return plan;
         }
         plan.draw_faults(selection, &mut stream(3));
-        // Stream 4 belongs to runs of two clusters.
+        // Stream 4 belongs to runs of two clusters, or with a tier.
         plan.draw_rollbacks(selection, &mut stream(5));
         plan.mix = plan.draw_mix(&mut random);
         for fault in plan.waves.iter_mut().flatten().chain(&mut plan.lasting) {

@@ -19,6 +19,7 @@ use super::{
     replication::{self, PairPlan},
     report::Report,
     selection::{Disaster, FaultKind, Selection, Workload, name_of},
+    tiers::{self, TierPlan},
     workloads::Workloads,
 };
 use crate::torture::availability::Outage;
@@ -46,13 +47,16 @@ pub struct Scenario {
 enum Plans {
     Single(Plan),
     Pair(PairPlan),
+    Tiered(TierPlan),
 }
 
 impl Scenario {
     /// The scenario that the arguments name. Exits if they are invalid.
     pub fn from_command_line() -> Self {
         let Args { seed, selection } = Args::parse();
-        let plans = if selection.replication.is_empty() {
+        let plans = if !selection.tiers.is_empty() {
+            Plans::Tiered(TierPlan::draw(seed, &selection))
+        } else if selection.replication.is_empty() {
             Plans::Single(Plan::draw(seed, &selection))
         } else {
             Plans::Pair(PairPlan::draw(seed, &selection))
@@ -80,6 +84,7 @@ impl Scenario {
         let clusters = match &self.plans {
             Plans::Single(plan) => std::slice::from_ref(plan),
             Plans::Pair(plan) => &plan.sides[..],
+            Plans::Tiered(plan) => std::slice::from_ref(&plan.cluster),
         };
         clusters.iter().flat_map(|plan| vec![plan.shape.drives; plan.nodes()]).collect()
     }
@@ -91,6 +96,7 @@ impl Scenario {
                 matches!(plan.disaster, Some(Disaster::Rollback | Disaster::FullCluster))
             }
             Plans::Pair(plan) => plan.fills_drives(node),
+            Plans::Tiered(_) => false,
         }
     }
 
@@ -99,6 +105,7 @@ impl Scenario {
         match self.plans {
             Plans::Single(plan) => run_single(plan, simulator).await,
             Plans::Pair(plan) => replication::run(plan, simulator).await,
+            Plans::Tiered(plan) => tiers::run(plan, simulator).await,
         }
     }
 }

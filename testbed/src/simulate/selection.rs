@@ -9,6 +9,8 @@ const ALL_REPLICATION: &str = "one-way,two-way,mirror,site,switch,promote,restor
 const ALL_DISASTERS: &str =
     "bad-sector,full-drive,rollback,full-cluster,slow-drive,partial-partition";
 
+const ALL_TIER_FAULTS: &str = "down,stall,slow,lossy,errors,late,wrong-reads,wrong-writes";
+
 /// Nodes times drives of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum PoolShape {
@@ -180,6 +182,29 @@ pub(super) enum WanFaultKind {
     NodeStall,
 }
 
+/// What goes wrong with a tier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum TierFaultKind {
+    /// Requests without a fault.
+    None,
+    /// No request arrives.
+    Down,
+    /// Requests wait until the fault ends.
+    Stall,
+    /// Each request takes up to a second.
+    Slow,
+    /// Some requests and some responses are lost.
+    Lossy,
+    /// Some requests get 403, 500, 503 or 507.
+    Errors,
+    /// Some writes and deletes fail for their sender, and arrive up to four days later.
+    Late,
+    /// Some reads return wrong bytes, a false 404 or an empty listing.
+    WrongReads,
+    /// Some uploads succeed, but store wrong bytes or nothing.
+    WrongWrites,
+}
+
 /// Limits on what a seed picks.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Selection {
@@ -213,6 +238,10 @@ pub(super) struct Selection {
     /// Pick only these faults of the network between two clusters.
     #[arg(long, value_delimiter = ',', requires = "replication")]
     pub wan_faults: Vec<WanFaultKind>,
+    /// Move versions to a tier that has these faults, or else all kinds.
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, default_missing_value = ALL_TIER_FAULTS)]
+    #[arg(conflicts_with_all = ["workloads", "without_workloads", "disasters", "replication"])]
+    pub tiers: Vec<TierFaultKind>,
     /// Leave out the faults with these numbers, as a failure prints them.
     #[arg(long, value_delimiter = ',')]
     pub drop_faults: Vec<usize>,
@@ -247,8 +276,9 @@ impl Selection {
             "--without-faults leaves none of --faults; for a run without faults, use --faults none"
         );
         anyhow::ensure!(
-            self.replication.is_empty() || !self.faults.contains(&FaultKind::Corrupt),
-            "--replication does not corrupt drives; remove corrupt from --faults"
+            (self.replication.is_empty() && self.tiers.is_empty())
+                || !self.faults.contains(&FaultKind::Corrupt),
+            "a run with --replication or --tiers does not corrupt drives; remove corrupt from --faults"
         );
         anyhow::ensure!(
             self.disasters.is_empty() || !self.shapes.contains(&PoolShape::OneByFour),
@@ -264,7 +294,7 @@ impl Selection {
 
     /// The arguments that give this selection.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let options: [(&str, Vec<String>); 15] = [
+        let options: [(&str, Vec<String>); 16] = [
             ("shapes", self.shapes.iter().map(name_of).collect()),
             ("parities", self.parities.iter().map(name_of).collect()),
             ("workloads", self.workloads.iter().map(name_of).collect()),
@@ -274,6 +304,7 @@ impl Selection {
             ("disasters", self.disasters.iter().map(name_of).collect()),
             ("replication", self.replication.iter().map(name_of).collect()),
             ("wan-faults", self.wan_faults.iter().map(name_of).collect()),
+            ("tiers", self.tiers.iter().map(name_of).collect()),
             ("drop-faults", self.drop_faults.iter().map(usize::to_string).collect()),
             ("clients", self.clients.iter().map(u64::to_string).collect()),
             ("burst", self.burst.iter().map(u16::to_string).collect()),

@@ -50,6 +50,8 @@ pub(crate) enum Outage {
     Full,
     /// The machine that runs a real cluster was measured to stall.
     Stall,
+    /// The tier fails reads.
+    Tier,
 }
 
 /// What a request does.
@@ -76,6 +78,14 @@ pub(super) struct Request {
     pub time: Range<u64>,
     /// The message of a 503, or why there was no response.
     pub failure: Option<String>,
+}
+
+impl Request {
+    /// Whether its error names a tier, or it was a read whose body broke off.
+    fn may_need_tier(&self) -> bool {
+        let message = self.failure.as_deref().unwrap_or_default();
+        message.contains("tier") || (self.method == Method::GET && message.starts_with(NO_RESPONSE))
+    }
 }
 
 /// All outages and requests of a run.
@@ -161,6 +171,8 @@ impl Availability {
             Some("fault: no quorum")
         } else if self.lacked_space(request, shape) {
             Some("fault: full set")
+        } else if has(Outage::Tier) && request.may_need_tier() {
+            Some("fault: tier")
         } else {
             has(Outage::Stall).then_some("fault: stalled machine")
         }
@@ -256,7 +268,7 @@ impl Availability {
                 Outage::Drive(node, drive)
                 | Outage::Wiped(node, drive)
                 | Outage::Corrupt(node, drive) => offline.extend([(node, drive)]),
-                Outage::Link(..) | Outage::Full | Outage::Stall => {}
+                Outage::Link(..) | Outage::Full | Outage::Stall | Outage::Tier => {}
             }
         }
         let second = offline.iter().filter(|(node, _)| *node > shape.nodes).count();

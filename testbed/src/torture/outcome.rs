@@ -1,5 +1,6 @@
 //! What became of a request.
 
+use anyhow::{Result, bail};
 use http::{Method, StatusCode};
 
 use crate::bench::ask::Answer;
@@ -24,6 +25,16 @@ pub enum Outcome {
         /// The answer.
         answer: Answer,
     },
+}
+
+/// The response to a request that must succeed.
+pub(crate) fn require_success(outcome: Outcome) -> Result<Answer> {
+    match outcome {
+        Outcome::Answered { answer, .. } if answer.status.is_success() => Ok(answer),
+        Outcome::Answered { answer, .. } => bail!("{}: {:?}", answer.status, answer.body),
+        Outcome::Unknown { why, .. } => bail!(why),
+        Outcome::NotSent => bail!("no connection"),
+    }
 }
 
 /// Gives a slow copy or completion the status of the server error in its body.

@@ -111,7 +111,7 @@ pub(crate) async fn check_space(
     }
 }
 
-async fn used_bytes(admin: &mut Admin) -> Result<u64> {
+pub(crate) async fn used_bytes(admin: &mut Admin) -> Result<u64> {
     let drives = admin.drives(0).await;
     if drives.is_empty() {
         bail!("the first node does not report its drives");
@@ -140,7 +140,7 @@ pub(super) async fn request(
     bail!("{method} {key} {query:?} keeps failing after the run")
 }
 
-async fn abort_uploads(client: &mut Worker) -> Result<()> {
+pub(crate) async fn abort_uploads(client: &mut Worker) -> Result<()> {
     loop {
         let page = request(client, Method::GET, "", &[("uploads", "")]).await?;
         let ids = page.texts("UploadId");

@@ -13,7 +13,6 @@
 //! | `failover` | Switching sites, and promoting the standby |
 //! | `writer` | The clients |
 //! | `snapshot` | Reading what a cluster has, through S3 |
-//! | `history` | The clients' changes, and which snapshots they allow |
 //! | `incident` | The events that put the last copy of an object at risk |
 //! | `loss`, `rename`, `expiry` | The runs with such an incident |
 //! | `mistake` | The run in which a promotion is taken back |
@@ -25,7 +24,6 @@ mod advice;
 mod copies;
 mod expiry;
 mod failover;
-mod history;
 mod incident;
 mod isolation;
 mod loss;
@@ -43,3 +41,4 @@ mod waves;
 mod writer;
 
 pub(super) use self::{plan::PairPlan, scenario::run};
+use super::history;

@@ -4,10 +4,10 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
 use bytes::Bytes;
 use tokio::sync::RwLock;
 
@@ -16,13 +16,14 @@ use super::{
     plan::{PairPlan, WanFault},
     wan::Wan,
 };
+pub(super) use crate::torture::outcome::require_success;
 use crate::{
-    bench::ask::Answer,
     simulate::{
         cluster::{SimulatedCluster, Simulator},
         selection::{Replication, WanFaultKind},
+        waiting::retry_within,
     },
-    torture::{Worker, outcome::Outcome},
+    torture::Worker,
 };
 
 /// The bucket with versioning and object lock.
@@ -141,21 +142,5 @@ pub(super) fn bucket_tag() -> VersionName {
 
 /// Repeats `attempt` until it succeeds.
 pub(super) async fn wait_for<T>(what: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let begin = Instant::now();
-    loop {
-        let result = Box::pin(attempt()).await;
-        if result.is_ok() || begin.elapsed() > WAIT_MAX {
-            return result.with_context(|| format!("waited {WAIT_MAX:?} for {what}"));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-pub(super) fn require_success(outcome: Outcome) -> Result<Answer> {
-    match outcome {
-        Outcome::Answered { answer, .. } if answer.status.is_success() => Ok(answer),
-        Outcome::Answered { answer, .. } => bail!("{}: {:?}", answer.status, answer.body),
-        Outcome::Unknown { why, .. } => bail!(why),
-        Outcome::NotSent => bail!("no connection"),
-    }
+    retry_within(what, WAIT_MAX, POLL_INTERVAL, attempt).await
 }

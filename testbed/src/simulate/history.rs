@@ -2,8 +2,8 @@
 //!
 //! Each field of each version is checked by itself. It must have the value of some change that no
 //! *due* change has replaced. A change is due if it was acknowledged before the horizon of its
-//! side: the recovery point during a run, and any time at its end. A change without a response may
-//! take effect at any time, or never.
+//! side: the recovery point or the start of a read during a run, and any time at its end. A change
+//! without a response may take effect at any time, or never.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -121,14 +121,22 @@ impl History {
                 changes.extend(index.map(|index| unanswered.remove(index)));
             }
             for (field, value) in values {
-                ensure!(
-                    self.allows(&changes, *field, value, horizons),
-                    "{name} has {field:?} {value:?} after these changes:{}",
-                    self.describe(name)
-                );
+                self.require(name, &changes, *field, value, horizons)?;
             }
         }
         Ok(())
+    }
+
+    /// Checks one field of a version whose ID a client knows.
+    pub(super) fn check_field(
+        &self,
+        name: &VersionName,
+        field: Field,
+        value: &str,
+        horizons: Horizons,
+    ) -> Result<()> {
+        let changes = Vec::from_iter(self.changes.values().filter(|it| it.name == *name));
+        self.require(name, &changes, field, value, horizons)
     }
 
     /// The changes of a version, one on each line.
@@ -138,6 +146,22 @@ impl History {
             format!("\n    {called}..{end} side {side}: {values:?}")
         };
         self.changes.values().filter(|change| change.name == *name).map(line).collect()
+    }
+
+    fn require(
+        &self,
+        name: &VersionName,
+        changes: &[&Change],
+        field: Field,
+        value: &str,
+        horizons: Horizons,
+    ) -> Result<()> {
+        ensure!(
+            self.allows(changes, field, value, horizons),
+            "{name} has {field:?} {value:?} after these changes:{}",
+            self.describe(name)
+        );
+        Ok(())
     }
 
     fn allows(&self, changes: &[&Change], field: Field, value: &str, horizons: Horizons) -> bool {
