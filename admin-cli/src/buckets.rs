@@ -6,6 +6,7 @@ use holdfast_types::{amount::parse_bytes, view::BucketUsageView};
 
 use crate::{
     client::{Client, ClientError, routes},
+    confirm::confirm,
     tables::{bytes, number, print, table},
 };
 
@@ -43,15 +44,22 @@ pub(crate) enum BucketSubcommand {
 
 #[derive(Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Reject writes that would make all versions in the bucket larger than SIZE.
+    /// Reject writes that would make all versions in the bucket larger than SIZE, or evict.
     ///
     /// Writes that reach different nodes within about a second can exceed the quota together.
+    /// Without --evict, this turns eviction off.
     Set {
         /// Name of the bucket.
         bucket: String,
         /// Bytes, such as 500G or 2TiB.
         #[arg(value_parser = parse_quota)]
         size: u64,
+        /// Permanently delete the oldest objects to make space, instead of rejecting writes.
+        #[arg(long)]
+        evict: bool,
+        /// Do not ask for confirmation.
+        #[arg(long, requires = "evict")]
+        yes: bool,
     },
     /// Remove the quota of a bucket.
     Clear {
@@ -98,22 +106,45 @@ pub(crate) async fn run(
             let mode = client.call(routes::LEADING_SLASH, &[("bucket", bucket)]).await?;
             return print(json, &mode, || mode.clone());
         }
-        BucketSubcommand::Quota(QuotaCommand::Set { bucket, size }) => (bucket, *size),
+        BucketSubcommand::Quota(QuotaCommand::Set { bucket, size, evict: true, yes }) => {
+            return set_evicting_quota(client, bucket, *size, *yes).await;
+        }
+        BucketSubcommand::Quota(QuotaCommand::Set { bucket, size, .. }) => (bucket, *size),
         BucketSubcommand::Quota(QuotaCommand::Clear { bucket }) => (bucket, 0),
     };
     client.call(routes::QUOTA, &[("bucket", bucket), ("bytes", &size.to_string())]).await
 }
 
+async fn set_evicting_quota(
+    client: &Client,
+    bucket: &str,
+    size: u64,
+    yes: bool,
+) -> Result<String, ClientError> {
+    // The user may lack the permission to read the usage.
+    let usage = client.call(routes::USAGE, &[("bucket", bucket)]).await.unwrap_or_default();
+    let holds = usage.first().map(|usage| format!(" It holds {} now.", bytes(usage.bytes)));
+    let effect = format!(
+        "This DELETES DATA. Whenever {bucket} is above 90 % of {}, its oldest objects are \
+         permanently deleted until it is down to 80 %.{}",
+        bytes(size),
+        holds.unwrap_or_default()
+    );
+    confirm(&effect, yes)?;
+    client.call(routes::EVICTING_QUOTA, &[("bucket", bucket), ("bytes", &size.to_string())]).await
+}
+
 fn usage_table(buckets: &[BucketUsageView]) -> String {
     let mut rows = table(&["BUCKET", "OBJECTS", "VERSIONS", "DELETE MARKERS", "SIZE", "QUOTA"]);
     for usage in buckets {
+        let evicts = if usage.quota_evicts { " (evicts)" } else { "" };
         rows.add_row([
             Cell::new(&usage.bucket),
             number(usage.objects),
             number(usage.versions),
             number(usage.delete_markers),
             number(bytes(usage.bytes)),
-            number(usage.quota_bytes.map_or_else(|| "-".to_owned(), bytes)),
+            number(usage.quota_bytes.map_or_else(|| "-".to_owned(), bytes) + evicts),
         ]);
     }
     rows.to_string()

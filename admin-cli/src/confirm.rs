@@ -2,6 +2,14 @@
 
 use std::io::IsTerminal as _;
 
+use crate::client::ClientError;
+
+/// Prints a command's effect, and fails unless `yes` is set or the operator confirms it.
+pub(crate) fn confirm(effect: &str, yes: bool) -> Result<(), ClientError> {
+    eprintln!("{effect}");
+    if yes || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
+}
+
 /// Prompts the operator, and returns whether they typed `yes`. Returns false without a terminal.
 pub(crate) fn is_confirmed() -> bool {
     if !std::io::stdin().is_terminal() {

@@ -9,15 +9,13 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+pub use holdfast_engine_api::eviction::HUB;
 use holdfast_engine_api::{ObjectStore, StoreError, settings::BucketSettings};
 use holdfast_macros::dyn_async;
 use holdfast_types::ClusterLevel;
 use parking_lot::RwLock;
 
 use crate::view::BucketView;
-
-/// The name of the setting that marks a bucket of the hub.
-pub const HUB: &str = "hub";
 
 /// The text of [`HUB`] until a repository is made private.
 pub(crate) const WITHOUT_PRIVATE: &str = "on";

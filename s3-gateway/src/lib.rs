@@ -94,5 +94,8 @@ pub use service::{GatewayService, service};
 pub use sse::bucket_kms_key;
 
 /// The formats of this crate's cluster documents.
-pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] =
-    &[&lifecycle::calendar::DOCUMENT, &lifecycle::scans::DOCUMENT];
+pub const DOCUMENTS: &[&dyn holdfast_engine_api::documents::AnyDocumentFormat] = &[
+    &lifecycle::calendar::DOCUMENT,
+    &lifecycle::eviction::claims::DOCUMENT,
+    &lifecycle::scans::DOCUMENT,
+];

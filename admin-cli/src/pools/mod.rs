@@ -14,7 +14,7 @@ use holdfast_types::{
 
 use crate::{
     client::{ApiRoute, AsJson, Client, ClientError, routes},
-    confirm::is_confirmed,
+    confirm::confirm,
     losses::{LossList, LossOptions, LossPrompt},
     tables::print,
 };
@@ -337,9 +337,4 @@ async fn wait_for_joining_pool(client: &Client) {
             _ => tokio::time::sleep(JOIN_POLL).await,
         }
     }
-}
-
-fn confirm(effect: &str, yes: bool) -> Result<(), ClientError> {
-    eprintln!("{effect}");
-    if yes || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
 }

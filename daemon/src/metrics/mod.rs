@@ -20,6 +20,7 @@ mod cluster;
 mod disk_cache;
 mod drives;
 mod events;
+mod eviction;
 mod exposition;
 mod hub;
 mod minio;
@@ -42,7 +43,11 @@ use holdfast_drive::host::supervisor::{NodeHandle, SeatMetrics};
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
 use holdfast_node::node_sizes::NodeSizes;
-use holdfast_s3_gateway::{GatewayService, activity::Activity, lifecycle::AbandonedCounter};
+use holdfast_s3_gateway::{
+    GatewayService,
+    activity::Activity,
+    lifecycle::{AbandonedCounter, EvictionCounters},
+};
 use holdfast_services::Services;
 use holdfast_tls::Certs;
 use holdfast_types::seam::Clock;
@@ -94,6 +99,8 @@ pub struct MetricSources {
     pub(crate) events: Arc<EventMonitor>,
     /// Its replication.
     pub(crate) destinations: Arc<DestinationMonitor>,
+    /// The counters of the quotas that evict.
+    pub(crate) eviction: Arc<EvictionCounters>,
     /// The counters of its model hub.
     pub(crate) hub: Arc<holdfast_hub::PullCounters>,
     /// Its part in the sharing between caches.
@@ -271,6 +278,7 @@ impl Metrics {
         all.extend(reencoding::families(&sources.engine.overview.heal().reencoding));
         all.extend(events::families(&sources.events));
         all.extend(replication::families(sources));
+        all.extend(eviction::families(&sources.eviction));
         all.extend(hub::families(&sources.hub));
         let help = "Bytes of objects that were hashed for caches that fill each other.";
         let hashed = MetricFamily::counter("holdfast_peer_hashed_bytes_total", help);

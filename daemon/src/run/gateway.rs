@@ -368,6 +368,12 @@ impl Process {
             destinations,
             abandoned: self.abandoned_counter(engine, &config),
             events: EventMonitor::start(&services, &engine.feed, self.clock.clone()),
+            eviction: lifecycle::start_eviction_worker(
+                &services.jobs,
+                &node,
+                config.activity.clone(),
+                Some(services.notifier.clone()),
+            ),
             hub: Arc::default(),
             sharing,
             services,

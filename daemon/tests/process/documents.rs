@@ -28,6 +28,7 @@ const JSON: &[(&str, &str)] = &[
         r#"[{?, "session": {?, "began_micros": 1, "account": ""}, "expires_at": 1, "encrypted": ""},
         {"session": {"began_micros": 111, "account": ""}, "expires_at": 1, "encrypted": ""}]"#,
     ),
+    ("eviction", r#"{"b": {?, "owner": "111", "marks": {?}}}"#),
     ("hub", r#"{?, "limit_bytes": 111}"#),
     ("hub-uses", r#"{?, "term": 111}"#),
     ("jobs", r#"{?, "jobs": [{?, "id": "a", "progress": {?, "key": "111"}}]}"#),

@@ -55,7 +55,7 @@ const ABORTED: &str = "aborted_uploads";
 
 /// The number of keys whose deletions share their messages to the drives. A full page has a batch
 /// for each of eight runtimes.
-const BATCH_KEYS: usize = 128;
+pub(super) const BATCH_KEYS: usize = 128;
 
 /// The most batches that all jobs of a node delete at once.
 pub(super) const BATCHES_MAX: usize = 16;
@@ -468,14 +468,14 @@ fn by_rule(id: &str) -> String {
     format!("lifecycle rule {id:?}")
 }
 
-const fn event_name(creates_marker: bool) -> &'static str {
+pub(super) const fn event_name(creates_marker: bool) -> &'static str {
     match creates_marker {
         true => "s3:LifecycleExpiration:DeleteMarkerCreated",
         false => "s3:LifecycleExpiration:Delete",
     }
 }
 
-fn event_origin() -> EventOrigin {
+pub(super) fn event_origin() -> EventOrigin {
     EventOrigin { principal: audit::LIFECYCLE.to_owned(), ..EventOrigin::default() }
 }
 

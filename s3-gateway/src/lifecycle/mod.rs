@@ -23,12 +23,14 @@
 //! | `parts` | Dividing a large bucket among the nodes |
 //! | `deletion` | The bucket jobs that delete what is due |
 //! | `scheduler` | Deciding when those jobs start, and on which node |
+//! | `eviction` | Deleting the oldest objects for a quota, instead of by rules |
 
 mod abandoned;
 mod audit;
 pub(crate) mod calendar;
 pub(crate) mod configuration;
 mod deletion;
+pub(crate) mod eviction;
 mod expiry;
 mod forecast;
 mod index;
@@ -43,6 +45,7 @@ mod scheduler;
 mod tests;
 
 pub use abandoned::AbandonedCounter;
+pub use eviction::{EvictionCounters, start_eviction_worker};
 pub(crate) use expiry::Expiries;
 pub use forecast::ExpiryForecast;
 pub use scans::LifecycleScans;

@@ -10,6 +10,7 @@ use holdfast_engine_api::{
     ObjectMeta, ObjectStore, StoreError,
     api::*,
     conditions::check_read,
+    eviction::DelayedWrites,
     replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{AuthorizationHook, BucketSettings, Edit},
 };
@@ -119,6 +120,10 @@ macro_rules! implement_store {
 
             async fn wait_until_writes_resume(&self) {}
 
+            async fn take_crowded_buckets(&self) -> BTreeMap<String, DelayedWrites> {
+                std::future::pending().await
+            }
+
             $(async fn $name(&$self, $($arguments)*) -> Result<$output> { $body })*
         }
     };
@@ -147,6 +152,7 @@ implement_store! {
     usage() -> BTreeMap<String, BucketReport> = Ok(BTreeMap::new());
     bucket_usage(name: &str) -> BucketReport =
         Err(StoreError::NoSuchBucket { bucket: name.to_owned() });
+    quota_usage(_: &str, _: u64) -> u64 = Ok(0);
     buckets_with_uploads() -> Vec<String> = Ok(Vec::new());
     put_object(put: PutObject, body: BoxBody) -> ObjectInfo = self.put(put, body).await;
     bucket_sets(_: &str) -> BucketSets = Ok(BucketSets::default());

@@ -62,6 +62,7 @@ routes! {
     GET OBJECT "object", "admin:InspectData" -> AsJson<ObjectView>;
     GET USAGE "usage", "admin:DataUsageInfo" -> AsJson<Vec<BucketUsageView>>;
     POST QUOTA "quota", "admin:SetBucketQuota";
+    POST EVICTING_QUOTA "evicting-quota", "admin:SetBucketQuota";
     GET LEADING_SLASH "leading-slash", "admin:ImportBucketMetadata" -> AsJson<String>;
     POST LEADING_SLASH_SET "leading-slash", "admin:ImportBucketMetadata";
     GET IMPORTS "import", "admin:ImportBucketMetadata" -> AsJson<Vec<ImportMarkView>>;

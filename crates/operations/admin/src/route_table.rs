@@ -116,6 +116,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         .locate(request.required("bucket")?, request.required("key")?.as_bytes(), None).await?;
     USAGE, Repeatable => quota::bucket_usage(admin, request.parameter("bucket")).await?;
     QUOTA, Checked => cluster::set_quota(admin, request).await?;
+    EVICTING_QUOTA, Checked => cluster::set_evicting_quota(admin, request).await?;
     LEADING_SLASH, Repeatable => {
         let settings = admin.store.settings(request.required("bucket")?).await?;
         String::from(if settings.drops_leading_slash() { "drop" } else { "keep" })
@@ -334,7 +335,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     // Buckets and replication.
     GET "get-bucket-quota", Action("admin:GetBucketQuota"), Repeatable =>
-        minio::quota::document(admin.store.settings(request.value("bucket")).await?.quota());
+        minio::quota::describe(&*admin.store.settings(request.value("bucket")).await?);
     PUT "set-bucket-quota", Action("admin:SetBucketQuota"), Checked =>
         minio::quota::set(admin, request, body).await?;
     GET "export-bucket-metadata", Action("admin:ExportBucketMetadata"), Repeatable =>

@@ -4,6 +4,7 @@ import { command, getJson, may } from "./api.js";
 import { requireUnchanged } from "./conflicts.js";
 import { openDialog } from "./dialogs.js";
 import {
+  choice,
   facts,
   field,
   h,
@@ -43,10 +44,14 @@ export async function quotaSection(bucket) {
   ]);
   /** @type {number} */
   const quota = limit ? limit.size : 0;
-  /** @param {number} size 0 removes the quota. */
-  async function save(size) {
-    requireUnchanged("The quota", quota, (await readLimit()).size);
-    await command("/_admin/v1/quota", { query: { bucket, bytes: String(size) } });
+  const evicts = limit?.quotatype === "fifo";
+  /**
+   * @param {number} size 0 removes the quota.
+   * @param {string} route
+   */
+  async function save(size, route = "/_admin/v1/quota") {
+    requireUnchanged("The quota", limit, await readLimit());
+    await command(route, { query: { bucket, bytes: String(size) } });
     showPage();
   }
   function edit() {
@@ -57,16 +62,18 @@ export async function quotaSection(bucket) {
       UNITS.map((it) => [it, it]),
       shownUnit,
     );
-    const submit = () => save(Math.ceil(Number(size.value) * unitBytes(unit.value)));
-    const hint = "Writes are rejected when all versions together would be larger than this.";
-    openDialog(
-      "Set quota",
-      [h("p", {}, hint), sideBySide(field("Size", size), field("Unit", unit))],
-      {
-        label: "Save",
-        submit,
-      },
-    );
+    const evict = input({ type: "checkbox", checked: evicts });
+    const submit = () =>
+      save(
+        Math.ceil(Number(size.value) * unitBytes(unit.value)),
+        evict.checked ? "/_admin/v1/evicting-quota" : undefined,
+      );
+    const content = [
+      h("p", {}, "Writes are rejected when all versions together would be larger than this."),
+      sideBySide(field("Size", size), field("Unit", unit)),
+      choice("Instead, permanently delete the oldest objects from 90% of this size", evict),
+    ];
+    openDialog("Set quota", content, { label: "Save", submit });
   }
   function remove() {
     const content = h("p", {}, "The bucket will be able to grow until the drives are full.");
@@ -87,6 +94,7 @@ export async function quotaSection(bucket) {
       usage && ["Versions", number(usage.versions)],
       usage && ["Delete markers", number(usage.delete_markers)],
       allowed.get && ["Quota", quota ? filled || bytes(quota) : muted("None")],
+      quota > 0 && ["When full", evicts ? "Deletes the oldest objects" : "Rejects writes"],
     ]),
   );
 }

@@ -18,6 +18,7 @@ use crate::{
 
 codes! {
     QUOTA_FULL = "quota-full" in Other;
+    EVICTION_BEHIND = "eviction-behind" in Other;
     ACCESS_KEY_EXPIRED = "access-key-expired" in Other;
     NODE_OVERLOADED = "node-overloaded" in Other;
 }
@@ -72,6 +73,15 @@ fn describe(
             format!(
                 "raise it with `adminctl bucket quota set {word} SIZE`, or permanently delete \
                  objects or old versions there"
+            ),
+        ),
+        RefusalCause::Eviction => (
+            EVICTION_BEHIND,
+            format!("eviction in bucket {subject} does not keep up, and has delayed or refused"),
+            format!(
+                "fix any problems of drives, workers or the standby; otherwise write fewer or \
+                 larger objects, or raise the quota with `adminctl bucket quota set {word} SIZE \
+                 --evict`"
             ),
         ),
         RefusalCause::ExpiredKey => (

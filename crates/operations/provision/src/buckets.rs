@@ -38,7 +38,7 @@ pub fn parse_default_buckets(text: &str) -> Result<Vec<BucketSpec>, String> {
 /// Reads an entry of `buckets`.
 pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
     let mut known = vec!["name", "policy", VERSIONING.field, OBJECT_LOCK.field, "quota", "purge"];
-    known.push("leadingSlash");
+    known.extend(["evict", "leadingSlash"]);
     known.extend(REMOVABLE.iter().map(|format| format.field));
     entry.check_fields(&known)?;
     if let Some(purge) = entry.get("purge")
@@ -46,7 +46,9 @@ pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
     {
         return Err(purge.error("purge would delete the bucket's objects; remove this field"));
     }
-    let mut settings = read_versioning_and_lock(entry)?;
+    // The quota comes first, so that one entry can turn eviction off and versioning on.
+    let mut settings = Vec::from_iter(read_quota(entry)?);
+    settings.extend(read_versioning_and_lock(entry)?);
     for format in REMOVABLE {
         if let Some(field) = entry.get(format.field) {
             let is_removed = field.text() == Ok("none");
@@ -57,13 +59,6 @@ pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
     if let Some(field) = entry.get("policy") {
         settings.push(field.locate(read_policy(&yaml::embedded(field)?)?));
     }
-    if let Some(field) = entry.get("quota") {
-        let bytes = match field.text()? {
-            "none" => 0,
-            text => parse_quantity(text).map_err(|why| field.error(why))?,
-        };
-        settings.push(field.locate(SettingSpec::Quota(bytes)));
-    }
     if let Some(field) = entry.get("leadingSlash") {
         let mode = field.text()?;
         if !matches!(mode, "drop" | "keep") {
@@ -72,6 +67,22 @@ pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
         settings.push(field.locate(SettingSpec::DropsLeadingSlash(mode == "drop")));
     }
     Ok(BucketSpec { name: entry.required_text("name")?, settings })
+}
+
+fn read_quota(entry: &FileValue) -> Parsed<Option<Located<SettingSpec>>> {
+    let evict = entry.get("evict");
+    let Some(field) = entry.get("quota") else {
+        return evict.map_or(Ok(None), |evict| Err(evict.error("evict needs the field quota")));
+    };
+    let bytes = match field.text()? {
+        "none" => 0,
+        text => parse_quantity(text).map_err(|why| field.error(why))?,
+    };
+    let evicts = evict.map_or(Ok(false), FileValue::flag)?;
+    if evicts && bytes == 0 {
+        return Err(field.error("a quota that evicts must be above 0"));
+    }
+    Ok(Some(field.locate(SettingSpec::Quota { bytes, evicts })))
 }
 
 fn read_policy(field: &FileValue) -> Parsed<SettingSpec> {

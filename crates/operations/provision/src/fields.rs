@@ -75,7 +75,7 @@ impl SettingSpec {
             Self::Policy(_) | Self::Anonymous(_) => field::POLICY,
             Self::Versioning(_) => "versioning",
             Self::ObjectLock(_) => "object-lock",
-            Self::Quota(_) => "quota",
+            Self::Quota { .. } => "quota",
             Self::DropsLeadingSlash(_) => "leading-slash",
         }
     }

@@ -24,6 +24,7 @@ use crate::{
         VersionPage,
     },
     error::StoreError,
+    eviction::DelayedWrites,
     meta::ObjectMeta,
     replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{AuthorizationHook, BucketSettings, Edit},
@@ -131,6 +132,14 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// As [`Self::usage`], for one bucket.
     async fn bucket_usage(&self, name: &str) -> Result<BucketReport, StoreError>;
+
+    /// The size of a bucket as its quota counts it. Unlike [`Self::bucket_usage`], this leaves out
+    /// the copies that a move between pools has made, unless it is at most `enough` with them.
+    async fn quota_usage(&self, name: &str, enough: u64) -> Result<u64, StoreError>;
+
+    /// Waits until this process has written to or configured a bucket that may have to
+    /// [evict](crate::eviction), and returns all such buckets since the last call. Safe to cancel.
+    async fn take_crowded_buckets(&self) -> BTreeMap<String, DelayedWrites>;
 
     /// The names of the buckets that have multipart uploads, and perhaps of some others, in order.
     async fn buckets_with_uploads(&self) -> Result<Vec<String>, StoreError>;

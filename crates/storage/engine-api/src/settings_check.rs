@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     bucket_lock,
     error::StoreError,
+    eviction,
     replication::{ReplicationConfig, SiteRole, SiteSetting},
     settings::{BucketSettings, OBJECT_LOCK, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
     shared_settings::check_origin,
@@ -19,6 +20,7 @@ pub fn check_change(
     after: &BTreeMap<String, String>,
 ) -> Result<(), StoreError> {
     check_origin(before, after)?;
+    eviction::check_change(before, after)?;
     let none = BTreeMap::new();
     let binding = if ends_rejoin(before, after) { &none } else { before };
     bucket_lock::check_settings(binding.contains_key(OBJECT_LOCK), after)?;

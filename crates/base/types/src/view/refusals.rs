@@ -24,6 +24,8 @@ pub struct RefusalSeries {
 pub enum RefusalCause {
     /// The bucket has reached its quota.
     Quota,
+    /// The bucket's quota evicts too slowly. Writes that waited long count as refused too.
+    Eviction,
     /// The access key has expired.
     ExpiredKey,
     /// All connections of the node are busy.

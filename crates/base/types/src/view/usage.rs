@@ -18,4 +18,6 @@ pub struct BucketUsageView {
     pub bytes: u64,
     /// The limit on `bytes`, if there is one.
     pub quota_bytes: Option<u64>,
+    /// Whether the quota deletes the oldest objects instead of refusing new ones.
+    pub quota_evicts: bool,
 }

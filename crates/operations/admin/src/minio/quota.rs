@@ -1,5 +1,6 @@
 //! Bucket quotas as MinIO's clients and archives write them.
 
+use holdfast_engine_api::{eviction::EvictingQuota, settings::BucketSettings};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
@@ -37,8 +38,18 @@ pub(crate) async fn set(
     Ok(ResponseForm::Done)
 }
 
-/// A bucket's quota in MinIO's format. A size of 0 means that the bucket has no quota.
-pub(crate) fn document(quota: Option<u64>) -> Value {
+/// A bucket's quota for MinIO's clients. `fifo` is the type that MinIO had for a quota that evicts.
+pub(crate) fn describe(settings: &BucketSettings) -> Value {
+    let mut document = document(settings.quota());
+    if EvictingQuota::of(&settings.texts).is_some() {
+        document["quotatype"] = json!("fifo");
+    }
+    document
+}
+
+/// A hard quota in MinIO's format. A size of 0 means that the bucket has no quota. Archives have
+/// this type for every quota, so that importing one never deletes objects.
+pub(super) fn document(quota: Option<u64>) -> Value {
     let bytes = quota.unwrap_or(0);
     let mut document = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0 });
     if quota.is_some() {
@@ -57,7 +68,9 @@ pub(super) fn parse(text: &[u8]) -> AdminResult<u64> {
     }
     let bytes = if document.size > 0 { document.size } else { document.quota };
     if bytes > 0 && !matches!(document.quotatype.as_str(), "" | "hard") {
-        return Err(invalid("InvalidArgument", "the quota type must be hard"));
+        let why = "the quota type must be hard; `adminctl bucket quota set --evict` sets a quota \
+                   that deletes the oldest objects";
+        return Err(invalid("InvalidArgument", why));
     }
     Ok(bytes)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_engine_api::{
     StoreError,
     bucket_lock::BucketLock,
+    eviction::EvictingQuota,
     settings::{LEADING_SLASH, OBJECT_LOCK, VERSIONING, Versioning},
     settings_check::check_change,
 };
@@ -93,8 +94,11 @@ impl BucketPlan {
             SettingSpec::ObjectLock(false) => {
                 self.new.remove(OBJECT_LOCK);
             }
-            SettingSpec::Quota(bytes) => {
-                quota::edit(&mut self.new, *bytes);
+            SettingSpec::Quota { bytes, evicts } => {
+                quota::edit(&mut self.new, *bytes, *evicts);
+                if self.new_evicting_quota().is_some() {
+                    quota::check_evicting(admin, &self.name).await?;
+                }
             }
             SettingSpec::DropsLeadingSlash(drops) => {
                 leading_slash::edit(&mut self.new, *drops);
@@ -166,6 +170,10 @@ impl BucketPlan {
         self.new.contains_key(LEADING_SLASH) && !self.old.contains_key(LEADING_SLASH)
     }
 
+    fn new_evicting_quota(&self) -> Option<EvictingQuota> {
+        EvictingQuota::of(&self.new).filter(|new| EvictingQuota::of(&self.old) != Some(*new))
+    }
+
     pub(super) fn differences(&self) -> Vec<Difference> {
         let subject = format!("bucket {}", self.name);
         let difference =
@@ -184,8 +192,13 @@ impl BucketPlan {
         creation.into_iter().chain(settings).collect()
     }
 
-    /// A sentence for the operator if the bucket gets a public policy.
-    pub(super) fn warning(&self) -> Option<String> {
+    /// Sentences for the operator if the bucket gets a public policy, or a quota that evicts.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let eviction = self.new_evicting_quota().map(|it| quota::describe_eviction(&self.name, it));
+        self.policy_warning().into_iter().chain(eviction)
+    }
+
+    fn policy_warning(&self) -> Option<String> {
         let is_changed = self.old.get(POLICY.setting) != self.new.get(POLICY.setting);
         let policy = policy_in(&self.new).filter(|policy| is_changed && policy.is_public())?;
         let meanings = [

@@ -191,7 +191,7 @@ async fn apply_part(
     }
     Ok(ApplyReport {
         changes: buckets.iter().flat_map(BucketPlan::differences).chain(of_users).collect(),
-        warnings: buckets.iter().filter_map(BucketPlan::warning).collect(),
+        warnings: buckets.iter().flat_map(BucketPlan::warnings).collect(),
         omitted_grants: Vec::new(),
     })
 }
@@ -386,7 +386,7 @@ pub async fn reencrypt_ledger(admin: &Admin) -> AdminResult<()> {
 async fn write_bucket(admin: &Admin, plan: &BucketPlan) -> Result<(), StoreError> {
     plan.write(admin).await?;
     log(&plan.differences());
-    if let Some(warning) = plan.warning() {
+    for warning in plan.warnings() {
         tracing::warn!("{warning}");
     }
     Ok(())

@@ -1,12 +1,13 @@
 //! Handlers for drives, sets, repair, quotas, the leading-slash setting and the cluster level.
 
+use holdfast_engine_api::eviction::EvictingQuota;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
 };
 use holdfast_types::{ClusterLevel, DriveId, SetIndex, amount::show_bytes};
 
-use super::number;
+use super::{hub::deny, number};
 use crate::{cluster::AdminAction, leading_slash, operations::Admin, quota};
 
 pub(crate) async fn act(
@@ -31,11 +32,32 @@ pub(crate) async fn set_quota(admin: &Admin, request: &AdminRequest<'_>) -> Admi
     let bucket = request.required("bucket")?;
     let bytes = number(request, "bytes")?;
     admin.replay_guard.admit_request(request).await?;
-    quota::set_quota(admin, bucket, bytes).await?;
+    let evicted = quota::set_quota(admin, bucket, bytes).await?;
+    let change = if evicted { ", and no longer evicts" } else { "" };
     Ok(match bytes {
-        0 => format!("{bucket} has no quota"),
-        _ => format!("the quota of {bucket} is {}", show_bytes(bytes)),
+        0 => format!("{bucket} has no quota{change}"),
+        _ => format!("the quota of {bucket} is {}{change}", show_bytes(bytes)),
     })
+}
+
+/// Such a quota deletes objects, so the sender must be allowed to do that too.
+pub(crate) async fn set_evicting_quota(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<String> {
+    const DELETE: &str = "s3:DeleteObject";
+    let bucket = request.required("bucket")?;
+    let bytes = number(request, "bytes")?;
+    if bytes == 0 {
+        return Err(invalid("InvalidArgument", "a quota that evicts must be above 0"));
+    }
+    let settings = admin.store.settings(bucket).await?;
+    if !request.permissions.evaluate(DELETE, (bucket, "*"), &settings).await?.is_allowed() {
+        return Err(deny(request, DELETE, &format!("{bucket}/*")));
+    }
+    admin.replay_guard.admit_request(request).await?;
+    quota::set_evicting(admin, bucket, bytes).await?;
+    Ok(quota::describe_eviction(bucket, EvictingQuota { bytes }))
 }
 
 pub(crate) async fn set_leading_slash(

@@ -158,7 +158,7 @@ fn parse_repository(text: &str) -> AdminResult<Repository> {
     Repository::parse(text).ok_or_else(wrong)
 }
 
-fn deny(request: &AdminRequest<'_>, action: &'static str, resource: &str) -> AdminError {
+pub(super) fn deny(request: &AdminRequest<'_>, action: &'static str, resource: &str) -> AdminError {
     let why = format!("this needs {action} for {resource}");
     request.permissions.record(action, false, &why);
     denied(&why)

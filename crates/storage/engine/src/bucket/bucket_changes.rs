@@ -3,13 +3,23 @@
 //! The state machine [`BucketChange`] decides each step, and this module executes the steps. A
 //! bucket's record is a register in the registry's set.
 
-use std::{collections::BTreeMap, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    ops::ControlFlow,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_engine_api::{
     StoreError,
     api::{BucketInfo, BucketPage},
+    eviction::{DelayedWrites, EvictingQuota},
     settings::Edit,
     settings_check::check_change,
 };
@@ -277,7 +287,18 @@ impl Buckets {
         let busy = "too many concurrent changes to the bucket's settings; retry";
         let _turn = lock.ok_or_else(|| StoreError::Overloaded { message: busy.to_owned() })?;
         let change = BucketChange::configure(self.sets.draw_operation());
-        self.change(name, change, &RecordContent::Edited(edit)).await.map(|_| ())
+        let evicts = AtomicBool::new(false);
+        let edit = |texts: &mut BTreeMap<String, String>| {
+            edit(texts)?;
+            evicts.store(EvictingQuota::of(texts).is_some(), Relaxed);
+            Ok(())
+        };
+        self.change(name, change, &RecordContent::Edited(&edit)).await?;
+        // A new or lower quota takes effect without waiting for a write.
+        if evicts.into_inner() {
+            self.crowded.report(name, DelayedWrites::default());
+        }
+        Ok(())
     }
 
     /// S3: HeadBucket, GetBucketLocation.

@@ -11,6 +11,7 @@
 //! | `space_grant` | making a write wait for free space |
 //! | `written_keys` | the keys that may have grown during a widening |
 //! | `usage`, `quota` | the size of buckets, and the limit on it |
+//! | `crowding` | the buckets whose quota has to evict |
 //! | `with_uploads` | finding the buckets that have multipart uploads |
 //! | `move_document` | the document of a move between pools |
 //! | `backup` | whether that document says that a backup is in progress |
@@ -20,6 +21,7 @@ pub(crate) mod backup;
 mod bucket_cache;
 pub(crate) mod bucket_changes;
 pub(crate) mod cleanup;
+mod crowding;
 pub(crate) mod move_document;
 mod quota;
 pub(crate) mod record;
@@ -33,7 +35,7 @@ pub(crate) mod written_keys;
 
 pub(crate) use self::{
     bucket_cache::LiveBucket,
-    quota::{Reservation, check_quota, reserve_quota},
+    quota::{Reservation, check_quota, quota_usage, reserve_quota},
     registry::{Buckets, install},
     space_grant::SpaceGrant,
     usage::{usage_of_all, usage_of_one},

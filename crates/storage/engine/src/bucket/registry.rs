@@ -32,6 +32,7 @@ use crate::{
 use super::{
     bucket_cache::{BucketCache, LiveBucket, Routing},
     bucket_changes::RecordContent,
+    crowding::CrowdedBuckets,
     quota::QuotaMeters,
     record::{BucketRecord, damaged},
     suspension::{Heartbeat, SuspensionCheck},
@@ -50,6 +51,7 @@ pub(crate) struct Buckets {
     /// Serializes this node's changes of each bucket's settings.
     pub(super) configuring: Arc<KeyLocks>,
     pub(super) meters: Arc<QuotaMeters>,
+    pub(crate) crowded: Arc<CrowdedBuckets>,
     pub(crate) written_keys: Arc<WrittenKeys>,
     /// The buckets that last had uploads. A deleted bucket has no name.
     pub(super) upload_bucket_names: Arc<Mutex<BTreeMap<BucketId, Option<String>>>>,
@@ -66,6 +68,7 @@ impl Buckets {
             configuring: Arc::default(),
             written_keys: Arc::default(),
             meters: Arc::default(),
+            crowded: Arc::default(),
             upload_bucket_names: Arc::default(),
             hook: None,
         }

@@ -15,6 +15,7 @@ use holdfast_engine_api::{
         PartInfo, PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage,
         VersionPage,
     },
+    eviction::DelayedWrites,
     replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{AuthorizationHook, BucketSettings, Edit},
 };
@@ -23,7 +24,7 @@ use holdfast_types::{BucketId, ClusterLevel, OperationId, SetIndex, VersionId};
 
 use crate::{
     body::admission::Admission,
-    bucket::{Buckets, buckets_with_uploads, usage_of_all, usage_of_one},
+    bucket::{Buckets, buckets_with_uploads, quota_usage, usage_of_all, usage_of_one},
     drives::cork,
     multipart::Uploads,
     set::backup_gate::BackupGate,
@@ -187,6 +188,14 @@ impl ObjectStore for Store {
 
     async fn bucket_usage(&self, name: &str) -> Result<BucketReport, StoreError> {
         usage_of_one(&self.buckets, name).await
+    }
+
+    async fn quota_usage(&self, name: &str, enough: u64) -> Result<u64, StoreError> {
+        quota_usage(&self.buckets, name, enough).await
+    }
+
+    async fn take_crowded_buckets(&self) -> BTreeMap<String, DelayedWrites> {
+        self.buckets.crowded.take().await
     }
 
     async fn buckets_with_uploads(&self) -> Result<Vec<String>, StoreError> {

@@ -203,7 +203,7 @@ impl BucketSettingsTransfer<'_> {
 
     async fn set_quota(&self, bucket: &str, text: &[u8]) -> AdminResult<()> {
         self.request.permissions.check("admin:SetBucketQuota").await?;
-        crate::quota::set_quota(self.admin, bucket, quota::parse(text)?).await
+        crate::quota::set_quota(self.admin, bucket, quota::parse(text)?).await.map(drop)
     }
 }
 

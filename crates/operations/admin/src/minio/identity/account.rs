@@ -55,7 +55,7 @@ pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
             },
         });
         if settings.quota().is_some() {
-            shown["details"]["quota"] = quota::document(settings.quota());
+            shown["details"]["quota"] = quota::describe(&settings);
         }
         buckets.push(shown);
     }
