@@ -41,7 +41,9 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::InvalidArgument { .. } => ("InvalidArgument", S::BAD_REQUEST),
         StoreError::InvalidRequest { .. } => ("InvalidRequest", S::BAD_REQUEST),
         StoreError::NoSuchKmsKey { .. } => ("KMS.NotFoundException", S::BAD_REQUEST),
-        StoreError::KeyUnavailable { .. } => ("ServiceUnavailable", S::SERVICE_UNAVAILABLE),
+        StoreError::KeyUnavailable { .. } | StoreError::TierUnavailable { .. } => {
+            ("ServiceUnavailable", S::SERVICE_UNAVAILABLE)
+        }
         StoreError::KeyTooLong => ("KeyTooLongError", S::BAD_REQUEST),
         StoreError::EntityTooLarge => ("EntityTooLarge", S::BAD_REQUEST),
         StoreError::QuotaExceeded { .. } => ("XMinioAdminBucketQuotaExceeded", S::BAD_REQUEST),

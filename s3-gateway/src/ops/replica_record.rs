@@ -26,8 +26,8 @@ use crate::{
 /// the header, so that the client can detect a server that has ignored it and returned the object.
 pub const RECORD_HEADER: &str = "x-holdfast-record";
 
-/// Everything that is stored with a version or delete marker, except for its encryption keys and
-/// replication state.
+/// Everything that is stored with a version or delete marker, except for its encryption keys, its
+/// replication state and its tier.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
     /// The version's rank among the versions of its key, as a hybrid time.
@@ -104,7 +104,8 @@ async fn read(gateway: &Gateway, get: GetObject) -> Result<VersionRecord, StoreE
         site_bucket: settings.get(SITE_BUCKET).map(str::to_owned),
         is_encrypted: meta.envelope().is_some(),
         kms: kms.map(|envelope| (envelope.key_id.clone(), envelope.context.clone())),
-        meta: STANDARD
-            .encode(ObjectMeta { encryption: None, replication: None, ..meta }.to_bytes()),
+        meta: STANDARD.encode(
+            ObjectMeta { encryption: None, replication: None, remote: None, ..meta }.to_bytes(),
+        ),
     })
 }

@@ -18,6 +18,7 @@
 //! | [`fifo_cache`] | a map with a memory limit |
 //! | [`lock`] | the retention and legal hold of a version, and their record |
 //! | [`note`] | the event note in an entry's metadata |
+//! | [`remote_size`] | the size of a body in a tier, in an entry's metadata |
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
 //! | [`quorum`] | the quorum table of docs/internals/protocol/registers.md, "Quorums" |
@@ -60,6 +61,7 @@ pub mod node_url;
 pub mod note;
 pub mod part_list;
 pub mod quorum;
+pub mod remote_size;
 pub mod replica;
 pub mod sabotage;
 pub mod seam;

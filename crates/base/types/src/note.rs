@@ -43,6 +43,12 @@ pub fn without_note(metadata: &Bytes) -> Bytes {
     split_note(rest).map_or_else(|| metadata.clone(), |(_, rest)| [lock, rest].concat().into())
 }
 
+/// What follows the lock record and the note.
+pub(crate) fn after_note(metadata: &[u8]) -> &[u8] {
+    let rest = split_lock(metadata).1;
+    split_note(rest).map_or(rest, |(_, rest)| rest)
+}
+
 fn split_lock(metadata: &[u8]) -> (&[u8], &[u8]) {
     metadata.split_at(ObjectLock::read(metadata).map_or(0, |_| lock::RECORD_BYTES))
 }

@@ -68,10 +68,12 @@ pub enum Bug {
     RepairRemovesLost,
     /// A node does not report what its repairs wait for.
     WaitHidden,
+    /// A transition frees the shards once its upload has ended, without verifying the remote bytes.
+    TierFreesEarly,
 }
 
 /// Every bug, with its name on the command line and a description.
-pub const BUGS: [(Bug, &str, &str); 29] = [
+pub const BUGS: [(Bug, &str, &str); 30] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -101,6 +103,7 @@ pub const BUGS: [(Bug, &str, &str); 29] = [
     (Bug::LostSetUnreported, "lost-set-unreported", "hide an abandoned set from the other site"),
     (Bug::RepairRemovesLost, "repair-removes-lost", "remove the copies of lost versions"),
     (Bug::WaitHidden, "wait-hidden", "do not report what repairs wait for"),
+    (Bug::TierFreesEarly, "tier-frees-early", "free shards before the tier's copy is verified"),
 ];
 
 /// The bug called `name`.

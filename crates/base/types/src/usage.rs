@@ -2,7 +2,10 @@
 
 use std::ops::{AddAssign, SubAssign};
 
-use crate::entry::{Entry, EntryKind};
+use crate::{
+    entry::{Entry, EntryKind},
+    remote_size::remote_size_in,
+};
 
 /// The sizes in bytes at which one range of [`BucketUsage::by_size`] ends and the next begins.
 const SIZE_BOUNDS: [u64; 6] = [1 << 10, 1 << 20, 10 << 20, 64 << 20, 128 << 20, 512 << 20];
@@ -13,7 +16,7 @@ pub const COUNTERS: usize = 4 + SIZE_BOUNDS.len() + 1;
 /// How much a bucket contains. Incomplete multipart uploads are not included.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BucketUsage {
-    /// Bytes of all versions, without parity.
+    /// Bytes of all versions, without parity. Versions in tiers count too.
     pub bytes: u64,
     /// Versions, current and noncurrent, without delete markers.
     pub versions: u64,
@@ -35,7 +38,7 @@ impl BucketUsage {
         match entry.kind {
             EntryKind::Put => {
                 usage.versions = 1;
-                usage.bytes = entry.body_len();
+                usage.bytes = remote_size_in(&entry.metadata).unwrap_or_else(|| entry.body_len());
                 usage.by_size[SIZE_BOUNDS.partition_point(|bound| *bound <= usage.bytes)] = 1;
             }
             EntryKind::DeleteMarker => usage.delete_markers = 1,

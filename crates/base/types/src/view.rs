@@ -31,6 +31,7 @@ mod site;
 mod sizes;
 mod space;
 mod speed;
+mod tiers;
 mod times;
 mod tolerance;
 mod usage;
@@ -71,6 +72,7 @@ pub use self::{
     sizes::{DriveSizesView, SizesView},
     space::*,
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, SpeedTestLimits},
+    tiers::{TierCheckView, TierLossView, TierPause, TierPhase, TierSettings, TierView},
     times::RequestTimes,
     tolerance::PoolTolerance,
     usage::BucketUsageView,

@@ -4,9 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The families of event names that rules and listeners may select. Events about replication, tiers
-/// and MinIO's scanner never occur. Their names are accepted because MinIO's clients ask for them
-/// by default.
+/// The families of event names that rules and listeners may select. Events about replication and
+/// MinIO's scanner never occur. Their names are accepted because MinIO's clients ask for them by
+/// default.
 const FAMILIES: [(&str, &str); 11] = [
     (
         "s3:ObjectCreated",
@@ -38,11 +38,12 @@ const SINGLES: [&str; 5] = [
 ];
 
 /// The events that S3 and MinIO name differently: S3's name, which is stored, and MinIO's.
-const MINIO_NAMES: [(&str, &str); 4] = [
+const MINIO_NAMES: [(&str, &str); 5] = [
     ("s3:ObjectTagging:Put", "s3:ObjectCreated:PutTagging"),
     ("s3:ObjectTagging:Delete", "s3:ObjectCreated:DeleteTagging"),
     ("s3:LifecycleExpiration:Delete", "s3:ObjectRemoved:Delete"),
     ("s3:LifecycleExpiration:DeleteMarkerCreated", "s3:ObjectRemoved:DeleteMarkerCreated"),
+    ("s3:LifecycleTransition", "s3:ObjectTransition:Complete"),
 ];
 
 /// Whether a rule or a listener may select this name or wildcard.

@@ -15,6 +15,7 @@
 //! | [`events`] | bucket notifications: rules, targets and listeners |
 //! | [`destinations`] | the servers that buckets are replicated to |
 //! | `encrypted_entries` | the stored form of targets and destinations |
+//! | [`tiers`] | the interface to the servers that old versions move to |
 //! | [`usage`] | the last known usage of all buckets |
 //! | [`settings_cache`] | parsed bucket settings |
 //! | [`control`] | the interfaces through which the admin API changes pools, drives and the level |
@@ -36,6 +37,7 @@ mod refresh;
 mod services;
 pub mod settings_cache;
 pub mod site;
+pub mod tiers;
 mod token_order;
 pub mod usage;
 pub mod users;

@@ -1,8 +1,8 @@
 //! [`Services`], the one owner of the shared state.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use holdfast_engine_api::ObjectStore;
+use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_jobs::{Jobs, WorkerRunner};
 
 use crate::{
@@ -11,6 +11,7 @@ use crate::{
     events::{Notifier, TargetRegistry},
     refresh::RefreshWorker,
     site::SiteDocument,
+    tiers::TierService,
     usage::UsageCounter,
     users::Users,
 };
@@ -31,6 +32,7 @@ pub struct Services {
     pub jobs: Arc<Jobs>,
     /// The background workers.
     pub workers: Arc<WorkerRunner>,
+    tiers: OnceLock<Arc<dyn TierService>>,
 }
 
 impl Services {
@@ -47,6 +49,7 @@ impl Services {
             destinations: DestinationRegistry::new(store.clone(), users.clone(), config),
             usage: Arc::new(UsageCounter::new(store.clone(), clock.clone())),
             workers: workers.clone(),
+            tiers: OnceLock::new(),
             store,
             users,
             jobs,
@@ -57,6 +60,19 @@ impl Services {
     #[must_use]
     pub fn site(&self) -> &SiteDocument {
         &self.users.site
+    }
+
+    /// Provides the tiers. Only the first call has an effect.
+    pub fn install_tiers(&self, tiers: Arc<dyn TierService>) {
+        self.tiers.get_or_init(|| tiers);
+    }
+
+    /// The cluster's tiers.
+    ///
+    /// # Errors
+    /// [`StoreError::Unsupported`] if none were installed, as in tests without a daemon.
+    pub fn tiers(&self) -> Result<Arc<dyn TierService>, StoreError> {
+        self.tiers.get().cloned().ok_or(StoreError::Unsupported { what: "tiers" })
     }
 
     /// Starts to follow the changes that other nodes make. Needs a tokio runtime.

@@ -214,6 +214,12 @@ pub enum StoreError {
         /// Which key, and why.
         message: String,
     },
+    /// S3: 503 ServiceUnavailable. A tier is down or paused, or has lost the object.
+    #[error("{message}")]
+    TierUnavailable {
+        /// Which tier, why, and what to do.
+        message: String,
+    },
     /// S3: 503 SlowDown.
     #[error("too many requests: {message}")]
     Overloaded {
@@ -308,7 +314,9 @@ impl StoreError {
             Self::BucketChanged { .. } | Self::SetChanged { .. } | Self::UploadNotOpen => {
                 ErrorClass::Outdated
             }
-            Self::BelowQuorum { .. } | Self::KeyUnavailable { .. } => ErrorClass::Unavailable,
+            Self::BelowQuorum { .. }
+            | Self::KeyUnavailable { .. }
+            | Self::TierUnavailable { .. } => ErrorClass::Unavailable,
             Self::Overloaded { .. }
             | Self::BucketRecreated
             | Self::DefaultEncryptionChanged

@@ -11,6 +11,7 @@
 //! | [`api`], [`conditions`], [`error`] | their requests, preconditions, replies and errors |
 //! | `replica` | how a version from another store compares with a stored one |
 //! | [`meta`], [`attributes`], [`checksum`] | the stored metadata of an object |
+//! | [`remote_body`] | versions whose bodies are in a tier |
 //! | [`body_hasher`], `hash_pool` | hashing one body, and many bodies together |
 //! | [`settings`], [`settings_check`] | bucket settings, and the rules for changing them |
 //! | [`bucket_lock`], `site_setting` | two of those: object lock, and the role in a pair of sites |
@@ -31,11 +32,13 @@ pub mod conditions;
 pub mod documents;
 pub mod error;
 pub mod events;
+pub mod eviction;
 pub mod fair_pool;
 mod hash_pool;
 pub mod keys;
 pub mod meta;
 mod object_store;
+pub mod remote_body;
 mod replica;
 pub mod replication;
 pub mod settings;

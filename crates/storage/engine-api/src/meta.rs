@@ -8,13 +8,14 @@ use bytes::Bytes;
 pub use holdfast_crypt::{Envelope, Mode};
 use holdfast_types::{
     ObjectLock, PartList, VersionId, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
-    part_list::SizedPart,
+    part_list::SizedPart, remote_size::with_remote_size,
 };
 use prost::{Enumeration, Message};
 
 use crate::{
     attributes::{Acl, AttributeTimes, ObjectAttributes, Tags, stored_headers},
     error::StoreError,
+    remote_body::RemoteBody,
 };
 
 /// A checksum of S3's additional kinds, as stored and echoed.
@@ -159,6 +160,8 @@ pub struct ObjectMeta {
     pub replication: Option<Box<ReplicationState>>,
     /// Set if a replica write stored it.
     pub origin: Option<Box<ReplicaOrigin>>,
+    /// Set if its body is in a tier.
+    pub remote: Option<Box<RemoteBody>>,
 }
 
 /// The stored form of an [`ObjectMeta`].
@@ -187,7 +190,10 @@ struct StoredMeta {
     origin: Option<Box<ReplicaOrigin>>,
     #[prost(message, optional, tag = "32")]
     times: Option<AttributeTimes>,
-    // Number 8 belongs to `PackedChecksums`, and 19 to the record of an `ObjectLock`.
+    #[prost(message, optional, boxed, tag = "33")]
+    remote: Option<Box<RemoteBody>>,
+    // Number 8 belongs to `PackedChecksums`, 19 to the record of an `ObjectLock`, and 34 to the
+    // remote size.
 }
 
 impl From<ObjectAttributes> for ObjectMeta {
@@ -244,6 +250,9 @@ pub struct ListedMeta {
     /// As [`ObjectMeta::origin`].
     #[prost(message, optional, boxed, tag = "30")]
     pub origin: Option<Box<ReplicaOrigin>>,
+    /// As [`ObjectMeta::remote`].
+    #[prost(message, optional, boxed, tag = "33")]
+    pub remote: Option<Box<RemoteBody>>,
 }
 
 impl ListedMeta {
@@ -263,8 +272,8 @@ impl ListedMeta {
 
 impl From<ObjectMeta> for ListedMeta {
     fn from(meta: ObjectMeta) -> Self {
-        let ObjectMeta { size, etag, modified_micros, checksum, origin, .. } = meta;
-        Self { size, etag, modified_micros, checksum, origin }
+        let ObjectMeta { size, etag, modified_micros, checksum, origin, remote, .. } = meta;
+        Self { size, etag, modified_micros, checksum, origin, remote }
     }
 }
 
@@ -331,8 +340,12 @@ impl ObjectMeta {
             encryption: self.encryption.clone(),
             replication: self.replication.clone(),
             origin: self.origin.clone(),
+            remote: self.remote.clone(),
         };
-        let bytes = stored.into_bytes();
+        let mut bytes = stored.into_bytes();
+        if let Some(remote) = &self.remote {
+            bytes = with_remote_size(&bytes, remote.stored_bytes);
+        }
         if self.lock.is_empty() { bytes.into() } else { self.lock.prepend_to(&bytes) }
     }
 
@@ -353,6 +366,7 @@ impl ObjectMeta {
             encryption: stored.encryption,
             replication: stored.replication,
             origin: stored.origin,
+            remote: stored.remote,
             ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()
         })
     }

@@ -1,11 +1,15 @@
 //! [`Engine`]: builds the components and starts the background work.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use holdfast_disk_cache::{DiskCache, DiskCacheStats};
 use holdfast_drive_api::node::Node;
-use holdfast_engine_api::{StoreError, keys::KeyRing};
+use holdfast_engine_api::{
+    StoreError,
+    keys::KeyRing,
+    remote_body::{BodyExchange, FoundBody, RemoteBodyReader, VersionName},
+};
 use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;
@@ -17,13 +21,13 @@ use holdfast_types::{
 
 use crate::{
     body::{admission::Admission, cache::ReadCacheStats, stored_object::StoredObject},
-    bucket::{Buckets, cleanup},
+    bucket::{Buckets, backup, cleanup},
     feed::Feed,
     key_refresh::KeyRefresh,
     knobs::Knobs,
     moves::{self, Moves, lost_sets::LostSets, restore::RestoreState},
     multipart::Uploads,
-    object::{Objects, entry_cache::EntryCache, store::Store},
+    object::{Objects, entry_cache::EntryCache, exchange::ExchangedVersion, store::Store},
     overview::Overview,
     repair::{
         accept::Acceptance, losses::LossFinder, quarantine::Quarantine, rebuild::Rebuilds,
@@ -103,6 +107,11 @@ impl Engine {
         self.membership.sets.cache.disk.get_or_init(|| cache);
     }
 
+    /// Lets reads reach the bodies in tiers. An engine keeps the first reader that it gets.
+    pub fn attach_remote_bodies(&self, reader: Weak<dyn RemoteBodyReader>) {
+        self.store.objects.remote_bodies.get_or_init(|| reader);
+    }
+
     /// The latest version of a key, for warming the disk cache. Checks no permission.
     ///
     /// # Errors
@@ -148,6 +157,7 @@ impl Engine {
             keys: keys.clone(),
             entries: Arc::new(EntryCache::new(&sets.seams.knobs)),
             expiry: feed.changes().expiry.clone(),
+            remote_bodies: Arc::default(),
         });
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
@@ -316,6 +326,22 @@ impl Engine {
     #[dyn_async]
     pub async fn store_level(&self, level: ClusterLevel) -> Result<(), StoreError> {
         self.membership.sets.store_level(level).await
+    }
+}
+
+#[dyn_async]
+impl BodyExchange for Engine {
+    async fn find(&self, name: &VersionName) -> Result<Option<Box<dyn FoundBody>>, StoreError> {
+        let found = ExchangedVersion::find(&self.store.objects, &self.store.uploads, name).await?;
+        Ok(found.map(|found| Box::new(found) as _))
+    }
+
+    async fn is_backing_up(&self) -> Result<bool, StoreError> {
+        backup::is_in_progress(&self.store.buckets).await
+    }
+
+    async fn may_be_copy(&self) -> Result<bool, StoreError> {
+        Ok(self.replication_pause().await?.is_some())
     }
 }
 

@@ -17,8 +17,10 @@ use futures::{
 };
 use holdfast_engine_api::{
     api::Deleted,
-    events::{Event, EventNote, EventRecipient, EventSink, sequencer_at},
-    settings::{BucketSettings, NOTIFICATION},
+    events::{Event, EventNote, EventRecipient, EventSink, event_headers, sequencer_at},
+    meta::ObjectMeta,
+    remote_body::VersionName,
+    settings::{BucketSettings, NOTIFICATION, Versioning},
 };
 use holdfast_macros::dyn_async;
 use holdfast_notify::{
@@ -119,6 +121,23 @@ impl Notifier {
         }
     }
 
+    /// Passes an event that no write stores, such as a transition, to listeners and to the bucket's
+    /// targets.
+    pub fn announce_version(
+        &self,
+        name: &str,
+        settings: &BucketSettings,
+        version: &VersionName,
+        meta: &ObjectMeta,
+        origin: impl FnOnce() -> EventOrigin,
+    ) {
+        let recipients = self.recipients(settings, name, &version.key);
+        if !settings.is_paused() && (self.has_listeners() || !recipients.is_empty()) {
+            let event = version_event(name, settings, version, meta);
+            self.announce(ObjectEvent { origin: origin(), ..event }, recipients);
+        }
+    }
+
     /// Passes a finished deletion to listeners.
     pub fn announce_deletion(
         &self,
@@ -170,6 +189,31 @@ impl EventSink for Notifier {
     async fn deliver(&self, target: &str, events: &[Event]) -> Vec<bool> {
         let Some(target) = self.targets.get(target) else { return Vec::new() };
         target.deliver(&events.iter().map(from_feed).collect::<Vec<_>>()).await
+    }
+}
+
+/// The event `name` of a stored version, without an origin.
+#[must_use]
+pub fn version_event(
+    name: &str,
+    settings: &BucketSettings,
+    version: &VersionName,
+    meta: &ObjectMeta,
+) -> ObjectEvent {
+    let has_versions = settings.versioning() != Versioning::Unversioned;
+    let content_type = meta.headers.get("content-type").map_or(DEFAULT_CONTENT_TYPE, |it| it);
+    ObjectEvent {
+        name: name.to_owned(),
+        bucket: version.bucket.clone(),
+        key: String::from_utf8_lossy(&version.key).into_owned(),
+        version_id: if has_versions { version.version.to_string() } else { String::new() },
+        size: meta.size,
+        etag: meta.etag.clone(),
+        content_type: content_type.to_owned(),
+        metadata: meta.user.clone().into_iter().collect(),
+        headers: event_headers(meta),
+        sequencer: sequencer_at(meta.modified_micros),
+        ..ObjectEvent::default()
     }
 }
 

@@ -11,7 +11,7 @@ use holdfast_engine_api::{
     settings::{BucketSettings, Versioning},
 };
 use holdfast_register::bucket::Ownership;
-use holdfast_types::{BucketId, BucketUsage, Keyspace, limits};
+use holdfast_types::{BucketId, BucketUsage, Keyspace, limits, remote_size::remote_size_in};
 
 use crate::{
     drives::{SetDrives, describe, health::Wait, messages::Calls},
@@ -114,7 +114,8 @@ pub(super) async fn bytes_of(
             let Ok(page) = page else { return Ok(before) };
             for (key, found) in &page.registers {
                 if buckets.owner(live, &key.name).index() != set.index() {
-                    copied += scanned_bytes(key.space, &found.entry);
+                    copied += remote_size_in(&found.entry.metadata)
+                        .unwrap_or_else(|| scanned_bytes(key.space, &found.entry));
                 }
             }
             next = page.next;

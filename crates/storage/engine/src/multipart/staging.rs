@@ -11,7 +11,10 @@
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, error::damaged};
-use holdfast_types::{EntryKind, OperationId, VersionId, codec::CodecError, limits};
+use holdfast_register::Candidate;
+use holdfast_types::{
+    EntryKind, OperationId, VersionId, codec::CodecError, limits, remote_size::remote_size_in,
+};
 
 use crate::set::{scan::OpenEntryPolicy, sets::Sets};
 
@@ -46,7 +49,7 @@ pub(super) const fn is_staged(upload: UploadParts<'_>) -> bool {
 }
 
 /// Whether the node that staged the parts may still be working on them: they are recent, and their
-/// version still needs a new encoding.
+/// version still needs a new encoding or is coming back from a tier.
 pub(super) async fn may_be_in_use(upload: UploadParts<'_>) -> Result<bool, StoreError> {
     let UploadParts { set, at } = upload;
     let staged = (at.upload.0 >> 48) as u32;
@@ -56,7 +59,10 @@ pub(super) async fn may_be_in_use(upload: UploadParts<'_>) -> Result<bool, Store
     let Some(version) = staged_version(upload).await? else { return Ok(true) };
     let current = set.read(at.stamp, &at.object(), Some(version)).await?;
     let parity = set.quorum().stored_parity();
-    Ok(current.is_some_and(|it| it.entry.parts.iter().any(|part| part.geometry.is_narrow(parity))))
+    Ok(current.is_some_and(|Candidate { entry, .. }| {
+        entry.parts.iter().any(|part| part.geometry.is_narrow(parity))
+            || remote_size_in(&entry.metadata).is_some_and(|size| size > entry.body_len())
+    }))
 }
 
 /// Seals the version that the parts were staged for, and returns its ID. Returns `None` if no

@@ -3,7 +3,8 @@
 //! A copy reads and verifies the source, and stores its own bytes, so keys never share bytes. A
 //! copy of an object onto itself goes through [`super::rewrite`] instead, which keeps the stored
 //! bytes where possible. That requires a bucket without versions, and that the encryption stays as
-//! it is. A copy of an encrypted object is always encrypted (INV-CRYPT-9).
+//! it is. A copy of an encrypted object is always encrypted (INV-CRYPT-9). A copy of an object in a
+//! tier is stored on the drives.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -35,7 +36,8 @@ use super::{
     rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
-/// Ends a metadata-only copy when the object needs a new key. No client sees this error.
+/// Ends a metadata-only copy when the object needs a new key, or is in a tier. No client sees this
+/// error.
 const NEEDS_NEW_BYTES: StoreError = StoreError::Unsupported { what: "keeping encrypted bytes" };
 
 /// Copies objects to objects and to parts.
@@ -62,9 +64,10 @@ impl Copies {
         let attributes = target_attributes(&copy, &meta)?;
         let encryption = target_encryption(&copy, &meta);
         let body = digested(read.body, (&meta, &read.range), algorithm);
-        // An encrypted copy onto the same key must not undo a write that came after the source was
-        // read.
-        let replaces_source = onto_itself && copy.source.version.is_none() && encryption.is_some();
+        // A copy onto the same key that needs new bytes must not undo a write that came after the
+        // source was read.
+        let needs_bytes = encryption.is_some() || meta.remote.is_some();
+        let replaces_source = onto_itself && copy.source.version.is_none() && needs_bytes;
         let mut conditions = copy.conditions;
         if replaces_source {
             check_write(&conditions, Some(&meta))?;
@@ -89,7 +92,7 @@ impl Copies {
     }
 
     /// Copies an object onto itself by replacing its metadata. Returns `None` if the bucket has
-    /// versions, or if the copy must be encrypted with a new key.
+    /// versions, or if the copy needs new bytes.
     async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let work = |live: LiveBucket| async move {
@@ -146,7 +149,7 @@ impl Copies {
             Some(key) => old.envelope() == Some(&key.envelope) && sums == DigestPolicy::Copied,
             None => old.encryption.is_none() && target_encryption(copy, old).is_none(),
         };
-        if !keeps_encryption {
+        if !keeps_encryption || old.remote.is_some() {
             return Err(NEEDS_NEW_BYTES);
         }
         check_copy_source(&copy.source.conditions, old)?;

@@ -1,12 +1,15 @@
 //! GetObject and HeadObject: a quorum read of the key, and then a read of the body that it found.
 
+use std::{ops::Range, sync::Weak};
+
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::Either, stream};
 use holdfast_engine_api::{
     StoreError,
-    api::{GetObject, ObjectInfo, ObjectRead},
+    api::{ByteStream, GetObject, ObjectInfo, ObjectRead},
     conditions::check_read,
     error::DeleteMarker,
+    remote_body::{RemoteBody, VersionName},
 };
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
@@ -114,7 +117,12 @@ impl Objects {
             check_read(&get.conditions, &meta)?;
             let shown = meta.with_parts_hidden().map(Box::new);
             let range = resolve_range(get.wanted, shown.as_deref().unwrap_or(&meta))?;
-            let open = |stored| set.open_found(&query, found, stored);
+            let open = |stored| match meta.remote.as_deref().filter(|it| !it.is_local) {
+                None => Either::Left(set.open_found(&query, found, stored)),
+                Some(remote) => {
+                    Either::Right(Box::pin(self.open_remote((get, version), remote, stored)))
+                }
+            };
             let body = match &object_key {
                 _ if !wants_body => Ok(stream::empty().boxed()),
                 None => open(range.clone()).await,
@@ -130,6 +138,21 @@ impl Objects {
         }
         let message = "the object was overwritten repeatedly while it was being read".to_owned();
         Err(failed.map_or(StoreError::Overloaded { message }, |(_, error)| error))
+    }
+
+    /// Opens a range of the stored bytes of a version that is in a tier. No cache keeps them.
+    async fn open_remote(
+        &self,
+        (get, version): (&GetObject, VersionId),
+        remote: &RemoteBody,
+        range: Range<u64>,
+    ) -> Result<ByteStream, StoreError> {
+        let Some(reader) = self.remote_bodies.get().and_then(Weak::upgrade) else {
+            let message = format!("this node is not connected to tier {}; retry", remote.tier);
+            return Err(StoreError::TierUnavailable { message });
+        };
+        let name = VersionName { bucket: get.bucket.clone(), key: get.key.clone(), version };
+        reader.open(&name, remote, range).await
     }
 }
 

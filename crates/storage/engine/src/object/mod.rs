@@ -11,6 +11,7 @@
 //! | `copy` | copies to objects and to parts |
 //! | `rewrite` | new metadata for the same bytes: revisions, and copies onto the same key |
 //! | `rewrap` | new envelopes for encrypted objects |
+//! | `exchange` | freeing the bytes of a version that is in a tier, and storing them again |
 //! | `source` | reading versions for replication, and storing their status |
 //! | `digested` | bodies that compute their ETag and checksum |
 //! | `list`, `list_merge` | listings over all sets, and the merge of their scans |
@@ -21,6 +22,7 @@ mod delete;
 mod digested;
 pub(crate) mod document;
 pub(crate) mod entry_cache;
+pub(crate) mod exchange;
 mod get;
 mod incoming;
 mod list;
@@ -34,10 +36,11 @@ mod rewrite;
 mod source;
 pub mod store;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_engine_api::{
-    ObjectMeta, StoreError, api::KeyVersion, keys::KeyRing, replication::ExpiryGuard,
+    ObjectMeta, StoreError, api::KeyVersion, keys::KeyRing, remote_body::RemoteBodyReader,
+    replication::ExpiryGuard,
 };
 use holdfast_register::Candidate;
 use holdfast_types::{EntryKind, limits};
@@ -54,6 +57,7 @@ pub(crate) struct Objects {
     pub(crate) keys: Arc<KeyRing>,
     pub(crate) entries: Arc<EntryCache>,
     pub(crate) expiry: Arc<ExpiryGuard>,
+    pub(crate) remote_bodies: Arc<OnceLock<Weak<dyn RemoteBodyReader>>>,
 }
 
 /// S3: "The object key name ... up to 1,024 bytes long".

@@ -286,7 +286,7 @@ async fn replace(
 }
 
 /// The list of parts through which a new entry can refer to the bytes of `entry`.
-fn parts_of(entry: &Entry) -> Vec<PartRef> {
+pub(super) fn parts_of(entry: &Entry) -> Vec<PartRef> {
     if !entry.parts.is_empty() {
         return entry.parts.to_vec();
     }

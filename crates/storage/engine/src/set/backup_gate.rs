@@ -29,8 +29,8 @@ pub(crate) const DOCUMENT: DocumentFormat<BackupRecord> =
 
 /// The cluster documents that operators change, including those named `NAME/...`. The others are
 /// the bookkeeping of workers, which goes on during a backup.
-const OPERATOR_DOCUMENTS: [&str; 4] =
-    ["directory", "key-ring", "event-targets", "replication-destinations"];
+const OPERATOR_DOCUMENTS: [&str; 5] =
+    ["directory", "key-ring", "event-targets", "replication-destinations", "tiers"];
 
 /// The longest hold. Drives free the shards of an upload that has waited for twice as long.
 pub(crate) const HOLD_MAX: Duration = Duration::from_secs(300);

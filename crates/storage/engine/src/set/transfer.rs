@@ -144,10 +144,12 @@ fn holds_write(answers: &[Answer], version: VersionId) -> bool {
 }
 
 /// The body size of a scanned entry. Scans leave out part lists, so the size of a multipart object
-/// comes from its metadata.
+/// comes from its metadata. A body that is only in a tier has none.
 pub(crate) fn scanned_bytes(space: Keyspace, entry: &Entry) -> u64 {
     if space == Keyspace::Object && entry.kind == EntryKind::Put && entry.geometry.size == 0 {
-        return ListedMeta::from_bytes(&entry.metadata).map_or(0, |meta| meta.size);
+        let is_local = |meta: &ListedMeta| meta.remote.as_ref().is_none_or(|it| it.is_local);
+        let meta = ListedMeta::from_bytes(&entry.metadata).ok().filter(is_local);
+        return meta.map_or(0, |meta| meta.size);
     }
     entry.geometry.size
 }
