@@ -32,6 +32,7 @@ mod redundancy;
 mod reencoding;
 mod replication;
 mod requests;
+mod tiers;
 mod upkeep;
 mod workers;
 
@@ -103,6 +104,8 @@ pub struct MetricSources {
     pub(crate) eviction: Arc<EvictionCounters>,
     /// The counters of its model hub.
     pub(crate) hub: Arc<holdfast_hub::PullCounters>,
+    /// Its tiers.
+    pub(crate) tiers: Arc<holdfast_tiers::Tiers>,
     /// Its part in the sharing between caches.
     pub(crate) sharing: Arc<CacheSharing>,
     /// The shared state and the workers.
@@ -280,6 +283,7 @@ impl Metrics {
         all.extend(replication::families(sources));
         all.extend(eviction::families(&sources.eviction));
         all.extend(hub::families(&sources.hub));
+        all.extend(tiers::families(&sources.tiers));
         let help = "Bytes of objects that were hashed for caches that fill each other.";
         let hashed = MetricFamily::counter("holdfast_peer_hashed_bytes_total", help);
         all.push(hashed.alone(sources.sharing.hashed_bytes()));

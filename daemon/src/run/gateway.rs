@@ -214,16 +214,10 @@ impl Process {
     ) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
-        let Services { jobs, notifier, .. } = services;
+        let jobs = &services.jobs;
         jobs.keep_resuming();
-        lifecycle::start_lifecycle_worker(
-            jobs,
-            activity.clone(),
-            day,
-            turns.clone(),
-            notifier,
-            Some(gateway.hub_buckets()),
-        );
+        let hub_buckets = Some(gateway.hub_buckets());
+        lifecycle::start_lifecycle(services, activity.clone(), day, turns.clone(), hub_buckets);
         if let Some(expiry) = self.config.uploads_expiry {
             lifecycle::expire_uploads(jobs, activity, day, turns, expiry);
         }
@@ -353,6 +347,7 @@ impl Process {
         config.activity = self.start_activity(&node);
         self.join_cluster(&node, pools);
         let services = self.start_services(&config, engine, &node, &openid);
+        let tiers = self.start_tiers(&config, engine, &services, drives.is_some());
         let gateway = service(services.clone(), config.clone());
         let (destinations, replicator) = self.start_replication(&config, engine, &services);
         let sources = Arc::new(MetricSources {
@@ -375,6 +370,7 @@ impl Process {
                 Some(services.notifier.clone()),
             ),
             hub: Arc::default(),
+            tiers,
             sharing,
             services,
         });

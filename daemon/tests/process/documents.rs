@@ -59,6 +59,8 @@ const JSON: &[(&str, &str)] = &[
     ("site-history", r#"{?, "peer": {?, "position": 111}}"#),
     ("site-progress", r#"{?, "term": 111}"#),
     ("site-revocations", r#"{?, "entries": [{?, "what": "a"}, {"what": "111"}]}"#),
+    ("tier-states", r#"{"1": {?, "due_micros": 111, "check": {?}, "lost": [{?, "key": "a"}]}}"#),
+    ("tiers", r#"{"1": {?, "id": 1, "settings": {?, "keep_days": 111}}}"#),
     ("vault-logins-", r#"{?, "secrets": {"a": {?, "at": 111, "is_accepted": true}}}"#),
 ];
 
@@ -87,6 +89,7 @@ fn formats() -> Vec<&'static dyn AnyDocumentFormat> {
         holdfast_replication::DOCUMENTS,
         holdfast_s3_gateway::DOCUMENTS,
         holdfast_services::DOCUMENTS,
+        holdfast_tiers::DOCUMENTS,
     ]
     .concat()
 }

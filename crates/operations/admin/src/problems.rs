@@ -69,7 +69,7 @@ async fn read_background(
     let jobs = async { Ok(admin.jobs.list().await?) };
     let usage =
         async { if needs_usage { quota::bucket_usage(admin, None).await } else { Ok(Vec::new()) } };
-    let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub, usage) = tokio::join!(
+    let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub, tiers, usage) = tokio::join!(
         read(pools.boxed()),
         read(if_allowed(request, "admin:Heal", scrub.boxed())),
         read(if_allowed(request, "admin:ListBatchJobs", jobs.boxed())),
@@ -78,10 +78,22 @@ async fn read_background(
         read(routes::site::status(admin).boxed()),
         read(waits::list(admin).boxed()),
         read(routes::hub::status(admin).boxed()),
+        read(crate::tiers::list(admin).boxed()),
         read(if_allowed(request, "admin:DataUsageInfo", usage.boxed())),
     );
     let usage = usage.unwrap_or_default();
-    BackgroundReports { pools, scrub, jobs, caches, omitted_grants, site, replication, hub, usage }
+    BackgroundReports {
+        pools,
+        scrub,
+        jobs,
+        caches,
+        omitted_grants,
+        site,
+        replication,
+        hub,
+        tiers,
+        usage,
+    }
 }
 
 type ReportFuture<'a, T> = BoxFuture<'a, AdminResult<T>>;

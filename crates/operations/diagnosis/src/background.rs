@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_hub_format::HubStatus;
 use holdfast_types::view::{
-    BucketUsageView, ClusterView, JobsView, PoolPhase, PoolsView, ScrubView,
+    BucketUsageView, ClusterView, JobsView, PoolPhase, PoolsView, ScrubView, TierView,
 };
 
 use crate::{
@@ -37,6 +37,8 @@ pub struct BackgroundReports {
     pub replication: Result<Vec<DestinationWaitView>, String>,
     /// The model hub's fetches and tags.
     pub hub: Result<HubStatus, String>,
+    /// The tiers.
+    pub tiers: Result<Vec<TierView>, String>,
     /// The usage of the buckets, if space is low and it could be read.
     pub usage: Vec<BucketUsageView>,
 }
@@ -52,6 +54,7 @@ impl Default for BackgroundReports {
             site: Ok(SiteStatusView::default()),
             replication: Ok(Vec::new()),
             hub: Ok(HubStatus::default()),
+            tiers: Ok(Vec::new()),
             usage: Vec::new(),
         }
     }
@@ -77,6 +80,7 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         ("site", reports.site.as_ref().map(crate::site::find)),
         ("replication", reports.replication.as_ref().map(held)),
         ("model hub", reports.hub.as_ref().map(crate::hub::find)),
+        ("tiers", reports.tiers.as_deref().map(crate::tiers::find)),
     ];
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {

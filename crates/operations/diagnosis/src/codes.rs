@@ -58,6 +58,11 @@ codes! {
     TWO_PRIMARIES = "two-primaries" in Replication;
     REVOCATION_UNCONFIRMED = "revocation-unconfirmed" in Replication;
 
+    TIER_UNREACHABLE = "tier-unreachable" in Other;
+    TIER_FAILING = "tier-failing" in Other;
+    TIER_OBJECTS_LOST = "tier-objects-lost" in Other;
+    TIER_PAUSED = "tier-paused" in Other;
+
     CACHE_FAILING = "cache-failing" in Caches;
     CACHE_PEERS_FAILING = "cache-peers-failing" in Caches;
     PIN_INCOMPLETE = "pin-incomplete" in Caches;

@@ -34,6 +34,7 @@ mod site;
 mod sizes;
 mod slow_links;
 mod space;
+mod tiers;
 mod workers;
 
 use holdfast_types::view::{ClusterRole, ClusterView, NodeConditionView, SiteView};
