@@ -11,7 +11,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Set up, grow and upgrade", &["preflight", "apply", "import", "cluster", "pool", "level"]),
     ("Protect and repair data", &["drive", "set", "heal", "scrub", "quarantine", "object"]),
     ("Keep copies elsewhere", &["backup", "replicate", "site"]),
-    ("Manage buckets", &["bucket", "events", "jobs"]),
+    ("Manage buckets", &["bucket", "tier", "events", "jobs"]),
     ("Serve models", &["hub", "cache"]),
     ("Control access and encryption", &["app", "user", "group", "policy", "accesskey", "kms"]),
     ("Get help", &["help"]),

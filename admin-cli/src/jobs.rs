@@ -31,7 +31,7 @@ pub(crate) enum JobsCommand {
     Lifecycle {
         /// Only this bucket.
         bucket: Option<String>,
-        /// Start a job that applies the bucket's rules now. It deletes only what is due.
+        /// Start a job that applies the bucket's rules now. It touches only what is due.
         #[arg(long, requires = "bucket")]
         now: bool,
     },

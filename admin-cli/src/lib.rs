@@ -44,6 +44,7 @@
 //! | `status` | capacity, problems, whether a node can be stopped, and why a request was slow |
 //! | `support` | an archive of diagnostic data for troubleshooting |
 //! | `tables` | tables for people |
+//! | `tiers` | the tiers to which lifecycle rules move versions |
 //! | `top` | live rates of requests, drive I/O and network traffic |
 //! | `trace` | printing client requests as they complete |
 //! | `users` | users, groups, policies and access keys |
@@ -88,6 +89,7 @@ mod sizes;
 mod status;
 mod support;
 mod tables;
+mod tiers;
 mod top;
 mod trace;
 mod users;
@@ -211,6 +213,9 @@ enum AdminCommand {
     /// Manage the webhook, Kafka and NATS targets of bucket notifications, and show their backlogs.
     #[command(subcommand)]
     Events(events::EventsCommand),
+    /// Manage the buckets on other S3 servers to which lifecycle rules move old objects.
+    #[command(subcommand)]
+    Tier(tiers::TierCommand),
     /// Replicate or mirror buckets to other servers, and show their recovery points.
     #[command(subcommand)]
     Replicate(replicate::ReplicateCommand),
@@ -572,6 +577,7 @@ async fn run(host: AdminHost, arguments: Arguments) -> Result<(String, ExitCode)
         AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,
         AdminCommand::Apply(args) => (apply::run(client, &args, json).await?, true),
         AdminCommand::Kms(command) => kms::run(&client, &command, json).await?,
+        AdminCommand::Tier(command) => Box::pin(tiers::run(client, command, json)).await?,
         AdminCommand::Import(command) => Box::pin(import::run(client, &command, json)).await?,
         AdminCommand::Perf(test) => perf::run(client, &test, json).await?,
         AdminCommand::Trace(asked) => match trace::run(&client, &asked, json).await? {},
@@ -600,6 +606,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         | AdminCommand::Kms(_)
         | AdminCommand::Perf(_)
         | AdminCommand::Preflight(_)
+        | AdminCommand::Tier(_)
         | AdminCommand::Trace(_) => {
             unreachable!("it was answered with a code")
         }

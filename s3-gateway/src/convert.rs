@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use holdfast_engine_api::{StoreError, api::NamedChecksum, checksum::Algorithm, meta::Checksum};
+use holdfast_engine_api::{
+    StoreError, api::NamedChecksum, checksum::Algorithm, meta::Checksum, remote_body::RemoteBody,
+};
 use holdfast_types::{OperationId, VersionId};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{
@@ -149,6 +151,11 @@ pub(crate) fn escape_xml(text: &str) -> Cow<'_, str> {
     let is_special = |byte: u8| (byte <= b'\'') | (byte == b'<') | (byte == b'>');
     let has_special = text.bytes().fold(false, |found, byte| found | is_special(byte));
     if has_special { quick_xml::escape::escape(text) } else { Cow::Borrowed(text) }
+}
+
+/// The storage class of a version: the name of its tier, which needs no escaping, if it has one.
+pub(crate) fn storage_class(remote: Option<&RemoteBody>) -> &str {
+    remote.map_or("STANDARD", |remote| &remote.tier)
 }
 
 #[cfg(test)]

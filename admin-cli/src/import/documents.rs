@@ -9,28 +9,43 @@ use serde_json::Value;
 /// The kinds of notification targets that Holdfast has.
 const TARGET_KINDS: [&str; 3] = ["webhook", "kafka", "nats"];
 
-/// The actions of a lifecycle rule that Holdfast has.
-const LIFECYCLE_ACTIONS: [&str; 4] = [
+const LIFECYCLE_ACTIONS: [&str; 6] = [
     "AbortIncompleteMultipartUpload",
     "DelMarkerExpiration",
     "Expiration",
     "NoncurrentVersionExpiration",
+    "NoncurrentVersionTransition",
+    "Transition",
 ];
 
-/// Removes the actions that move objects to tiers, and the rules that do nothing else. Returns
-/// whether the document had any such action.
-pub(super) fn remove_transitions(lifecycle: &mut XmlElement) -> bool {
-    let is_set = |action: &XmlElement| !action.canonical().is_empty();
-    let is_transition = |action: &XmlElement| action.name.ends_with("Transition");
-    let mut has_removed = false;
+/// Removes the transitions to missing tiers, and the rules that do nothing else. Of the remaining
+/// transitions, a rule keeps the first of each kind. Returns the tiers of the removed ones.
+pub(super) fn remove_transitions(
+    lifecycle: &mut XmlElement,
+    is_missing: &dyn Fn(&str) -> bool,
+) -> BTreeSet<String> {
+    let mut removed = BTreeSet::new();
     lifecycle.children.retain_mut(|rule| {
-        let has_transition = rule.children.iter().any(|it| is_transition(it) && is_set(it));
-        has_removed |= has_transition;
-        rule.children.retain(|action| !is_transition(action));
-        let is_action = |it: &XmlElement| LIFECYCLE_ACTIONS.contains(&&*it.name) && is_set(it);
-        !has_transition || rule.children.iter().any(is_action)
+        let mut has_lost_one = false;
+        let mut kinds = BTreeSet::new();
+        rule.children.retain(|action| {
+            if !action.name.ends_with("Transition") {
+                return true;
+            }
+            let tier = action.text_of("StorageClass");
+            let is_kept =
+                !tier.is_empty() && !is_missing(tier) && kinds.insert(action.name.clone());
+            if !is_kept && !tier.is_empty() {
+                removed.insert(tier.to_owned());
+                has_lost_one = true;
+            }
+            is_kept
+        });
+        let is_action =
+            |it: &XmlElement| LIFECYCLE_ACTIONS.contains(&&*it.name) && !it.canonical().is_empty();
+        !has_lost_one || rule.children.iter().any(is_action)
     });
-    has_removed
+    removed
 }
 
 /// Removes empty elements from a lifecycle rule where S3 allows only one of several alternatives.
@@ -149,15 +164,18 @@ mod tests {
     }
 
     #[test]
-    fn transitions_are_removed_and_expirations_stay() {
-        let moves = "<Transition><Days>1</Days><StorageClass>WARM</StorageClass></Transition>";
+    fn a_rule_keeps_its_first_transition_to_an_existing_tier() {
+        let [gone, warm, cold] = ["GONE", "WARM", "COLD"]
+            .map(|tier| format!("<Transition><StorageClass>{tier}</StorageClass></Transition>"));
         let expires = "<ID>a&amp;b</ID><Filter></Filter><Expiration><Days>9</Days></Expiration>";
         let mut rules = xml(&format!(
-            "<L><Rule>{expires}{moves}</Rule><Rule><ID>c</ID><Expiration/>{moves}</Rule></L>"
+            "<L><Rule>{expires}{gone}</Rule><Rule><ID>c</ID><Expiration/>{gone}</Rule>\
+             <Rule><Transition/>{gone}{warm}{cold}</Rule></L>"
         ));
-        assert!(remove_transitions(&mut rules));
-        assert_eq!(rules.to_xml(), format!("<L><Rule>{expires}</Rule></L>"));
-        assert!(!remove_transitions(&mut rules));
+        let is_missing = |tier: &str| tier == "GONE";
+        assert_eq!(Vec::from_iter(remove_transitions(&mut rules, &is_missing)), ["COLD", "GONE"]);
+        assert_eq!(rules.to_xml(), format!("<L><Rule>{expires}</Rule><Rule>{warm}</Rule></L>"));
+        assert!(remove_transitions(&mut rules, &is_missing).is_empty());
     }
 
     #[test]

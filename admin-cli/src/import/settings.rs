@@ -165,7 +165,9 @@ impl SettingsPass<'_> {
             true => XmlElement { name: root.to_owned(), ..XmlElement::default() },
             false => expect_root(&found, root)?,
         };
-        if !self.adapt(name, &mut wanted) {
+        if name == "lifecycle" {
+            self.adapt_lifecycle(&mut wanted).await;
+        } else if !self.adapt(name, &mut wanted) {
             return Ok(());
         }
         let stored = XmlElement::parse(&self.of_destination(name).await?).unwrap_or_default();
@@ -234,17 +236,9 @@ impl SettingsPass<'_> {
     /// Removes from a setting what the destination cannot take, and reports it. Returns false if
     /// nothing of the setting can be imported yet.
     fn adapt(&self, name: &str, setting: &mut XmlElement) -> bool {
-        if name == "lifecycle" {
-            setting.children.iter_mut().for_each(remove_empty_alternatives);
-        }
         match name {
             "tagging" if remove_system_tags(setting) => {
                 self.report.warn(self.subject(), "its tags that start with aws: are not imported");
-            }
-            "lifecycle" if remove_transitions(setting) => {
-                let message = "the transitions in its lifecycle rules are not imported, because \
-                               Holdfast has no tiers";
-                self.report.warn(self.subject(), message);
             }
             // A bucket without default encryption has an empty setting.
             "encryption" if !setting.children.is_empty() => {
@@ -266,6 +260,38 @@ impl SettingsPass<'_> {
             _ => {}
         }
         true
+    }
+
+    /// Removes the transitions that the destination cannot take, and reports them.
+    async fn adapt_lifecycle(&self, rules: &mut XmlElement) {
+        rules.children.iter_mut().for_each(remove_empty_alternatives);
+        let is_missing = |tier: &str| self.prerequisites.lacks_tier(tier);
+        let removed = remove_transitions(rules, &is_missing);
+        for tier in removed {
+            let why = match is_missing(&tier) {
+                true => {
+                    let url = self.url_of_tier(&tier).await.unwrap_or_else(|| "URL".to_owned());
+                    format!("until you run `adminctl tier add {tier} {url}` and repeat the pass")
+                }
+                false => "where a rule has an earlier one".to_owned(),
+            };
+            let message = format!("its transitions to {tier} are not imported {why}");
+            self.report.warn(self.subject(), &message);
+        }
+    }
+
+    /// The bucket of a running MinIO's tier, if the source shows it.
+    async fn url_of_tier(&self, name: &str) -> Option<String> {
+        if !self.source.server.is_minio || self.source.local.is_some() {
+            return None;
+        }
+        let listed = self.source.server.get("/minio/admin/v3/tier", &[]).await.ok()?;
+        let tiers: Vec<Value> = parse_json(&listed).ok()?;
+        let tier = tiers.iter().find(|tier| tier["Name"] == name)?;
+        ["MinIO", "S3"].into_iter().find_map(|kind| {
+            let endpoint = tier[kind]["Endpoint"].as_str()?.trim_end_matches('/');
+            Some(format!("{endpoint}/{}", tier[kind]["Bucket"].as_str()?))
+        })
     }
 
     /// Returns false, and reports the rule, if Holdfast has no such kind of target or the

@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// The operations of S3 and STS, and the names under which other requests are counted.
-const OPERATIONS: [&str; 94] = [
+const OPERATIONS: [&str; 95] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -102,6 +102,7 @@ const OPERATIONS: [&str; 94] = [
     "PutObjectTagging",
     "PutPublicAccessBlock",
     "Rejected",
+    "RestoreObject",
     "UploadPart",
     "UploadPartCopy",
 ];

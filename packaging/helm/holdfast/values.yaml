@@ -77,6 +77,9 @@ groups: []
 # Access keys of users.
 #   - {accessKey: nightly, existingSecret: nightly, existingSecretKey: password, user: alice}
 svcaccts: []
+# Tiers for the buckets' lifecycle rules. See docs/tiers.md.
+#   - {name: WARM, url: "https://cold.example/warm", accessKey: hot, existingSecret: cold, existingSecretKey: password}
+tiers: []
 
 # Let pods sign in with their service account tokens.
 serviceAccountAuth:

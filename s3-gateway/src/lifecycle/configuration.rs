@@ -1,12 +1,12 @@
 //! The XML of lifecycle rules. s3s rejects MinIO's extensions, so the elements that contain them
 //! are read and written here.
 
-use std::io::Write;
+use std::{collections::BTreeSet, io::Write};
 
 use s3s::{
     dto::{
         AbortIncompleteMultipartUpload, LifecycleRuleFilter, NoncurrentVersionExpiration,
-        Timestamp, TimestampFormat, Transition,
+        NoncurrentVersionTransition, Timestamp, TimestampFormat, Transition,
     },
     xml::{
         DeError, DeResult, Deserialize, DeserializeContent, Deserializer, SerResult, Serialize,
@@ -33,8 +33,19 @@ pub(crate) struct WrittenRule {
     /// MinIO's `DelMarkerExpiration`.
     pub(super) deleted: Option<DeletedExpiration>,
     pub(super) uploads: Option<AbortIncompleteMultipartUpload>,
-    /// Parsed only so that a bad date gets S3's error. A rule with any transition is rejected.
     pub(super) transitions: Vec<Transition>,
+    pub(super) noncurrent_transitions: Vec<NoncurrentVersionTransition>,
+}
+
+impl LifecycleRules {
+    /// The tiers that the rules name, also the disabled ones.
+    pub(crate) fn tiers(&self) -> BTreeSet<String> {
+        let classes = self.0.iter().flat_map(|rule| {
+            let noncurrent = rule.noncurrent_transitions.iter().map(|it| &it.storage_class);
+            rule.transitions.iter().map(|it| &it.storage_class).chain(noncurrent)
+        });
+        classes.flatten().map(|class| class.as_str().to_owned()).collect()
+    }
 }
 
 /// The `Expiration` of a rule.
@@ -101,6 +112,9 @@ impl<'xml> DeserializeContent<'xml> for WrittenRule {
             b"Filter" => once(&mut rule.filter, input.content()),
             b"ID" => once(&mut rule.id, input.content()),
             b"NoncurrentVersionExpiration" => once(&mut rule.noncurrent, input.content()),
+            b"NoncurrentVersionTransition" => {
+                input.content().map(|action| rule.noncurrent_transitions.push(action))
+            }
             b"Prefix" => once(&mut rule.prefix, input.content()),
             b"Status" => once(&mut rule.status, input.content()),
             b"Transition" => input.content().map(|action| rule.transitions.push(action)),
@@ -118,6 +132,7 @@ impl SerializeContent for WrittenRule {
         optional(output, "Filter", self.filter.as_ref())?;
         optional(output, "ID", self.id.as_ref())?;
         optional(output, "NoncurrentVersionExpiration", self.noncurrent.as_ref())?;
+        output.flattened_list("NoncurrentVersionTransition", &self.noncurrent_transitions)?;
         optional(output, "Prefix", self.prefix.as_ref())?;
         optional(output, "Status", self.status.as_ref())?;
         output.flattened_list("Transition", &self.transitions)

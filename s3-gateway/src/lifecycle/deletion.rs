@@ -1,4 +1,5 @@
-//! The bucket jobs that delete expired versions and abort expired uploads.
+//! The bucket jobs that delete expired versions and abort expired uploads. They also start the
+//! [transitions](super::transition) that are due.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,6 +27,7 @@ use super::{
     rule::VersionFacts,
     scans::{FinishedScan, LifecycleScans, active_rules, read_rules, scan_basis},
     schedule::{EarliestDue, Schedule},
+    transition::{self, MOVED, TransitionContext, TransitionPass, TransitionPlanner, UNMOVED},
 };
 use crate::{
     activity::Activity,
@@ -95,6 +97,7 @@ pub(super) struct ExpiryWork {
     pub(super) activity: Arc<Activity>,
     /// `None` for the job that only aborts idle uploads.
     pub(super) notifier: Option<Arc<Notifier>>,
+    pub(super) transitions: Option<TransitionContext>,
     /// Their views decide which objects must stay.
     pub(super) hub_buckets: Option<Arc<HubBuckets>>,
     pub(super) day: Duration,
@@ -125,9 +128,10 @@ impl JobWork for ExpiryWork {
         if objects + uploads > 0 {
             tracing::info!(bucket, objects, uploads, "{job} deleted expired items");
         }
-        if let Some(why) = run.job.progress.findings.first() {
+        if let Some(why) = run.job.progress.findings.first().filter(|_| failed > 0) {
             tracing::warn!(bucket, failed, "{job} could not delete some expired items: {why}");
         }
+        transition::log(bucket, &run.job);
         Ok(outcome?)
     }
 }
@@ -171,18 +175,33 @@ impl ExpiryPass {
         let basis = run.job.arguments.entry(BASIS.to_owned());
         let basis = basis.or_insert_with(|| scan_basis(&**store, &settings)).clone();
         let Some(text) = active_rules(&settings) else { return Ok(()) };
+        let mut schedule = read_rules(text, &settings, *day)?;
+        let transitions = self.work.transitions.as_ref().filter(|_| schedule.has_transitions());
+        let lacks_tiers = match transitions {
+            Some(context) => context.drop_unusable(&mut schedule, &settings, run).await,
+            None => false,
+        };
+        let hook = RulesUnchangedHook {
+            text: text.to_owned(),
+            is_paused: settings.is_paused(),
+            notifier: notifier.clone(),
+        };
         let bucket = Arc::new(RuledBucket {
             name: name.to_owned(),
-            schedule: read_rules(text, *day)?,
-            store: store.under(Arc::new(RulesUnchangedHook(text.to_owned(), notifier.clone()))),
+            schedule,
+            store: store.under(Arc::new(hook)),
             is_versioned: settings.versioning() != Versioning::Unversioned,
         });
         let part = ScanPart::of(&run.job);
+        let transitions = transitions.map(|context| TransitionPass::new(context, name, text));
         let earliest = match run.job.argument(UPLOADS_ONLY) {
-            "" => self.objects(&bucket, part.as_ref(), run).await?,
+            "" => self.objects(&bucket, part.as_ref(), transitions, run).await?,
             _ => None,
         };
-        if let Some(mut earliest_due_micros) = earliest.filter(|_| run.job.count(FAILED) == 0) {
+        // The listing has ignored the transitions to tiers that may be there tomorrow.
+        let earliest = earliest.map(|micros| if lacks_tiers { 0 } else { micros });
+        let has_failed = run.job.count(FAILED) + run.job.count(UNMOVED) > 0;
+        if let Some(mut earliest_due_micros) = earliest.filter(|_| !has_failed) {
             if let Some(part) = &part
                 && store.bucket_sets(name).await?.epoch != part.epoch
             {
@@ -205,13 +224,14 @@ impl ExpiryPass {
         Ok(())
     }
 
-    /// Deletes the due versions. Returns a time before which no version that it has seen can be
-    /// due, or `None` if it has handed the rest of the bucket to parts. A version that stays
+    /// Deletes and moves the due versions. Returns a time before which no version that it has seen
+    /// can be due, or `None` if it has handed the rest of the bucket to parts. A version that stays
     /// although it is due, for whatever reason, makes that a time in the past.
     async fn objects(
         &self,
         bucket: &Arc<RuledBucket>,
         part: Option<&ScanPart>,
+        mut transitions: Option<TransitionPass<'_>>,
         run: &mut JobRun,
     ) -> Result<Option<u64>, StoreError> {
         let RuledBucket { name, schedule, store, is_versioned } = &**bucket;
@@ -228,8 +248,9 @@ impl ExpiryPass {
             };
             let mut pages = VersionPages::new(&**store, run, list).in_set(part.map(|it| it.set));
             let mut planner = ExpiryPlanner::new(schedule, self.now);
+            let mut transition_planner = TransitionPlanner::new(schedule, self.now);
             while let Some(mut page) = pages.next(run).await? {
-                let deleted = run.job.count(DELETED);
+                let deleted = parts::as_deletions(run.job.count(DELETED), run.job.count(MOVED));
                 if may_share && page.next.is_some() && parts::is_large(listed, deleted) {
                     may_share = false;
                     let nodes = parts::useful_nodes((self.work.nodes)(), listed, deleted);
@@ -240,8 +261,12 @@ impl ExpiryPass {
                 listed += page.versions.len() as u64;
                 page.versions.retain(|it| part.is_none_or(|part| part.has(&it.object.key)));
                 earliest.add(schedule, &page.versions);
+                let moves = transitions.is_some().then(|| transition_planner.plan(&page.versions));
                 let due = planner.plan(page.versions, page.next.is_none());
                 self.delete_page(bucket, &due, run).await?;
+                if let Some((pass, moves)) = transitions.as_mut().zip(moves) {
+                    pass.move_page(&moves, run).await?;
+                }
             }
         }
         Ok(Some(earliest.micros))
@@ -479,14 +504,19 @@ pub(super) fn event_origin() -> EventOrigin {
     EventOrigin { principal: audit::LIFECYCLE.to_owned(), ..EventOrigin::default() }
 }
 
-/// The authorization hook of a lifecycle job. It allows writes only while the bucket's active rules
-/// still equal the text in the first field. It also supplies the event notes for those writes.
-struct RulesUnchangedHook(String, Option<Arc<Notifier>>);
+/// The authorization hook of a lifecycle job. It allows writes only while the bucket has the rules
+/// that the job began with, and has not been paused or resumed. It also supplies the event notes
+/// for those writes.
+struct RulesUnchangedHook {
+    text: String,
+    is_paused: bool,
+    notifier: Option<Arc<Notifier>>,
+}
 
 #[dyn_async]
 impl AuthorizationHook for RulesUnchangedHook {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
-        if active_rules(settings) == Some(&self.0) {
+        if active_rules(settings) == Some(&self.text) && settings.is_paused() == self.is_paused {
             return Ok(());
         }
         let message = "the rules have changed; the next scan uses the new ones".to_owned();
@@ -505,7 +535,7 @@ impl AuthorizationHook for RulesUnchangedHook {
         change: ObjectChange,
     ) -> Option<EventNote> {
         let name = event_name(change == ObjectChange::MarkerCreated);
-        self.1.as_ref()?.note(settings, name, key, event_origin)
+        self.notifier.as_ref()?.note(settings, name, key, event_origin)
     }
 }
 
@@ -541,6 +571,7 @@ mod tests {
             nodes: Arc::new(|| 1),
             batches: Arc::new(Semaphore::new(BATCHES_MAX)),
             notifier: None,
+            transitions: None,
             hub_buckets: None,
             day,
             kind: ExpiryKind::Rules,

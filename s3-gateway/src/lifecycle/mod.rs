@@ -1,4 +1,4 @@
-//! Lifecycle rules, which delete objects and abort uploads automatically once they are old enough.
+//! Lifecycle rules, which delete objects, move them to tiers and abort uploads once they are old.
 //!
 //! The rules are a bucket setting, stored as XML. Whether a version is *due* for deletion is a pure
 //! function of the rules, its key's versions and the time. That function is evaluated twice: by the
@@ -22,6 +22,7 @@
 //! | `scans` | Remembering until when a bucket need not be read |
 //! | `parts` | Dividing a large bucket among the nodes |
 //! | `deletion` | The bucket jobs that delete what is due |
+//! | `transition` | Finding the versions that are due for a tier, and having them moved |
 //! | `scheduler` | Deciding when those jobs start, and on which node |
 //! | `eviction` | Deleting the oldest objects for a quota, instead of by rules |
 
@@ -43,12 +44,12 @@ mod schedule;
 mod scheduler;
 #[cfg(test)]
 mod tests;
+mod transition;
 
 pub use abandoned::AbandonedCounter;
 pub use eviction::{EvictionCounters, start_eviction_worker};
 pub(crate) use expiry::Expiries;
 pub use forecast::ExpiryForecast;
 pub use scans::LifecycleScans;
-pub use scheduler::{
-    BucketAssignment, expire_uploads, start_lifecycle_job, start_lifecycle_worker,
-};
+pub use scheduler::{BucketAssignment, expire_uploads, start_lifecycle, start_lifecycle_job};
+pub use transition::tiers_in_rules;

@@ -21,6 +21,9 @@ const LARGE_DELETED: u64 = 5_000;
 /// Deleting a version costs at least as much as listing this many.
 const LISTED_PER_DELETION: u64 = 50;
 
+/// Moving a version to a tier costs at least as much as deleting this many.
+const DELETIONS_PER_TRANSITION: u64 = 50;
+
 /// The counter of a job that has started parts.
 const PARTS_STARTED: &str = "parts";
 
@@ -66,6 +69,11 @@ impl ScanPart {
         let hash = || (key.iter().fold(0, step) >> 32) as usize;
         self.slices == 1 || hash() % self.slices == self.number % self.slices
     }
+}
+
+/// The number of deletions that would have cost as much as a job's deletions and transitions.
+pub(super) const fn as_deletions(deleted: u64, moved: u64) -> u64 {
+    deleted + moved * DELETIONS_PER_TRANSITION
 }
 
 pub(super) const fn is_large(listed: u64, deleted: u64) -> bool {

@@ -1,11 +1,11 @@
 //! One enabled lifecycle rule, in the form that decisions use.
 
 use holdfast_engine_api::{api::ListedVersion, attributes::Tags, meta::ObjectMeta};
-use s3s::dto::LifecycleRuleFilter;
+use s3s::dto::{LifecycleRuleFilter, Timestamp, TransitionStorageClass};
 
-use super::configuration::{WrittenExpiration, WrittenRule};
+use super::configuration::WrittenRule;
 
-/// When the current version expires.
+/// When the current version expires or moves.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Age {
     Days(u32),
@@ -13,7 +13,7 @@ pub(super) enum Age {
     From(u64),
 }
 
-/// When a noncurrent version is deleted. Both conditions must hold.
+/// When a noncurrent version is deleted or moves. Both conditions must hold.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NoncurrentAge {
     /// Days since the next newer version was created. MinIO allows a rule to omit them.
@@ -41,6 +41,9 @@ pub(super) struct ExpiryRule {
     pub(super) deleted: Option<u32>,
     /// Days after which an incomplete upload is aborted.
     pub(super) uploads: Option<u32>,
+    /// When the current version moves, and to which tier.
+    pub(super) transition: Option<(Age, String)>,
+    pub(super) noncurrent_transition: Option<(NoncurrentAge, String)>,
 }
 
 /// The properties of a version that rules depend on.
@@ -93,11 +96,21 @@ impl ExpiryRule {
         self.above.is_none_or(|above| size > above) && self.below.is_none_or(|below| size < below)
     }
 
-    /// Whether the rule can delete any object or version in a bucket. `is_versioned` says whether
-    /// the bucket has versioning.
+    /// Whether the rule can delete or move any object or version in a bucket. `is_versioned` says
+    /// whether the bucket has versioning.
     pub(super) const fn acts_on_objects(&self, is_versioned: bool) -> bool {
         let on_versions = self.lone_markers || self.noncurrent.is_some() || self.deleted.is_some();
-        self.current.is_some() || (is_versioned && on_versions)
+        let on_versions = on_versions || self.noncurrent_transition.is_some();
+        self.current.is_some() || self.transition.is_some() || (is_versioned && on_versions)
+    }
+
+    /// Leaves only the transitions.
+    pub(super) const fn drop_deletions(&mut self) {
+        self.current = None;
+        self.lone_markers = false;
+        self.noncurrent = None;
+        self.deleted = None;
+        self.uploads = None;
     }
 }
 
@@ -117,6 +130,11 @@ impl From<WrittenRule> for ExpiryRule {
         // upper limit it selects nothing.
         let size = |bytes: Option<i64>| bytes.map(|bytes| u64::try_from(bytes).unwrap_or_default());
         let expiration = rule.expiration.unwrap_or_default();
+        let tier = |class: Option<TransitionStorageClass>| Some(class?.as_str().to_owned());
+        let noncurrent_age = |days: Option<i32>, kept: Option<i32>| NoncurrentAge {
+            days: days.map(count),
+            kept: kept.map_or(0, count) as usize,
+        };
         Self {
             id: text(rule.id),
             prefix: text(rule.prefix.or(prefix).or(and.prefix)),
@@ -125,10 +143,17 @@ impl From<WrittenRule> for ExpiryRule {
             below: size(object_size_less_than.or(and.object_size_less_than)),
             all_versions: expiration.all_versions == Some(true),
             lone_markers: expiration.markers == Some(true),
-            current: age_of(expiration),
-            noncurrent: rule.noncurrent.map(|action| NoncurrentAge {
-                days: action.noncurrent_days.map(count),
-                kept: action.newer_noncurrent_versions.map_or(0, count) as usize,
+            current: expiration.days.map(days_of).or_else(|| expiration.date.map(date_of)),
+            noncurrent: rule
+                .noncurrent
+                .map(|it| noncurrent_age(it.noncurrent_days, it.newer_noncurrent_versions)),
+            transition: rule.transitions.into_iter().next().and_then(|it| {
+                let age = it.date.map_or_else(|| days_of(it.days.unwrap_or(0)), date_of);
+                Some((age, tier(it.storage_class)?))
+            }),
+            noncurrent_transition: rule.noncurrent_transitions.into_iter().next().and_then(|it| {
+                let age = noncurrent_age(it.noncurrent_days, it.newer_noncurrent_versions);
+                Some((age, tier(it.storage_class)?))
             }),
             deleted: rule.deleted.and_then(|action| action.days).map(count),
             uploads: rule.uploads.and_then(|action| action.days_after_initiation).map(count),
@@ -136,12 +161,13 @@ impl From<WrittenRule> for ExpiryRule {
     }
 }
 
-fn age_of(expiration: WrittenExpiration) -> Option<Age> {
-    if let Some(days) = expiration.days {
-        return Some(Age::Days(count(days)));
-    }
-    let moment = time::OffsetDateTime::from(expiration.date?).unix_timestamp_nanos() / 1000;
-    Some(Age::From(u64::try_from(moment).unwrap_or_default()))
+fn days_of(days: i32) -> Age {
+    Age::Days(count(days))
+}
+
+fn date_of(date: Timestamp) -> Age {
+    let moment = time::OffsetDateTime::from(date).unix_timestamp_nanos() / 1000;
+    Age::From(u64::try_from(moment).unwrap_or_default())
 }
 
 /// Converts a rule's number of days or versions. A negative number becomes `u32::MAX`, so that the

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use s3s::{S3Result, dto::*};
 
 use super::configuration::{WrittenExpiration, WrittenRule};
-use crate::error::{invalid, not_implemented};
+use crate::error::invalid;
 
 /// S3: "up to 1,000 rules".
 const RULES_MAX: usize = 1000;
@@ -59,13 +59,10 @@ fn check_rule(rule: &WrittenRule) -> S3Result<()> {
         (None, _) => None,
         (Some(_), Some(_)) => return malformed("a rule cannot have both a Filter and a Prefix"),
     };
-    if !rule.transitions.is_empty() {
-        let mut dates = rule.transitions.iter().filter_map(|action| action.date.as_ref());
-        dates.try_for_each(check_date)?;
-        return Err(not_implemented("transition to another storage class"));
-    }
+    let has_transition = check_transitions(rule)?;
     let WrittenRule { expiration, noncurrent, deleted, uploads, .. } = rule;
-    if expiration.is_none() && noncurrent.is_none() && deleted.is_none() && uploads.is_none() {
+    let deletes = expiration.is_some() || noncurrent.is_some() || deleted.is_some();
+    if !(deletes || has_transition || uploads.is_some()) {
         let message = "At least one action needs to be specified in a rule";
         return Err(invalid("InvalidRequest", message));
     }
@@ -127,6 +124,39 @@ fn check_expiration(expiration: &WrittenExpiration) -> S3Result<()> {
         _ => malformed(
             "an Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker",
         ),
+    }
+}
+
+/// Validates the transitions of a rule, and returns whether it has any. As in MinIO, omitted days
+/// are 0, and 0 days may accompany a date.
+fn check_transitions(rule: &WrittenRule) -> S3Result<bool> {
+    let check = |name: &str, class: &Option<TransitionStorageClass>, numbers: [Option<i32>; 2]| {
+        if class.as_ref().is_none_or(|class| class.as_str().is_empty()) {
+            return malformed(format!("a {name} must have a tier's name as its StorageClass"));
+        }
+        if numbers.into_iter().flatten().any(i32::is_negative) {
+            return Err(invalid("InvalidArgument", format!("a {name} has a negative number")));
+        }
+        Ok(())
+    };
+    for Transition { date, days, storage_class } in &rule.transitions {
+        date.iter().try_for_each(check_date)?;
+        if date.is_some() && days.is_some_and(|days| days != 0) {
+            return malformed("a Transition cannot have both Days and a Date");
+        }
+        check("Transition", storage_class, [*days, None])?;
+    }
+    for action in &rule.noncurrent_transitions {
+        let numbers = [action.noncurrent_days, action.newer_noncurrent_versions];
+        check("NoncurrentVersionTransition", &action.storage_class, numbers)?;
+    }
+    match rule.transitions.len().max(rule.noncurrent_transitions.len()) {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(invalid(
+            "InvalidRequest",
+            "a version moves to only one tier, so a rule can have only one transition of each kind",
+        )),
     }
 }
 
@@ -207,11 +237,6 @@ mod tests {
                 "InvalidArgument",
             ),
             (days, "<Days>1</Days><Months>1</Months>", "NotImplemented"),
-            (
-                "<Expiration><Days>1</Days></Expiration>",
-                "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>",
-                "NotImplemented",
-            ),
         ];
         for (what, instead, code) in rows {
             assert!(good.contains(what), "{what}");
@@ -252,7 +277,18 @@ mod tests {
         let days = "<NoncurrentDays>1</NoncurrentDays>";
         let tag = "<Tag><Key>a</Key><Value>1</Value></Tag>";
         let twice = format!("<And>{tag}{tag}</And>");
+        let moves = |kind: &str, age: &str| {
+            format!("<{kind}Transition>{age}<StorageClass>W</StorageClass></{kind}Transition>")
+        };
+        let date = "<Date>2030-01-01T00:00:00Z</Date>";
         for (filter, action, code) in [
+            (tag, moves("", "") + &moves("NoncurrentVersion", &kept(2)), ""),
+            ("", moves("", &format!("{date}<Days>0</Days>")), ""),
+            ("", moves("", &format!("{date}<Days>1</Days>")), "MalformedXML"),
+            ("", moves("", "").replace('W', ""), "MalformedXML"),
+            ("", moves("", "<Days>-1</Days>"), "InvalidArgument"),
+            ("", moves("NoncurrentVersion", &kept(-1)), "InvalidArgument"),
+            ("", moves("", "").repeat(2), "InvalidRequest"),
             (tag, noncurrent(days), ""),
             ("", noncurrent(&kept(2)), ""),
             ("", noncurrent(""), "MalformedXML"),

@@ -10,10 +10,10 @@
 //! | A due version stays for replication or because of a conflict | Its due time, which is past |
 //! | A new version or marker, which makes another noncurrent | The due time of a write today |
 //! | Actions without a number of days | Daily scans while the usage shows versions for them |
-//! | Replicas with old times | Daily scans while the bucket has replica writers |
+//! | Replicas with old times | Daily scans while the bucket has replica writers or is paused |
 //! | New rules, versioning, an import, a site switch, a new bucket | The ID of the settings |
 //! | An accepted loss | The cluster's number of losses |
-//! | A repair that fetches lost versions | [`LifecycleScans::rescan`] |
+//! | A repair that fetches lost versions, a reopened tier | [`LifecycleScans::rescan`] |
 //! | A restored backup | The last scan, which is restored with the versions |
 //! | Anything else | A scan after [`SKIPPED_DAYS_MAX`] |
 
@@ -99,17 +99,24 @@ impl KnownScans {
     }
 }
 
-/// A bucket's lifecycle rules; `None` if it has none, is being imported, or is read-only at this
-/// site.
+/// A bucket's lifecycle rules. A bucket is *paused* while it is imported, or is read-only at this
+/// site. It then has active rules only if they have transitions.
 pub(super) fn active_rules(settings: &BucketSettings) -> Option<&str> {
-    settings.get(names::LIFECYCLE).filter(|_| !settings.is_paused())
+    let text = settings.get(names::LIFECYCLE);
+    text.filter(|text| !settings.is_paused() || text.contains("Transition>"))
 }
 
-pub(super) fn read_rules(text: &str, day: Duration) -> Result<Schedule, StoreError> {
-    Schedule::read(text, day).map_err(|error| {
+/// Parses the [`active_rules`] of a bucket. Those of a paused bucket delete nothing.
+pub(super) fn read_rules(
+    text: &str,
+    settings: &BucketSettings,
+    day: Duration,
+) -> Result<Schedule, StoreError> {
+    let schedule = Schedule::read(text, day).map_err(|error| {
         let message = format!("cannot read the rules: {}", error.message().unwrap_or_default());
         StoreError::Internal { message }
-    })
+    })?;
+    Ok(if settings.is_paused() { schedule.without_deletions() } else { schedule })
 }
 
 /// The state that must stay the same for a scan to count. The ID of the settings is new after every
@@ -185,7 +192,7 @@ impl LifecycleScans {
                 // A scan in the future means that the clock was set back.
                 && (last.rescan_micros..=now + day / SKEW_DIVISOR).contains(&last.started_micros)
         });
-        let rules = active_rules(settings).map(|text| read_rules(text, self.day));
+        let rules = active_rules(settings).map(|text| read_rules(text, settings, self.day));
         let (micros, reason) = match (rules, last) {
             (None, _) => (None, "the rules are paused during an import and at a read-only site"),
             (Some(Err(_)), _) => (None, "this release cannot read the rules"),
@@ -261,7 +268,7 @@ impl LastScan {
         let today = self.started_micros / day * day;
         let tomorrow = today + day;
         let is_versioned = settings.versioning() != Versioning::Unversioned;
-        if settings.replica_writers().next().is_some() {
+        if settings.is_paused() || settings.replica_writers().next().is_some() {
             return (tomorrow, "the bucket accepts replicas, which may be old");
         }
         if is_versioned && rules.may_delete_at_any_age(report.map(|it| &it.usage)) {

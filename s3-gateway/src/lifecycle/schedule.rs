@@ -2,12 +2,13 @@
 //!
 //! To *expire* a current version is to do what a DELETE without a version ID does. To *remove* a
 //! version is to delete it permanently. To *purge* a key is to remove all its versions, which only
-//! MinIO's extensions do.
+//! MinIO's extensions do. To *move* a version is to carry out a transition to a tier.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine_api::api::ListedVersion;
+use holdfast_services::tiers::TRANSITION_BYTES_MIN;
 use holdfast_types::BucketUsage;
 use s3s::{S3Result, dto::ExpirationStatus};
 
@@ -50,6 +51,20 @@ pub(super) struct Neighbours {
     pub(super) is_oldest: bool,
 }
 
+/// A transition that a rule has for a version.
+pub(super) struct RuleTransition<'s> {
+    pub(super) due_micros: u64,
+    pub(super) rule: &'s ExpiryRule,
+    pub(super) tier: &'s str,
+    pub(super) is_for_noncurrent: bool,
+}
+
+/// Whether a version has a body on the drives that is large enough for a tier.
+pub(super) fn can_move(version: &ListedVersion) -> bool {
+    let meta = &version.object.meta;
+    !version.is_delete_marker && meta.size >= TRANSITION_BYTES_MIN && meta.remote.is_none()
+}
+
 /// Finds a time before which none of the versions in a listing can be due.
 pub(super) struct EarliestDue {
     pub(super) micros: u64,
@@ -70,6 +85,10 @@ impl EarliestDue {
             let key = &version.object.key;
             let newer = self.last.take().filter(|(last, _)| last == key).map(|(_, micros)| micros);
             self.micros = self.micros.min(schedule.earliest_due(&facts, newer));
+            if can_move(version) {
+                let moves = schedule.transitions(&facts, newer).map(|it| it.due_micros);
+                self.micros = moves.fold(self.micros, u64::min);
+            }
             self.last = Some((key.clone(), newer.unwrap_or(u64::MAX).min(facts.modified_micros)));
         }
     }
@@ -88,6 +107,62 @@ impl Schedule {
         let rules: Vec<_> = rules.into_iter().filter(enabled).map(ExpiryRule::from).collect();
         let day_micros = u64::try_from(day.as_micros()).unwrap_or(u64::MAX).max(1);
         Ok(Self { index: RuleIndex::new(&rules), rules, day_micros })
+    }
+
+    /// The same rules with only their transitions.
+    pub(super) fn without_deletions(mut self) -> Self {
+        self.rules.iter_mut().for_each(ExpiryRule::drop_deletions);
+        Self { index: RuleIndex::new(&self.rules), ..self }
+    }
+
+    pub(super) fn has_transitions(&self) -> bool {
+        self.rules.iter().any(|it| it.transition.is_some() || it.noncurrent_transition.is_some())
+    }
+
+    /// Drops the transitions to tiers that are not `open`, and returns the names of those tiers.
+    pub(super) fn keep_tiers(&mut self, is_open: &dyn Fn(&str) -> bool) -> BTreeSet<String> {
+        let mut dropped = BTreeSet::new();
+        for rule in &mut self.rules {
+            dropped.extend(rule.transition.take_if(|it| !is_open(&it.1)).map(|it| it.1));
+            dropped.extend(rule.noncurrent_transition.take_if(|it| !is_open(&it.1)).map(|it| it.1));
+        }
+        dropped
+    }
+
+    /// The transitions for a version's key and size, whatever its tags and position are. Those for
+    /// noncurrent versions are included if it is known when the version's successor was created.
+    pub(super) fn transitions<'s>(
+        &'s self,
+        version: &VersionFacts<'_>,
+        successor_micros: Option<u64>,
+    ) -> impl Iterator<Item = RuleTransition<'s>> {
+        let VersionFacts { key, size, modified_micros, .. } = *version;
+        let rules =
+            self.rules.iter().filter(move |it| it.selects_key(key) && it.selects_size(size));
+        rules.flat_map(move |rule| {
+            let current = rule.transition.as_ref().map(|(age, tier)| RuleTransition {
+                due_micros: self.move_time(*age, modified_micros),
+                rule,
+                tier,
+                is_for_noncurrent: false,
+            });
+            let noncurrent = rule.noncurrent_transition.as_ref().zip(successor_micros);
+            let noncurrent = noncurrent.map(|((age, tier), since)| {
+                let days = Age::Days(age.days.unwrap_or(0));
+                let due_micros = self.move_time(days, since.max(modified_micros));
+                RuleTransition { due_micros, rule, tier, is_for_noncurrent: true }
+            });
+            current.into_iter().chain(noncurrent)
+        })
+    }
+
+    /// As in MinIO, a transition after 0 days is due at once.
+    fn move_time(&self, age: Age, since: u64) -> u64 {
+        match age {
+            Age::Days(0) => since,
+            Age::Days(days) => self.midnight_after(since, days),
+            Age::From(moment) => moment,
+        }
     }
 
     /// The key prefixes below which versions may be due. No returned prefix starts with another.
@@ -266,7 +341,11 @@ impl Schedule {
             });
             let days = [rule.noncurrent.and_then(|age| age.days), rule.deleted];
             let [noncurrent, purge] = days.map(|days| days.filter(|_| is_versioned).map(after));
-            [current, noncurrent, purge]
+            let moves = rule.transition.as_ref().map(|(age, _)| self.move_time(*age, since));
+            let of_old = rule.noncurrent_transition.as_ref().filter(|_| is_versioned);
+            let moves_old =
+                of_old.map(|it| self.move_time(Age::Days(it.0.days.unwrap_or(0)), since));
+            [current, noncurrent, purge, moves, moves_old]
         });
         times.flatten().min().unwrap_or(u64::MAX)
     }

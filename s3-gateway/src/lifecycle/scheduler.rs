@@ -13,7 +13,7 @@ use futures::{StreamExt as _, stream};
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_jobs::{JobError, Jobs, Worker, WorkerError, bucket_names};
 use holdfast_macros::dyn_async;
-use holdfast_services::events::Notifier;
+use holdfast_services::Services;
 use holdfast_types::view::{JobState, JobView};
 use tokio::{sync::Semaphore, task::JoinHandle};
 
@@ -21,6 +21,7 @@ use super::{
     calendar,
     deletion::{BATCHES_MAX, DUE_AT, ExpiryKind, ExpiryWork, FAILED, ROUND, UPLOADS_ONLY},
     scans::{LifecycleScans, active_rules, read_rules},
+    transition::TransitionContext,
 };
 use crate::{activity::Activity, hub_bucket::HubBuckets};
 
@@ -74,15 +75,14 @@ impl BucketAssignment {
 
 /// Starts the worker that applies the buckets' lifecycle rules. Must be called within a tokio
 /// runtime.
-pub fn start_lifecycle_worker(
-    jobs: &Arc<Jobs>,
+pub fn start_lifecycle(
+    services: &Services,
     activity: Arc<Activity>,
     day: Duration,
     turns: BucketAssignment,
-    notifier: &Arc<Notifier>,
     hub_buckets: Option<Arc<HubBuckets>>,
 ) {
-    start(jobs, activity, day, turns, Some(notifier.clone()), hub_buckets, ExpiryKind::Rules);
+    start(&services.jobs, activity, day, turns, Some(services), hub_buckets, ExpiryKind::Rules);
 }
 
 /// Starts the worker that aborts uploads that have received no part for `expiry`. Must be called
@@ -135,7 +135,7 @@ pub(super) fn start(
     activity: Arc<Activity>,
     day: Duration,
     turns: BucketAssignment,
-    notifier: Option<Arc<Notifier>>,
+    services: Option<&Services>,
     hub_buckets: Option<Arc<HubBuckets>>,
     kind: ExpiryKind,
 ) {
@@ -144,7 +144,8 @@ pub(super) fn start(
     let work = ExpiryWork {
         store: jobs.store.clone(),
         activity,
-        notifier,
+        notifier: services.map(|services| services.notifier.clone()),
+        transitions: services.and_then(|services| TransitionContext::new(services, day)),
         hub_buckets,
         day,
         kind,
@@ -324,7 +325,8 @@ impl ExpiryRound {
         for (name, settings) in &buckets {
             let mut draft = self.draft(name, settings);
             if self.scans.next(&known, name, settings).micros > Some(self.now) {
-                let rules = active_rules(settings).and_then(|text| read_rules(text, self.day).ok());
+                let rules = active_rules(settings)
+                    .and_then(|text| read_rules(text, settings, self.day).ok());
                 if rules.is_some_and(|rules| rules.prefixes_of_uploads().is_empty()) {
                     continue;
                 }

@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use holdfast_engine_api::{
     api::{Deleted, ObjectInfo},
-    events::{EventNote, ObjectChange, event_headers, sequencer_at},
-    settings::{BucketSettings, Versioning},
+    events::{EventNote, ObjectChange},
+    remote_body::VersionName,
+    settings::BucketSettings,
 };
 use holdfast_notify::event::{EventOrigin, ObjectEvent};
-use holdfast_services::events::Notifier;
+use holdfast_services::events::{Notifier, version_event};
 use http::{Method, header};
 
-use crate::{context::RequestInfo, identity::RequestAuthorizer, ops::object_metadata};
+use crate::{context::RequestInfo, identity::RequestAuthorizer};
 
 const REMOVED: &str = "s3:ObjectRemoved:Delete";
 const MARKER_CREATED: &str = "s3:ObjectRemoved:DeleteMarkerCreated";
+const RESTORE_REQUESTED: &str = "s3:ObjectRestore:Post";
 
 #[derive(Clone)]
 pub(crate) struct RequestEvents {
@@ -43,8 +45,9 @@ impl RequestEvents {
     }
 
     /// Passes a finished read or write of the request's object to listeners (`mc watch`). A read
-    /// also goes to the bucket's notification targets. A write reaches those targets through the
-    /// feed instead. `response_bytes` is the length of the range that a GET or HEAD selects.
+    /// or a request for a restore also goes to the bucket's notification targets. A write reaches
+    /// those through the feed instead. `response_bytes` is the length of the range that a GET or
+    /// HEAD selects.
     pub(super) async fn announce(
         &self,
         authority: &RequestAuthorizer,
@@ -63,7 +66,7 @@ impl RequestEvents {
         response_bytes: Option<u64>,
     ) -> Option<()> {
         let name = self.name(authority)?;
-        let is_read = name.starts_with("s3:ObjectAccessed");
+        let is_read = name.starts_with("s3:ObjectAccessed") || name == RESTORE_REQUESTED;
         let has_listeners = self.notifier.has_listeners();
         let asked = authority.asked.first().filter(|_| is_read || has_listeners)?;
         let settings = authority.authorizer.store.known_settings(&asked.bucket).await.ok()?;
@@ -74,22 +77,13 @@ impl RequestEvents {
             return None;
         }
         let range = authority.facts.headers.get(header::RANGE);
-        let has_versions = settings.versioning() != Versioning::Unversioned;
+        let key = asked.key.clone().into();
+        let version = VersionName { bucket: asked.bucket.clone(), key, version: info.version };
         let event = ObjectEvent {
-            name: name.to_owned(),
-            bucket: asked.bucket.clone(),
-            key: asked.key.clone(),
-            version_id: if has_versions { info.version.to_string() } else { String::new() },
-            size: info.meta.size,
-            etag: info.meta.etag.clone(),
-            content_type: object_metadata::content_type(&info.meta),
-            metadata: info.meta.user.clone().into_iter().collect(),
-            headers: event_headers(&info.meta),
-            sequencer: sequencer_at(info.meta.modified_micros),
             range: range.and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned(),
             response_bytes,
             origin: self.origin(authority),
-            ..ObjectEvent::default()
+            ..version_event(name, &settings, &version, &info.meta)
         };
         self.notifier.announce(event, readers);
         Some(())
@@ -131,6 +125,7 @@ impl RequestEvents {
             "PutObjectTagging" => "s3:ObjectTagging:Put",
             "DeleteObjectTagging" => "s3:ObjectTagging:Delete",
             "PutObjectAcl" => "s3:ObjectAcl:Put",
+            "RestoreObject" => RESTORE_REQUESTED,
             "GetObject" => "s3:ObjectAccessed:Get",
             "HeadObject" => "s3:ObjectAccessed:Head",
             "GetObjectAttributes" => "s3:ObjectAccessed:Attributes",

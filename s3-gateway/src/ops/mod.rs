@@ -36,6 +36,7 @@ pub mod replica_record;
 #[cfg(test)]
 mod replica_tests;
 mod replication;
+mod restore;
 mod setting_version;
 mod settings;
 mod tagging;
@@ -55,7 +56,7 @@ use holdfast_engine_api::{
     meta::ObjectMeta,
     settings::Versioning,
 };
-use holdfast_services::{Services, destinations::DestinationRegistry, events::Notifier};
+use holdfast_services::{Services, events::Notifier};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
@@ -91,7 +92,7 @@ pub(crate) struct Gateway {
 /// A copy of a bucket's settings, which operations change instead of the stored ones.
 type SettingsDraft = Arc<parking_lot::Mutex<BTreeMap<String, String>>>;
 
-/// The cluster-wide configuration that handlers need, and the replication destinations.
+/// The cluster-wide configuration that handlers need, and the shared state.
 pub(crate) struct GatewayEnvironment {
     pub(crate) region: String,
     pub(crate) deployment_id: String,
@@ -99,7 +100,7 @@ pub(crate) struct GatewayEnvironment {
     pub(crate) owner: OwnerName,
     pub(crate) encryption: EncryptionConfig,
     pub(crate) has_md5_etags: bool,
-    pub(crate) destinations: Arc<DestinationRegistry>,
+    pub(crate) services: Arc<Services>,
     tickets: Option<Arc<TicketSeal>>,
 }
 
@@ -238,7 +239,7 @@ pub(crate) struct Operations {
 impl Operations {
     pub(crate) fn new(
         store: Arc<dyn ObjectStore>,
-        services: &Services,
+        services: &Arc<Services>,
         config: &GatewayConfig,
     ) -> Self {
         let names = GatewayEnvironment {
@@ -248,7 +249,7 @@ impl Operations {
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
             has_md5_etags: config.has_md5_etags,
-            destinations: services.destinations.clone(),
+            services: services.clone(),
             tickets: config.tickets.clone(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
@@ -325,6 +326,7 @@ operations! {
     get_object: GetObjectInput => GetObjectOutput = read::get, "s3:GetObject";
     head_object: HeadObjectInput => HeadObjectOutput = read::head, "s3:GetObject";
     get_object_attributes: GetObjectAttributesInput => GetObjectAttributesOutput = object_attributes::attributes, "s3:GetObjectAttributes";
+    restore_object: RestoreObjectInput => RestoreObjectOutput = restore::restore, "s3:RestoreObject";
     copy_object: CopyObjectInput => CopyObjectOutput = copy::copy, "s3:PutObject";
     delete_object: DeleteObjectInput => DeleteObjectOutput = delete::one, "s3:DeleteObject";
     delete_objects: DeleteObjectsInput => DeleteObjectsOutput = delete::many, "s3:DeleteObject";

@@ -6,7 +6,7 @@ use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{checksum_type, etag, set_checksum, version},
+    convert::{checksum_type, etag, set_checksum, storage_class, version},
     dates::timestamp,
     error::{invalid, s3_error},
     ops::{Gateway, encryption::Encrypting},
@@ -47,7 +47,7 @@ pub(crate) async fn attributes(
     output.object_size =
         wants(ObjectAttributes::OBJECT_SIZE).then(|| i64::try_from(meta.size).ok()).flatten();
     output.storage_class = wants(ObjectAttributes::STORAGE_CLASS)
-        .then(|| StorageClass::from_static(StorageClass::STANDARD));
+        .then(|| StorageClass::from(storage_class(meta.remote.as_deref()).to_owned()));
     if wants(ObjectAttributes::CHECKSUM) {
         output.checksum = checksum(meta);
     }

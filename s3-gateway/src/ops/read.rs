@@ -29,6 +29,7 @@ use crate::{
     },
     ops::{
         Gateway, content_id, encryption::Encrypting, object_lock, object_metadata, replica_record,
+        restore,
     },
 };
 
@@ -228,7 +229,7 @@ fn read_error(error: StoreError) -> s3s::S3Error {
 }
 
 /// The response headers that are not set through s3s: `Expires`, lifecycle expiration, encryption,
-/// object lock, replication status and tags. `Expires` is the stored value unless the request
+/// object lock, replication status, tier and tags. `Expires` is the stored value unless the request
 /// overrides it. The tag count requires the permission to read tags (S3 API, GetObject,
 /// `x-amz-tagging-count`).
 async fn headers(
@@ -249,6 +250,9 @@ async fn headers(
     }
     if let Some(status) = meta.replication_status() {
         headers.insert("x-amz-replication-status", HeaderValue::from_static(status));
+    }
+    if let Some(remote) = &meta.remote {
+        restore::show(remote, &mut headers);
     }
     let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);

@@ -31,7 +31,7 @@ pub(crate) async fn put(
     gateway.rules(bucket).await?;
     let body = request.extensions.get::<RawXml>().map(|raw| &raw.0[..]);
     replace_rules(gateway, bucket, &xml::replication::read(body.unwrap_or_default())?).await?;
-    gateway.names.destinations.rules_changed.notify_one();
+    gateway.names.services.destinations.rules_changed.notify_one();
     Ok(S3Response::new(PutBucketReplicationOutput::default()))
 }
 

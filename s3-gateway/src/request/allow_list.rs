@@ -50,13 +50,14 @@ const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
 
 /// The ordinary writes that take a `versionId`. *Replica writes* can take one too: they store a
 /// version under the ID and time that it has in another store.
-const OF_VERSIONS: [&str; 6] = [
+const OF_VERSIONS: [&str; 7] = [
     "DeleteObject",
     "DeleteObjectTagging",
     "PutObjectAcl",
     "PutObjectLegalHold",
     "PutObjectRetention",
     "PutObjectTagging",
+    "RestoreObject",
 ];
 
 /// The operations that create an object. Requests that upload a part or complete an upload are
@@ -451,7 +452,7 @@ mod tests {
             ("DeleteBucket", &delete, "versioning", "InvalidArgument"),
             ("DeleteObjectTagging", &delete, "tagging", ""),
             ("PutObjectTagging", &put, "tagging", ""),
-            ("RestoreObject", &Method::POST, "restore", "NotImplemented"),
+            ("RestoreObject", &Method::POST, "restore&versionId=v", ""),
             ("GetObject", &get, "v=2&utm_source=x&prefix=p", ""),
             ("GetObject", &get, "x-id=Another&versionId", ""),
             ("GetObject", &get, "annotation&annotationName=n", "NotImplemented"),

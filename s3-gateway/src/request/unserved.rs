@@ -6,10 +6,8 @@ use s3s::S3Error;
 use crate::error::{coded, not_implemented};
 
 /// Substrings of operation names, each with the advice to append to the error.
-const INSTEAD: &[(&str, &str)] = &[
-    ("SelectObjectContent", "download the object and query it on the client"),
-    ("RestoreObject", "objects are never archived and can always be read"),
-];
+const INSTEAD: &[(&str, &str)] =
+    &[("SelectObjectContent", "download the object and query it on the client")];
 
 /// The error for an operation that is not served.
 pub(super) fn refused(operation: &str) -> S3Error {
@@ -33,9 +31,9 @@ mod tests {
     fn refusals_say_what_there_is_instead() {
         for (operation, message) in [
             (
-                "RestoreObject",
-                "RestoreObject is not implemented: objects are never archived and can always be \
-                 read",
+                "SelectObjectContent",
+                "SelectObjectContent is not implemented: download the object and query it on the \
+                 client",
             ),
             ("WriteGetObjectResponse", "WriteGetObjectResponse is not implemented"),
         ] {

@@ -13,7 +13,7 @@ use holdfast_engine_api::{
 use http::Response;
 use s3s::dto::Owner;
 
-use crate::convert::{KeyText, checksum_type, escape_xml};
+use crate::convert::{KeyText, checksum_type, escape_xml, storage_class};
 
 /// The approximate length of one object's XML, without its key.
 const ROW_BYTES: usize = 256;
@@ -124,7 +124,9 @@ fn write_object(
     }
     out.extend(["<ETag>\"", &escape_xml(&meta.etag), "\"</ETag>"]);
     write_entry(out, object, modified, keys, owner)?;
-    write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)
+    write!(out, "<Size>{}</Size><StorageClass>", meta.size)?;
+    out.extend([storage_class(meta.remote.as_deref()), "</StorageClass>"]);
+    Ok(())
 }
 
 /// Writes the elements that objects and delete markers have in common.

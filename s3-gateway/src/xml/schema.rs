@@ -26,12 +26,14 @@ const STRICT: &[&str] = &[
     "LifecycleConfiguration AbortIncompleteMultipartUpload And Date Days DaysAfterInitiation \
      DelMarkerExpiration Expiration ExpiredObjectAllVersions ExpiredObjectDeleteMarker \
      ExpiryUpdatedAt Filter ID Key NewerNoncurrentVersions NoncurrentDays \
-     NoncurrentVersionExpiration ObjectSizeGreaterThan ObjectSizeLessThan Prefix Rule Status \
-     StorageClass Tag Transition Value",
+     NoncurrentVersionExpiration NoncurrentVersionTransition ObjectSizeGreaterThan \
+     ObjectSizeLessThan Prefix Rule Status StorageClass Tag Transition Value",
     "ObjectLockConfiguration Days DefaultRetention Mode ObjectLockEnabled Rule Years",
     "OwnershipControls ObjectOwnership Rule",
     "PublicAccessBlockConfiguration BlockPublicAcls BlockPublicPolicy IgnorePublicAcls \
      RestrictPublicBuckets",
+    // The other elements ask for a query, or for a copy in another bucket.
+    "RestoreRequest Days Description GlacierJobParameters Tier",
     "Retention Mode RetainUntilDate",
     "ServerSideEncryptionConfiguration ApplyServerSideEncryptionByDefault BucketKeyEnabled \
      KMSMasterKeyID Rule SSEAlgorithm",
@@ -90,7 +92,7 @@ const CONTAINER_ELEMENTS: &str = "AbortIncompleteMultipartUpload AccessControlLi
     CORSRule CloudFunctionConfiguration DefaultRetention DelMarkerExpiration Expiration Filter \
     FilterRule Grant Grantee Location NoncurrentVersionExpiration Object Owner Part \
     QueueConfiguration Rule S3Key Tag TagSet Tags TopicConfiguration ErrorDocument IndexDocument \
-    RedirectAllRequestsTo RoutingRules";
+    RedirectAllRequestsTo RoutingRules NoncurrentVersionTransition Transition";
 
 /// The known elements of one kind of document.
 struct Schema {

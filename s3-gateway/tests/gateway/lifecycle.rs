@@ -13,7 +13,7 @@ use holdfast_engine_api::api::{
 };
 use holdfast_s3_gateway::{
     activity::Activity,
-    lifecycle::{BucketAssignment, start_lifecycle_worker},
+    lifecycle::{BucketAssignment, start_lifecycle},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -49,7 +49,7 @@ async fn rules_are_kept() {
     set(&harness, rules("")).await.refused(400, "MalformedXML");
     let transition = "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>";
     let moved = ALL_AFTER_A_DAY.replace("<Expiration><Days>1</Days></Expiration>", transition);
-    set(&harness, rules(&moved)).await.refused(501, "NotImplemented");
+    set(&harness, rules(&moved)).await.refused(400, "InvalidStorageClass");
     assert_eq!(get(&harness, "/bkt?lifecycle").await.tags("ID").len(), 2);
     for _ in 0..2 {
         assert_eq!(Call::new("DELETE", "/bkt?lifecycle").send(&harness).await.status, 204);
@@ -81,7 +81,7 @@ async fn what_is_old_goes() {
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let turns = BucketAssignment::new("node1:9000", &[]);
     let services = harness.service.services();
-    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier, None);
+    start_lifecycle(services, activity, DAY, turns, None);
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -167,7 +167,7 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     tokio::time::pause();
     let turns = BucketAssignment::new("node1:9000", &[]);
     let services = harness.service.services();
-    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier, None);
+    start_lifecycle(services, activity, DAY, turns, None);
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
         // The scheduler checks the clock every minute.

@@ -11,7 +11,7 @@ use holdfast_diagnosis::{CacheView, Diagnosis, SiteStatusView};
 use holdfast_hub_format::{
     CommitUses, HubStatus, PullRequest, PullView, RepositoryView, StandingPrune,
 };
-use holdfast_provision::{ApplyReport, Manifest};
+use holdfast_provision::{ApplyReport, Manifest, TierRequest};
 use holdfast_types::{moves::LostVersionPage, view::*};
 use serde_json::Value;
 
@@ -158,6 +158,14 @@ routes! {
     POST SITE_REJOIN "site/rejoin", "admin:SiteReplicationOperation" -> AsJson<SiteStatusView>;
     POST SITE_REMOVE "site/remove", "admin:SiteReplicationRemove" -> AsJson<SiteStatusView>;
 
+    // Tiers.
+    GET TIERS "tiers", "admin:ListTier" -> AsJson<Vec<TierView>>;
+    POST TIER_CHECK "tier/check", "admin:ListTier";
+    POST TIER_RECALL "tier/recall", "admin:SetTier" -> AsJson<JobView>;
+    GET TIER_RECALL_JOB "tier/recall", "admin:SetTier" -> AsJson<JobView>;
+    POST TIER_RESUME "tier/resume", "admin:SetTier";
+    POST TIER_REMOVE "tier/remove", "admin:SetTier";
+
     // Notification targets and bucket jobs.
     GET EVENTS "events", "admin:ServerInfo" -> AsJson<Vec<EventTargetView>>;
     POST EVENTS_REMOVE "events/remove", "admin:ConfigUpdate";
@@ -184,6 +192,8 @@ routes! {
         -> AsJson<DestinationView>, body AsJson<DestinationRequest>;
     POST SITE_ADD "site/add", "admin:SiteReplicationAdd"
         -> AsJson<SiteStatusView>, body AsJson<NewStandby>;
+    POST TIER_ADD "tier/add", "admin:SetTier" -> AsJson<TierView>, body AsJson<TierRequest>;
+    POST TIER_EDIT "tier/edit", "admin:SetTier" -> AsJson<TierView>, body AsJson<TierRequest>;
 
     // Users.
     GET USERS "users", "admin:ListUsers" -> AsJson<Vec<UserView>>;

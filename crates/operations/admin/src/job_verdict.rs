@@ -46,6 +46,7 @@ fn result(job: &JobView) -> Option<String> {
         "heal" | "rewrap" if job.count("examined") == 0 => "examined no versions".to_owned(),
         "heal" => share("healed", "examined"),
         "rewrap" => share("rewrapped", "examined"),
+        "tier-recall" => format!("brought back {}", counted("recalled", "version")),
         "lifecycle" if !job.argument("part").is_empty() => {
             let [part, parts] = ["part", "parts"].map(|name| job.argument(name));
             format!("deleted {} in part {part} of {parts}", counted("deleted", "version"))
@@ -57,6 +58,11 @@ fn result(job: &JobView) -> Option<String> {
         }
         _ => return None,
     };
+    remarks.extend([
+        (job.count("moved"), "moved to tiers"),
+        (job.count("unmoved"), "not moved"),
+        (job.count("missing_tiers"), "of its tiers missing"),
+    ]);
     remarks.extend([(job.count("degraded"), "still degraded"), (job.count("failed"), "failed")]);
     let remarks = remarks.into_iter().filter(|(count, _)| *count > 0);
     Some(remarks.fold(summary, |text, (count, remark)| format!("{text}, {count} {remark}")))

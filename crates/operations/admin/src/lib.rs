@@ -27,6 +27,7 @@
 //! | `read_access` | the permissions for commands that copy objects elsewhere |
 //! | `events` | the targets of bucket notifications |
 //! | `replication` | the destinations of replication, and their state |
+//! | `tiers` | the tiers to which lifecycle rules move versions |
 //! | [`provision`] | making buckets and users match a provisioning file |
 //! | `job_verdict` | the result of a bucket job in one sentence |
 //! | `quota` | the usage and quotas of buckets |
@@ -67,6 +68,7 @@ mod route_table;
 mod routes;
 mod sealed;
 mod service;
+mod tiers;
 mod users;
 
 pub use cache::{

@@ -15,7 +15,10 @@ use holdfast_replication::{
     verify::{REPAIR, VERIFY},
 };
 use holdfast_s3_gateway::{admin::AdminBody, lifecycle::start_lifecycle_job};
-use holdfast_services::control::{MoveControl::*, PoolCommand::*};
+use holdfast_services::{
+    control::{MoveControl::*, PoolCommand::*},
+    tiers::RECALL_JOB,
+};
 use holdfast_types::{
     ScrubOrder,
     view::{NodeQuery, TicketView},
@@ -53,6 +56,7 @@ use crate::{
         node_queries::{self, ask_all},
         number, pools, site, verify,
     },
+    tiers,
     users::{decision::decide, external::NameScope::*, parsed, reach, views},
 };
 
@@ -223,6 +227,14 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     SITE_REJOIN, Once => site::run(admin, commands::rejoin(admin.local_site()?)).await?;
     SITE_REMOVE, Once => site::run(admin, commands::remove(admin.local_site()?)).await?;
 
+    TIERS, Repeatable => tiers::list(admin).await?;
+    TIER_CHECK, Once => tiers::check(admin, request.required("name")?).await?;
+    TIER_RECALL, Once => tiers::recall(admin, request.required("name")?).await?;
+    TIER_RECALL_JOB, Repeatable => jobs::find(admin, request, &[RECALL_JOB]).await?;
+    TIER_RESUME, Once => tiers::resume(admin, request.required("name")?).await?;
+    TIER_REMOVE, Once =>
+        tiers::remove(admin, request.required("name")?, request.is_true("abandon")).await?;
+
     EVENTS, Repeatable => events::status(admin).await?;
     EVENTS_REMOVE, Checked =>
         events::change(admin, &admit_target(admin, request).await?, None).await?;
@@ -247,6 +259,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     REPLICATION_ADD, Once => routes::replication::add(admin, request, read_body()?).await?;
     SITE_ADD, Once => site::run(admin,
         pairing::add(admin.local_site()?, read_body()?, request.is_true("give-up-other"))).await?;
+    TIER_ADD, Once => tiers::add(admin, &read_body()?).await?;
+    TIER_EDIT, Once => tiers::edit(admin, &read_body()?).await?;
 
     USERS, Repeatable => views::users(&*admin.users.directory().await?, request.parameter("name"));
     GROUPS, Repeatable =>
@@ -354,7 +368,16 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         minio::replication::backlog(admin, request).await?;
     GET "site-replication/info", Action("admin:SiteReplicationInfo"), Repeatable =>
         json!({ "enabled": false });
-    GET "tier" | "tier-stats", Action("admin:ListTier"), Repeatable => json!([]);
+
+    // Tiers.
+    GET "tier", Action("admin:ListTier"), Repeatable => minio::tiers::list(admin).await?;
+    GET "tier-stats", Action("admin:ListTier"), Repeatable => minio::tiers::stats(admin).await?;
+    PUT "tier", Action("admin:SetTier"), Checked => minio::tiers::add(admin, request, body).await?;
+    GET "tier/*", Action("admin:ListTier"), Repeatable => minio::tiers::check(admin, path).await?;
+    POST "tier/*", Action("admin:SetTier"), Checked =>
+        minio::tiers::edit(admin, request, path, body).await?;
+    DELETE "tier/*", Action("admin:SetTier"), Once =>
+        minio::tiers::remove(admin, request, path).await?;
 
     // Encryption keys. The handlers of `kms/v1/key/` check a `kms:` action on each key.
     GET | POST "kms/v1/status", Action("kms:Status"), Repeatable =>
@@ -477,8 +500,6 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     ANY "describe-job" | "status-job", Action("admin:DescribeBatchJob"), Repeatable =>
         refuse(refusals::BATCH)?;
     ANY "cancel-job", Action("admin:CancelBatchJob"), Repeatable => refuse(refusals::BATCH)?;
-    ANY "tier", Action("admin:ListTier"), Repeatable => refuse(refusals::TIERS)?;
-    ANY "tier/*", Action("admin:SetTier"), Repeatable => refuse(refusals::TIERS)?;
     ANY "kms*", Action("admin:KMSKeyStatus"), Repeatable => refuse(refusals::KMS)?;
 
     [Bucket]

@@ -90,6 +90,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/repair.js",
     "pages/replication.js",
     "pages/settings.js",
+    "pages/tiers.js",
     "pages/trace.js",
     "pages/users.js",
 ];

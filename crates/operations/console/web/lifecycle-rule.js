@@ -14,6 +14,12 @@ const ACTIONS = {
   kept: "NoncurrentVersionExpiration/NewerNoncurrentVersions",
   deletedDays: "DelMarkerExpiration/Days",
   uploadDays: "AbortIncompleteMultipartUpload/DaysAfterInitiation",
+  moveDays: "Transition/Days",
+  moveDate: "Transition/Date",
+  tier: "Transition/StorageClass",
+  noncurrentMoveDays: "NoncurrentVersionTransition/NoncurrentDays",
+  noncurrentUnmoved: "NoncurrentVersionTransition/NewerNoncurrentVersions",
+  noncurrentTier: "NoncurrentVersionTransition/StorageClass",
 };
 
 /**
@@ -36,7 +42,8 @@ export function parseRule(rule) {
   const conditions = except(filter, ["Prefix", "ObjectSizeGreaterThan", "ObjectSizeLessThan"]);
   const actions = Object.entries(ACTIONS).map(([name, path]) => [
     name,
-    text(rule, path).replace(/^(false|0)$/, ""),
+    // Only a transition can be due after 0 days.
+    text(rule, path).replace(path.includes("Transition") ? "" : /^(false|0)$/, ""),
   ]);
   const known = Object.values(ACTIONS).flatMap((path) => all(rule, path));
   const otherActions = except(rule, ["ID", "Status", "Prefix", "Filter"])
@@ -99,7 +106,13 @@ export function describeRule({ prefix, tags, above, below, actions, ...rule }) {
     noncurrentDays ? after(noncurrentDays) : "of any age",
     kept && `except the newest ${kept}`,
   ];
+  const { tier, moveDate, noncurrentTier, noncurrentUnmoved } = actions;
+  const moveTime = moveDate ? `from ${moveDate.slice(0, 10)} (UTC) on` : after(actions.moveDays);
   const effects = [
+    tier && `move objects to ${tier} ${moveTime}`,
+    noncurrentTier &&
+      `move noncurrent versions to ${noncurrentTier} ${after(actions.noncurrentMoveDays)}` +
+        (noncurrentUnmoved && ` except the newest ${noncurrentUnmoved}`),
     days && `delete objects ${actions.allVersions ? "with all versions " : ""}${after(days)}`,
     date && `delete objects of any age from ${date.slice(0, 10)} (UTC) on`,
     (noncurrentDays || kept) && noncurrent.filter(Boolean).join(" "),

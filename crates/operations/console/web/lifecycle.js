@@ -95,24 +95,62 @@ function actionFields({ actions }) {
   return { content, read };
 }
 
+/**
+ * A transition's date and its number of versions have no fields, and are kept while it has a tier.
+ * @param {LifecycleRule} rule
+ */
+function transitionFields({ actions }) {
+  const tier = input({ value: actions.tier });
+  const days = input({ type: "number", min: 0, value: actions.moveDate ? "" : actions.moveDays });
+  const oldTier = input({ value: actions.noncurrentTier });
+  const oldDays = input({ type: "number", min: 0, value: actions.noncurrentMoveDays });
+  const content = h(
+    "details",
+    { open: Boolean(tier.value || oldTier.value) },
+    h("summary", {}, "Move to a tier"),
+    columns(
+      field("Tier for objects", tier, "Objects below 128 KiB stay on the drives."),
+      field("Move objects after (days)", days),
+    ),
+    columns(
+      field("Tier for noncurrent versions", oldTier),
+      field("Move noncurrent versions after (days)", oldDays),
+    ),
+  );
+  const read = () => ({
+    tier: tier.value.trim(),
+    moveDays: days.value,
+    moveDate: tier.value && !days.value ? actions.moveDate : "",
+    noncurrentTier: oldTier.value.trim(),
+    noncurrentMoveDays: oldDays.value,
+    noncurrentUnmoved: oldTier.value && actions.noncurrentUnmoved,
+  });
+  return { content, read };
+}
+
 /** @param {XmlNode} stored */
 function form(stored) {
   const rule = parseRule(stored);
   const filter = filterFields(rule);
   const actions = actionFields(rule);
+  const transitions = transitionFields(rule);
   const enabled = input({ type: "checkbox", checked: rule.isEnabled });
   const edited = () => ({
     ...rule,
     ...filter.read(),
-    actions: actions.read(),
+    actions: { ...actions.read(), ...transitions.read() },
     isEnabled: enabled.checked,
   });
   const summary = h("div", { class: "callout outcome", role: "status" });
   function summarize() {
     const draft = edited();
     const loss = draft.isEnabled && describeLoss(draft);
+    const moves = draft.actions.tier || draft.actions.noncurrentTier;
+    const effect = moves
+      ? "Moved objects can be read only while their tier is up."
+      : "Stored objects are not affected.";
     const harmless = draft.isEnabled
-      ? !draft.otherActions.length && "Stored objects are not affected."
+      ? !draft.otherActions.length && effect
       : "The rule does nothing while it is disabled.";
     summary.classList.toggle("warn", Boolean(loss));
     fill(summary, h("strong", {}, describeRule(draft)), h("p", {}, loss || harmless));
@@ -124,6 +162,7 @@ function form(stored) {
     { class: "fields", oninput: summarize, onclick: summarize },
     filter.content,
     actions.content,
+    transitions.content,
     keptElements([...rule.otherConditions, ...rule.otherActions]),
     choice("Enabled", enabled),
   );

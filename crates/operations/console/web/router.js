@@ -36,6 +36,7 @@ export const PAGES = {
   trace: { title: "Live trace", group: "Cluster", icon: "list", action: "admin:ServerTrace" },
   events: { title: "Notifications", group: "Cluster", icon: "bell", action: "admin:ServerInfo" },
   replication: { title: "Replication", group: "Cluster", icon: "copy", action: "admin:ServerInfo" },
+  tiers: { title: "Tiers", group: "Cluster", icon: "layers", action: "admin:ListTier" },
   kms: { title: "Encryption keys", group: "Cluster", icon: "lock", action: "admin:KMSKeyStatus" },
   users: { title: "Users", group: "Access", icon: "user", action: "admin:ListUsers" },
   groups: { title: "Groups", group: "Access", icon: "group", action: "admin:ListGroups" },

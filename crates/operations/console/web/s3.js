@@ -153,14 +153,12 @@ export async function copyInPlace(path, headers, versionId) {
 }
 
 /**
- * Copies an object with the encryption, storage class and redirect that S3 does not copy by itself.
+ * Copies an object with the encryption and redirect that S3 does not copy by itself.
  * @param {string} from @param {string} to @param {Headers} stored The source's headers.
  * @param {Record<string, string>} headers @param {string} [versionId]
  */
 export async function copyObject(from, to, stored, headers, versionId) {
-  const kept = [...stored].filter(([name]) =>
-    /^x-amz-(server-side-encryption|storage-class|website)/.test(name),
-  );
+  const kept = [...stored].filter(([name]) => /^x-amz-(server-side-encryption|website)/.test(name));
   const source = encodeURIComponent(from).replaceAll("%2F", "/");
   const copy = { "x-amz-copy-source": versionId ? `${source}?versionId=${versionId}` : source };
   const result = await requestXml("PUT", to, {

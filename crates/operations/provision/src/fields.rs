@@ -31,6 +31,8 @@ pub enum FileSection {
     Groups,
     /// `svcaccts`.
     AccessKeys,
+    /// `tiers`.
+    Tiers,
 }
 
 impl FileSection {
@@ -41,13 +43,21 @@ impl FileSection {
             Self::Users => "users",
             Self::Groups => "groups",
             Self::AccessKeys => "svcaccts",
+            Self::Tiers => "tiers",
         };
         format!("{section}/{name}")
     }
 
     /// The reverse of [`Self::key`].
     pub(crate) fn split(key: &str) -> Option<(Self, &str)> {
-        let all = [Self::Buckets, Self::Policies, Self::Users, Self::Groups, Self::AccessKeys];
+        let all = [
+            Self::Buckets,
+            Self::Policies,
+            Self::Users,
+            Self::Groups,
+            Self::AccessKeys,
+            Self::Tiers,
+        ];
         all.into_iter().find_map(|section| Some((section, key.strip_prefix(&section.key(""))?)))
     }
 }
@@ -64,6 +74,8 @@ pub mod field {
     pub const MEMBERS: &str = "members";
     /// Whether a user, group or access key is enabled.
     pub const ENABLED: &str = "enabled";
+    /// All settings of a tier.
+    pub const SETTINGS: &str = "settings";
 }
 
 impl SettingSpec {
@@ -111,6 +123,10 @@ pub(crate) fn entries(manifest: &Manifest) -> FileEntries {
         entry.add_value(field::ENABLED, key.is_enabled);
         entry.add_value(field::POLICY, key.policy.as_ref());
         entry.add_value(field::OWNER, Some(&key.user));
+    }
+    for Located { value: tier, .. } in &manifest.tiers {
+        let mut entry = FieldRecorder::new(&mut all, FileSection::Tiers, &tier.name);
+        entry.add_value(field::SETTINGS, Some(tier));
     }
     all
 }

@@ -13,12 +13,12 @@ use crate::{
     buckets,
     manifest::{AccessKeySpec, GroupSpec, Manifest, UserSpec},
     placeholder::is_placeholder,
-    policies,
+    policies, tiers,
     value::{FileValue, LineError, Parsed, ValueContent},
     yaml,
 };
 
-const SECRET_FIELDS: [&str; 3] = ["secretKey", "secretKeyEnv", "secretKeyFile"];
+pub(crate) const SECRET_FIELDS: [&str; 3] = ["secretKey", "secretKeyEnv", "secretKeyFile"];
 
 /// Access to the secrets that a file refers to.
 pub struct SecretSources<'a> {
@@ -41,7 +41,8 @@ pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, L
         // As in Compose files, fields whose names start with `x-` only hold YAML anchors.
         fields.retain(|name, _| !name.starts_with("x-"));
     }
-    root.check_fields(&["buckets", "policies", "users", "groups", "svcaccts"])?;
+    root.check_fields(&["buckets", "policies", "users", "groups", "svcaccts", "tiers"])?;
+    let tiers = section(&root, "tiers", "name", |entry| tiers::read(entry, sources))?;
     let buckets = section(&root, "buckets", "name", buckets::read)?;
     let policies = section(&root, "policies", "name", policies::read_named)?;
     let users = section(&root, "users", "accessKey", |entry| read_user(entry, sources))?;
@@ -49,8 +50,9 @@ pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, L
     let access_keys = section(&root, "svcaccts", "accessKey", |entry| read_key(entry, sources))?;
     let secrets = users.iter().map(|user| &user.secret);
     let secrets = secrets.chain(access_keys.iter().map(|key| &key.secret));
+    let secrets = secrets.chain(tiers.iter().map(|tier| &tier.value.secret_key));
     let digest = digest(&text, secrets.flatten());
-    Ok(Manifest { digest, buckets, policies, users, groups, access_keys })
+    Ok(Manifest { digest, buckets, policies, users, groups, access_keys, tiers })
 }
 
 /// Hashes a file's text and its secrets. Clusters store this hash. If it changed between releases,
@@ -116,7 +118,10 @@ fn read_key(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<AccessKeyS
     })
 }
 
-fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<SecretText>> {
+pub(crate) fn read_secret(
+    entry: &FileValue,
+    sources: &SecretSources<'_>,
+) -> Parsed<Option<SecretText>> {
     let mut given = entry.map()?.iter().filter(|(name, _)| SECRET_FIELDS.contains(&name.as_str()));
     let Some((name, field)) = given.next() else { return Ok(None) };
     if let Some((other, second)) = given.next() {

@@ -1,4 +1,4 @@
-//! Provisioning files: the buckets, policies, users, groups and access keys that should exist.
+//! Provisioning files: the tiers, buckets, policies, users, groups and access keys of a cluster.
 //!
 //! This crate defines the file format, and the [`Manifest`] that a file becomes once its secrets
 //! are read. It does no I/O and never sees a cluster: `holdfast-admin` validates a manifest against
@@ -9,6 +9,7 @@
 //! | `manifest` | [`Manifest`], and the [`ApplyReport`] that a node returns for it |
 //! | `file` | the top level of a file, and its users, groups, access keys and secrets |
 //! | `buckets` | a file's buckets, and the list in `HOLDFAST_DEFAULT_BUCKETS` |
+//! | `tiers` | [`TierRequest`], the settings of a tier |
 //! | `policies` | policies as documents, and as the statements of MinIO's Helm chart |
 //! | `settings` | the conversion of bucket settings from aws-cli's JSON to S3's XML |
 //! | `placeholder` | unexpanded variables in place of secrets |
@@ -29,6 +30,7 @@ mod placeholder;
 mod policies;
 mod settings;
 mod size;
+mod tiers;
 mod value;
 mod yaml;
 
@@ -42,4 +44,5 @@ pub use manifest::{
 };
 pub use omitted::{OmittedEntry, OmittedFields};
 pub use size::parse_quantity;
+pub use tiers::TierRequest;
 pub use value::LineError;

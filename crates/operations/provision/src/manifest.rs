@@ -8,6 +8,8 @@ use std::{collections::BTreeSet, fmt};
 use holdfast_types::view::SecretText;
 use serde::{Deserialize, Serialize};
 
+use crate::tiers::TierRequest;
+
 /// A value and its line in the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Located<T> {
@@ -33,6 +35,9 @@ pub struct Manifest {
     pub groups: Vec<GroupSpec>,
     /// The access keys (service accounts).
     pub access_keys: Vec<AccessKeySpec>,
+    /// The tiers. Version 0.5.0 refuses this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tiers: Vec<Located<TierRequest>>,
 }
 
 /// A bucket.

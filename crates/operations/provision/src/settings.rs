@@ -134,6 +134,10 @@ const EXPIRATION: XmlShape = Map(&[
 ]);
 const NONCURRENT: XmlShape =
     Map(&[("NoncurrentDays", Number), ("NewerNoncurrentVersions", Number)]);
+const TIER: JsonField = ("StorageClass", Text);
+const TRANSITION: XmlShape = Map(&[("Days", Number), ("Date", Date), TIER]);
+const NONCURRENT_TRANSITION: XmlShape =
+    Map(&[("NoncurrentDays", Number), ("NewerNoncurrentVersions", Number), TIER]);
 const LIFECYCLE_RULE: XmlShape = Map(&[
     ("ID", Text),
     ("Status", Text),
@@ -141,6 +145,11 @@ const LIFECYCLE_RULE: XmlShape = Map(&[
     ("Filter", Map(&[PREFIX, ("Tag", TAG), LARGER, SMALLER, AND])),
     ("Expiration", EXPIRATION),
     ("NoncurrentVersionExpiration", NONCURRENT),
+    ("Transitions", Repeated("Transition", &TRANSITION)),
+    (
+        "NoncurrentVersionTransitions",
+        Repeated("NoncurrentVersionTransition", &NONCURRENT_TRANSITION),
+    ),
     ("DelMarkerExpiration", Map(&[("Days", Number)])),
     ("AbortIncompleteMultipartUpload", Map(&[("DaysAfterInitiation", Number)])),
 ]);

@@ -6,7 +6,7 @@ unless the values name a file of their own.
 */}}
 {{- define "holdfast.provision" -}}
 {{- $file := dict }}
-{{- range $section := list "buckets" "policies" "users" "groups" "svcaccts" }}
+{{- range $section := list "buckets" "policies" "users" "groups" "svcaccts" "tiers" }}
   {{- $entries := list }}
   {{- range $index, $given := get $.Values $section | default list }}
     {{- $entry := deepCopy $given }}
@@ -41,7 +41,7 @@ Secret must not keep a node of a running cluster from starting. The node logs wh
 - secret: { name: {{ include "holdfast.fullname" . }}-provision, optional: true }
 {{- $file := include "holdfast.provision" . | fromJson }}
 {{- $paths := list }}
-{{- range concat ($file.users | default list) ($file.svcaccts | default list) }}
+{{- range concat ($file.users | default list) ($file.svcaccts | default list) ($file.tiers | default list) }}
   {{- with .secretKeyFile }}{{ $paths = append $paths . }}{{ end }}
 {{- end }}
 {{- range uniq $paths }}

@@ -72,7 +72,9 @@ pub(super) fn parse_setting(xml: &[u8]) -> bool {
         is_known |= documents::arn_of(rule).starts_with("arn:minio:sqs::");
     }
     documents::remove_repeated_ids(&mut setting);
-    for remove in [documents::remove_transitions, documents::remove_system_tags] {
+    let remove_transitions: fn(&mut XmlElement) -> bool =
+        |rules| !documents::remove_transitions(rules, &|tier| tier != "WARM").is_empty();
+    for remove in [remove_transitions, documents::remove_system_tags] {
         is_known |= remove(&mut setting);
         assert!(!remove(&mut setting));
     }

@@ -21,6 +21,7 @@
 //! | `settings` | `mc admin config` and `mc idp` |
 //! | `targets` | the settings of notification targets |
 //! | `remote_targets`, `replication` | the destinations of `mc replicate`, and their state |
+//! | `tiers` | `mc ilm tier` |
 //! | `identity` | users, groups, policies and access keys |
 //!
 //! MinIO's clients send no tickets (see [`crate::replay_guard`]), so the replay guard remembers the
@@ -40,6 +41,7 @@ pub(crate) mod replication;
 pub(crate) mod service;
 pub(crate) mod settings;
 mod targets;
+pub(crate) mod tiers;
 pub(crate) mod trace;
 pub(crate) mod usage;
 

@@ -10,8 +10,6 @@ const REPLICATION: &str =
     "replication is not imported; set it up with adminctl replicate add or mc replicate add";
 pub(crate) const BATCH: &str =
     "batch jobs are not supported; use mc mirror, mc cp or mc rm --recursive from a client";
-pub(crate) const TIERS: &str =
-    "tiering is not supported; all objects stay on the cluster's own drives";
 pub(crate) const FREEZE: &str = "freezing requests is not supported; stop the clients, or stop \
                                  the nodes with mc admin service stop";
 pub(crate) const SPEED: &str = "use adminctl perf to measure drives, network and objects";

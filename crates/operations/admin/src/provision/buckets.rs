@@ -19,6 +19,7 @@ use holdfast_s3_gateway::{
         error::{AdminResult, invalid},
     },
     is_bucket_name, is_new_bucket_name,
+    lifecycle::tiers_in_rules,
 };
 
 use super::error::ProvisionError;
@@ -129,6 +130,18 @@ impl BucketPlan {
             return Ok(());
         }
         admin.settings_editor.set(&self.name, &mut self.new, POLICY.file, json).await
+    }
+
+    /// Fails if the plan gives the lifecycle rules a tier that is not among `tiers`.
+    pub(super) fn check_tiers(
+        &self,
+        line: usize,
+        tiers: &BTreeSet<String>,
+    ) -> Result<(), ProvisionError> {
+        let added = &tiers_in_rules(&self.new) - &tiers_in_rules(&self.old);
+        let Some(tier) = added.difference(tiers).next() else { return Ok(()) };
+        let cause = format!("bucket {}: there is no tier {tier}; list it in `tiers`", self.name);
+        Err(ProvisionError::Invalid(LineError { line, cause }))
     }
 
     /// The names of the settings that differ.

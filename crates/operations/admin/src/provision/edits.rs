@@ -48,6 +48,12 @@ impl FileEdits<'_> {
         true
     }
 
+    /// Whether to add a tier or, if it `exists`, to change it.
+    pub(super) fn applies_tier(&self, name: &str, exists: bool) -> bool {
+        let edits = self.compare(FileSection::Tiers, name);
+        if exists { edits.applies(field::SETTINGS, true) } else { edits.is_new() }
+    }
+
     /// The manifest with only the edits of its policies, users, groups and access keys.
     pub(super) fn identities(&self, manifest: &Manifest, directory: &Directory) -> Manifest {
         let mut reduced = manifest.clone();

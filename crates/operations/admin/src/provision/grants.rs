@@ -55,6 +55,7 @@ impl OmittedGrant {
             FileSection::Users => "user",
             FileSection::Groups => "group",
             FileSection::AccessKeys => "access key",
+            FileSection::Tiers => "tier",
         };
         format!("{kind} {}", self.name)
     }
@@ -217,7 +218,10 @@ fn of_identities(
                 grants.extend(memberships(&entry, directory));
                 grants.extend(attachments(&entry, &UserOrGroup::Group(name), directory));
             }
-            FileSection::Buckets | FileSection::Policies | FileSection::AccessKeys => {}
+            FileSection::Buckets
+            | FileSection::Policies
+            | FileSection::AccessKeys
+            | FileSection::Tiers => {}
         }
     }
     grants

@@ -7,6 +7,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `tiers` | the differences of the tiers, and their write |
 //! | `buckets` | the differences of one bucket, and their write |
 //! | `identities` | the differences of policies, users, groups and access keys |
 //! | `new_names` | the access that new users and groups would inherit by their names |
@@ -24,6 +25,7 @@ mod identities;
 pub(crate) mod ledger;
 mod new_names;
 mod returning;
+mod tiers;
 
 use std::collections::BTreeSet;
 
@@ -41,6 +43,7 @@ use self::{
     edits::FileEdits,
     grants::{AccountAction, OmittedGrant},
     ledger::ProvisionLedger,
+    tiers::TierPlan,
 };
 pub use self::{error::ProvisionError, ledger::shared_ledger};
 use crate::{operations::Admin, users::refusal};
@@ -157,12 +160,15 @@ async fn apply_part(
     omitted: &OmittedFields,
     is_dry_run: bool,
 ) -> Result<ApplyReport, ProvisionError> {
+    let tiers = TierPlan::new(admin, manifest, edits).await?;
     let mut buckets = Vec::new();
     for bucket in &manifest.buckets {
         let stored = buckets::stored_settings(admin, &bucket.name).await?;
         let mut bucket = bucket.clone();
         if edits.is_none_or(|edits| edits.reduce_bucket(&mut bucket, stored.as_ref())) {
-            buckets.push(BucketPlan::from_stored(admin, &bucket, stored).await?);
+            let plan = BucketPlan::from_stored(admin, &bucket, stored).await?;
+            plan.check_tiers(bucket.name.line, &tiers.names)?;
+            buckets.push(plan);
         }
     }
     // A retried write works out the edits again, so that it does not undo a concurrent revocation.
@@ -177,7 +183,10 @@ async fn apply_part(
     let (mut of_users, _) = edit_users(&mut directory, admin.clock.wall_micros())?;
     new_names::check(admin, manifest, &buckets, &stored, &directory).await?;
     if !is_dry_run {
-        // Buckets come first, because their policies may deny something to the new users.
+        // Tiers come first, because their servers may refuse them.
+        tiers.write(admin).await?;
+        log(&tiers.differences());
+        // Buckets come next, because their policies may deny something to the new users.
         for bucket in &buckets {
             write_bucket(admin, bucket).await?;
         }
@@ -189,8 +198,9 @@ async fn apply_part(
             log(&of_users);
         }
     }
+    let of_buckets = buckets.iter().flat_map(BucketPlan::differences);
     Ok(ApplyReport {
-        changes: buckets.iter().flat_map(BucketPlan::differences).chain(of_users).collect(),
+        changes: tiers.differences().into_iter().chain(of_buckets).chain(of_users).collect(),
         warnings: buckets.iter().flat_map(BucketPlan::warnings).collect(),
         omitted_grants: Vec::new(),
     })

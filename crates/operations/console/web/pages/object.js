@@ -38,6 +38,12 @@ import { versionSection } from "../versions.js";
 
 const META = "x-amz-meta-";
 
+/** @param {string | null} header The value of `x-amz-restore`. */
+function describeRestore(header) {
+  const until = header?.match(/expiry-date="(.+)"/)?.[1];
+  return header && muted(until ? ` (restored until ${date(until)})` : " (being restored)");
+}
+
 /** @param {Page} page */
 export default async function render({ main, params, signal }) {
   const bucket = params.get("bucket") ?? "";
@@ -97,6 +103,7 @@ export default async function render({ main, params, signal }) {
   );
   const checksum = [...headers].find(([name]) => /^x-amz-checksum-(?!type)/.test(name));
   const encryption = encryptionOf(headers);
+  const tier = headers.get("x-amz-storage-class");
   const properties = facts([
     ["Size", [bytes(size), size > 1023 && muted(` (${number(size)} bytes)`)]],
     ["Modified", modified],
@@ -104,6 +111,7 @@ export default async function render({ main, params, signal }) {
     ["ETag", mono(headers.get("etag")?.replace(/^W\/|"/g, "") ?? "")],
     storedVersion ? ["Version", mono(storedVersion)] : null,
     encryption ? ["Encryption", encryption] : null,
+    tier ? ["Tier", [mono(tier), describeRestore(headers.get("x-amz-restore"))]] : null,
     checksum ? [checksum[0].slice(15).toUpperCase(), mono(checksum[1])] : null,
   ]);
   /** @type {Pair[]} */
