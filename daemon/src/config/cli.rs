@@ -222,7 +222,7 @@ pub struct CsiArgs {
 #[derive(Args, Debug, Clone)]
 pub struct SalvageArgs {
     /// Drive directories of one cluster, in any order, such as /mnt/holdfast{1...8}
-    #[arg(value_name = "DRIVE", required = true)]
+    #[arg(value_name = "DRIVE", required_unless_present = "tier_copy")]
     pub drives: Vec<String>,
     /// Write objects to DIRECTORY/BUCKET/KEY, and reports and old versions to DIRECTORY/_salvage
     #[arg(long, value_name = "DIRECTORY")]
@@ -239,4 +239,10 @@ pub struct SalvageArgs {
     /// The keys of SSE-C objects in Base64, one on each line
     #[arg(long, value_name = "FILE")]
     pub sse_c_keys: Option<PathBuf>,
+    /// Download the bodies that are in tiers, with the addresses and credentials on the drives
+    #[arg(long)]
+    pub fetch_tiers: bool,
+    /// Read such bodies from a copy or mount of a tier's prefix (repeat it for each tier)
+    #[arg(long, value_name = "DIRECTORY")]
+    pub tier_copy: Vec<PathBuf>,
 }

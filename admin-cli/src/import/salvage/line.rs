@@ -80,7 +80,8 @@ impl SalvageLine {
         let bounds =
             bounds.iter().filter_map(|(name, key)| Some(format!(" {name} {}", key.as_ref()?)));
         let range: String = bounds.collect();
-        let fix = "; salvage again with more drives or keys, or accept that with `finish --force`";
+        let fix =
+            "; salvage again with more drives, keys or tiers, or accept that with `finish --force`";
         let fix = if kind.is_none() { fix } else { "" };
         let what = format!("the salvage reports `{}`{range}: {}{fix}", self.status, self.reason);
         Some(SourceOmission { what, kind })

@@ -1,5 +1,6 @@
 //! The secrets that a node is started with, and the interface for looking up users' secret keys.
 
+use holdfast_iam::directory::{SealingKey, SealingKeys};
 use holdfast_macros::dyn_async;
 
 /// Looks up the secret keys that requests are signed with.
@@ -52,4 +53,16 @@ pub struct ClusterSecrets {
     pub current: Option<Vec<u8>>,
     /// The secret before the last rotation. Values that it encrypted can still be decrypted.
     pub old: Option<Vec<u8>>,
+}
+
+impl ClusterSecrets {
+    /// The keys of stored secrets, given the key that a node without a secret has `kept` on its
+    /// drives. `None` if there is neither such a key nor a current secret.
+    #[must_use]
+    pub fn sealing_keys(&self, kept: Option<&[u8]>) -> Option<SealingKeys> {
+        let mut keys = [self.current.as_deref(), kept].into_iter().flatten();
+        let current = SealingKey::of_secret(keys.next()?);
+        let earlier = keys.chain(self.old.as_deref()).map(SealingKey::of_secret).collect();
+        Some(SealingKeys { current, earlier })
+    }
 }

@@ -23,8 +23,7 @@ use holdfast_engine_api::{
     documents::{CachedDocument, DocumentCopy, DocumentSource},
 };
 use holdfast_iam::directory::{
-    ChangeError, ConfiguredProviders, Directory, DirectoryError, SealingKey, SealingKeys,
-    change_log,
+    ChangeError, ConfiguredProviders, Directory, DirectoryError, SealingKeys, change_log,
     sessions::{self, Session, SessionError},
 };
 use holdfast_macros::dyn_async;
@@ -51,7 +50,7 @@ const FRESH_MICROS: u64 = 3_000_000;
 
 /// The document with a random key that encrypts secrets if there is no permanent cluster secret.
 /// That is the case on a single node, where the key is then stored next to the data.
-const SEALING_KEY: &str = "sealing-key";
+pub const SEALING_KEY: &str = "sealing-key";
 
 /// How often the directory is checked for changes.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -410,17 +409,13 @@ impl Users {
     /// The first one that exists encrypts. The others still decrypt, which is needed after a single
     /// node has become a cluster, and after a rotation.
     async fn find_keys(&self) -> Result<SealingKeys, StoreError> {
-        let ClusterSecrets { current, old } = &self.secrets;
         loop {
             let kept = match self.store.document(SEALING_KEY, OperationId::NIL).await? {
                 Document::Changed(_, kept) => Some(kept),
                 _ => None,
             };
-            if current.is_some() || kept.is_some() {
-                let all = [current.as_deref(), kept.as_deref(), old.as_deref()];
-                let mut all = all.into_iter().flatten().map(SealingKey::of_secret);
-                let current = all.next().expect("`current` or `kept` is set");
-                return Ok(SealingKeys { current, earlier: all.collect() });
+            if let Some(keys) = self.secrets.sealing_keys(kept.as_deref()) {
+                return Ok(keys);
             }
             let mut key = [0; 32];
             fill(&*self.random, &mut key);

@@ -1,14 +1,42 @@
 //! Decodes stored bodies one stripe at a time, from any blocks that pass their checksums.
 
+use std::cmp::Reverse;
+
 use bytes::Bytes;
 use holdfast_drive::offline::OfflineShard;
+use holdfast_engine::offline::embedded_document;
 use holdfast_erasure::{Salt, decode_stripe, open_block};
-use holdfast_types::{Entry, Geometry, OperationId, SetIndex, ShardIndex};
+use holdfast_types::{Entry, Geometry, OperationId, RegisterKey, SetIndex, ShardIndex};
 
 use crate::{
     drives::{SourceDrives, UNKNOWN_SET},
     error::{ExtractError, PieceSink},
+    merge::{MergedRegisters, PrefixRange},
 };
+
+/// The readable copies of a cluster document, the newest first.
+pub(crate) fn read_document(drives: &SourceDrives, name: &str) -> Vec<Vec<u8>> {
+    let mut copies = Vec::new();
+    let range = PrefixRange::new(RegisterKey::document(name).encode());
+    for register in MergedRegisters::new(drives, &range) {
+        let mut entries: Vec<_> = register.entries().collect();
+        entries.sort_by_key(|(_, entry)| Reverse(entry.ballot));
+        entries.dedup();
+        for (set, entry) in entries {
+            if let Some(bytes) = embedded_document(entry) {
+                copies.push(bytes.to_vec());
+                continue;
+            }
+            let mut bytes = Vec::new();
+            let read = read_entry(drives, set, entry, &mut |piece| {
+                bytes.extend_from_slice(piece);
+                Ok(())
+            });
+            copies.extend(read.ok().map(|()| bytes));
+        }
+    }
+    copies
+}
 
 /// Passes the stored bytes of an entry to `sink`.
 pub(crate) fn read_entry(

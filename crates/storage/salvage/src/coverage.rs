@@ -20,7 +20,9 @@ pub(crate) fn unknown_ranges(
     range: &PrefixRange,
     add: &mut dyn FnMut(Value) -> io::Result<()>,
 ) -> io::Result<()> {
-    if !drives.has_all_sets {
+    if drives.all.is_empty() {
+        add(json!({ "reason": "without drives, only the bodies in tiers can be found" }))?;
+    } else if !drives.has_all_sets {
         let reason = "no drive has a readable layout, so whole erasure sets may be missing";
         add(json!({ "reason": reason }))?;
     }

@@ -175,7 +175,9 @@ impl SourceDrives {
                 all.push(SourceDrive { outdated: Some("it was set aside"), ..drive });
             }
         }
-        check_one_cluster(&all)?;
+        if !paths.is_empty() {
+            check_one_cluster(&all)?;
+        }
         let layouts = all.iter().filter_map(|drive| drive.layout.clone());
         let layout = layouts.reduce(|newest, other| newest.merged(&other));
         let has_all_sets = layout.is_some();

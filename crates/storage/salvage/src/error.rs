@@ -24,6 +24,8 @@ pub(crate) enum ExtractError {
     Lost(String),
     /// Its encryption key is not available.
     NoKey(String),
+    /// Its body is in a tier, and was not read from there.
+    InTier(String),
     /// Writing to the target directory failed, which ends the salvage.
     Output(io::Error),
 }

@@ -1,20 +1,14 @@
 //! Unwraps the keys of encrypted objects.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 use holdfast_crypt::{
     Envelope, Key, Mode, ObjectName,
     key_ring::{KeyVersionId, RingDocument, VersionState, key_name},
 };
-use holdfast_engine::offline::embedded_document;
 use holdfast_types::RegisterKey;
 
-use crate::{
-    body::read_entry,
-    drives::SourceDrives,
-    error::SalvageError,
-    merge::{MergedRegisters, PrefixRange},
-};
+use crate::{body::read_document, drives::SourceDrives, error::SalvageError};
 
 /// The keys that the operator has supplied.
 pub struct SalvageKeys<'a> {
@@ -42,24 +36,8 @@ impl<'a> KeyFinder<'a> {
             let fix = "pass the output of `adminctl kms export`";
             SalvageError::new(format!("cannot read --key-ring: {error}"), fix)
         })?);
-        let range = PrefixRange::new(RegisterKey::document("key-ring").encode());
-        for register in MergedRegisters::new(drives, &range) {
-            let mut entries: Vec<_> = register.entries().collect();
-            entries.sort_by_key(|(_, entry)| Reverse(entry.ballot));
-            entries.dedup();
-            for (set, entry) in entries {
-                if let Some(bytes) = embedded_document(entry) {
-                    rings.extend(RingDocument::from_bytes(&bytes).ok());
-                    continue;
-                }
-                let mut bytes = Vec::new();
-                let read = read_entry(drives, set, entry, &mut |piece| {
-                    bytes.extend_from_slice(piece);
-                    Ok(())
-                });
-                rings.extend(read.ok().and_then(|()| RingDocument::from_bytes(&bytes).ok()));
-            }
-        }
+        let stored = read_document(drives, "key-ring");
+        rings.extend(stored.iter().filter_map(|bytes| RingDocument::from_bytes(bytes).ok()));
         Ok(Self { supplied, rings, unwrapped: BTreeMap::new() })
     }
 

@@ -11,6 +11,7 @@
 //! | `choice` | the value of a register within one set |
 //! | `buckets`, `keys` | bucket names and encryption keys |
 //! | `body` | verifying and decoding shards |
+//! | `tiers` | the bodies that are in tiers |
 //! | `backup` | the drives that were copied during one backup |
 //! | `merge` | the registers of all drives in key order |
 //! | `drives` | the given drives, their sets, and which of them are outdated |
@@ -30,6 +31,7 @@ mod names;
 mod report;
 mod run;
 mod target;
+mod tiers;
 mod versions;
 
 pub use self::{
@@ -38,4 +40,5 @@ pub use self::{
     keys::SalvageKeys,
     report::{SalvageProgress, SalvageTotals},
     run::{SalvageOptions, salvage},
+    tiers::{DocumentCopies, RemotePieces, SalvageTiers, TierFile},
 };

@@ -46,6 +46,8 @@ pub struct SalvageTotals {
     pub lost: u64,
     /// Versions whose encryption key is missing.
     pub without_key: u64,
+    /// Versions whose body is in a tier, and was not read from there.
+    pub in_tier: u64,
     /// Versions that may be stale or deleted, older contents of lost versions, and bodies without a
     /// record.
     pub uncertain: u64,
@@ -54,10 +56,10 @@ pub struct SalvageTotals {
 }
 
 impl SalvageTotals {
-    /// Whether nothing is lost, uncertain or unknown, and no encryption key is missing.
+    /// Whether nothing is lost, uncertain, unknown or left in a tier, and no encryption key is missing.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
-        self.lost + self.without_key + self.uncertain + self.unknown == 0
+        self.lost + self.without_key + self.in_tier + self.uncertain + self.unknown == 0
     }
 }
 
@@ -73,6 +75,7 @@ pub(crate) enum LineStatus {
     Orphan,
     Lost,
     NoKey,
+    InTier,
     Unknown,
 }
 
@@ -130,6 +133,7 @@ impl<'a> SalvageReport<'a> {
             LineStatus::Orphan => ("orphan", Some(&mut totals.uncertain)),
             LineStatus::Lost => ("lost", Some(&mut totals.lost)),
             LineStatus::NoKey => ("no-key", Some(&mut totals.without_key)),
+            LineStatus::InTier => ("in-tier", Some(&mut totals.in_tier)),
             LineStatus::Unknown => ("unknown", Some(&mut totals.unknown)),
         };
         line["status"] = name.into();
@@ -181,6 +185,7 @@ pub(crate) fn metadata_fields(meta: &ObjectMeta) -> Value {
             Mode::Kms => "SSE-KMS",
             Mode::Customer => "SSE-C",
         }),
+        "tier": meta.remote.as_ref().map(|remote| &remote.tier),
         "kms_key": meta.envelope().map(|it| &it.key_id).filter(|id| !id.is_empty()),
     })
 }

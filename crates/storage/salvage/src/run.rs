@@ -17,23 +17,27 @@ use serde_json::{Value, json};
 
 use crate::{
     backup::find_backup,
-    body::{read_body, read_entry},
+    body::{read_body, read_document, read_entry},
     buckets::BucketCatalog,
     choice::{Certainty, ChosenEntry},
     coverage::{keys_with_lost_writes, unknown_ranges},
     drives::{ProgressReader, SearchNote, SourceDrives},
-    error::{ExtractError, SalvageError},
+    error::{ExtractError, PieceSink, SalvageError},
     keys::{KeyFinder, SalvageKeys},
     merge::{MergedRegisters, PrefixRange},
     names::{generated_path, plain_path},
     report::{LineStatus, SalvageProgress, SalvageReport, SalvageTotals, metadata_fields},
     target::{OutputFile, TargetDirectory, check_outside, scratch_space},
+    tiers::{SalvageTiers, TierFile, read_remote},
     versions::{SalvageVersion, SalvageVersions},
 };
 
+/// Passes the stored bytes of a body to a sink.
+type BodyReader<'a> = &'a dyn Fn(PieceSink<'_>) -> Result<(), ExtractError>;
+
 /// What to salvage, and where to.
 pub struct SalvageOptions<'a> {
-    /// The drive directories, in any order.
+    /// The drive directories, in any order. There may be none if `tiers` has files.
     pub drives: Vec<PathBuf>,
     /// The target directory.
     pub to: PathBuf,
@@ -43,6 +47,8 @@ pub struct SalvageOptions<'a> {
     pub prefix: String,
     /// The keys for encrypted objects.
     pub keys: SalvageKeys<'a>,
+    /// Where to read the bodies that are in tiers.
+    pub tiers: Option<&'a dyn SalvageTiers>,
     /// Reads the progress marks, which reveal the drives that are old copies.
     pub read_progress: ProgressReader,
 }
@@ -70,15 +76,20 @@ pub fn salvage(
     }
     let buckets = &BucketCatalog::read(drives);
     let keys = KeyFinder::new(drives, &options.keys)?;
+    let tiers = options.tiers;
+    if let Some(tiers) = tiers {
+        tiers.prepare(&|name| read_document(drives, name));
+    }
     scratch.check().map_err(|error| target_error(options, &error))?;
     let range = selected_range(options, buckets)?;
     let write = || {
         let target = TargetDirectory::open(&options.to)?;
         record_run(&target, "started.jsonl", options)?;
         let report = SalvageReport::create(&target, buckets, scratch, &*progress)?;
-        let mut pass = SalvagePass { drives, buckets, scratch, keys, target, report };
+        let mut pass = SalvagePass { drives, buckets, scratch, keys, tiers, target, report };
         pass.write_versions(&range)?;
         pass.examine_unknown_ranges(&range)?;
+        pass.write_tier_orphans(options)?;
         scratch.check()?;
         pass.target.sync()?;
         record_run(&pass.target, "finished.jsonl", options)?;
@@ -113,7 +124,7 @@ fn selected_range(
     options: &SalvageOptions<'_>,
     buckets: &BucketCatalog<'_>,
 ) -> Result<PrefixRange, SalvageError> {
-    let Some(name) = &options.bucket else {
+    let Some(name) = options.bucket.as_ref().filter(|_| !options.drives.is_empty()) else {
         return Ok(PrefixRange::new(vec![Keyspace::Object as u8]));
     };
     let id = buckets.find(name).ok_or_else(|| {
@@ -128,6 +139,7 @@ struct SalvagePass<'a> {
     buckets: &'a BucketCatalog<'a>,
     scratch: &'a ScratchSpace,
     keys: KeyFinder<'a>,
+    tiers: Option<&'a dyn SalvageTiers>,
     target: TargetDirectory,
     report: SalvageReport<'a>,
 }
@@ -199,8 +211,12 @@ impl SalvagePass<'_> {
         let mut meta = ObjectMeta::from_bytes(&value.entry.metadata).unwrap_or_default();
         let mut written = self.write_entry(&version.key, value, &mut meta, &paths);
         for copy in copies {
-            if matches!(written, Err(ExtractError::Lost(_))) {
-                written = self.write_entry(&version.key, copy, &mut meta, &paths);
+            if matches!(written, Err(ExtractError::Lost(_) | ExtractError::InTier(_))) {
+                written = match self.write_entry(&version.key, copy, &mut meta, &paths) {
+                    // The shards from before a transition are freed, which is no loss.
+                    Err(ExtractError::Lost(_)) if is_in_tier(&written) => written,
+                    other => other,
+                };
             }
         }
         let mut line = self.describe(version, &meta);
@@ -213,9 +229,12 @@ impl SalvagePass<'_> {
             }
             Err(ExtractError::Output(error)) => return Err(error),
             Err(ExtractError::NoKey(reason)) => (LineStatus::NoKey, Some(reason)),
-            Err(ExtractError::Lost(_)) if value.certainty == Certainty::Outvoted => {
+            Err(ExtractError::Lost(_) | ExtractError::InTier(_))
+                if value.certainty == Certainty::Outvoted =>
+            {
                 (LineStatus::Deleted, Some(OUTVOTED.to_owned()))
             }
+            Err(ExtractError::InTier(reason)) => (LineStatus::InTier, Some(reason)),
             Err(ExtractError::Lost(reason)) => (LineStatus::Lost, Some(reason)),
         };
         line["reason"] = reason.into();
@@ -242,7 +261,7 @@ impl SalvagePass<'_> {
                     return self.report.add(LineStatus::Overwritten, line);
                 }
                 Err(ExtractError::Output(error)) => return Err(error),
-                Err(ExtractError::Lost(_) | ExtractError::NoKey(_)) => {}
+                Err(ExtractError::Lost(_) | ExtractError::NoKey(_) | ExtractError::InTier(_)) => {}
             }
         }
         Ok(())
@@ -260,12 +279,36 @@ impl SalvagePass<'_> {
         if value.entry.kind != EntryKind::Put {
             return Ok(None);
         }
+        let Self { drives, tiers, .. } = *self;
+        let remote = ObjectMeta::from_bytes(&value.entry.metadata).ok().and_then(|it| it.remote);
+        // During a restore, the drives have only the beginning of the body.
+        if remote.as_ref().is_none_or(|remote| remote.is_local) {
+            let read: BodyReader<'_> = &|sink| read_entry(drives, value.set, &value.entry, sink);
+            match self.write_body(key, meta, paths, read) {
+                Err(ExtractError::Lost(_)) if remote.is_some() => {}
+                written => return written.map(Some),
+            }
+        }
+        let remote = remote.expect("a body that is only local has returned above");
+        let bucket = self.buckets.name(key.bucket);
+        let read: BodyReader<'_> = &|sink| read_remote(tiers, &bucket, &remote, sink);
+        self.write_body(key, meta, paths, read).map(Some)
+    }
+
+    /// Writes the plaintext of a stored body to a file, and returns the file's path.
+    fn write_body(
+        &mut self,
+        key: &RegisterKey,
+        meta: &mut ObjectMeta,
+        paths: &[String],
+        read: BodyReader<'_>,
+    ) -> Result<String, ExtractError> {
         let object_key = meta.envelope().map(|envelope| self.keys.object_key(key, envelope));
         let object_key = object_key.transpose().map_err(ExtractError::NoKey)?;
         let failed = |error: CryptError| ExtractError::Lost(format!("cannot decrypt it: {error}"));
         let modified_micros = Some(meta.modified_micros);
         let file = OutputFile { paths, size: meta.size, modified_micros };
-        let path = self.target.store(&file, &mut |sink| {
+        self.target.store(&file, &mut |sink| {
             let decryptor = object_key.as_ref().map(|key| BodyDecryptor::new(key, meta));
             let mut decryptor = decryptor.transpose().map_err(failed)?;
             let mut size = 0;
@@ -274,7 +317,7 @@ impl SalvagePass<'_> {
                 self.report.advance(plain.len());
                 sink(plain)
             };
-            read_entry(self.drives, value.set, &value.entry, &mut |mut stored| {
+            read(&mut |mut stored| {
                 let Some(decryptor) = &mut decryptor else { return emit(stored) };
                 while let Some(plain) = decryptor.push(&mut stored).map_err(failed)? {
                     emit(&plain)?;
@@ -285,8 +328,7 @@ impl SalvagePass<'_> {
                 return Err(ExtractError::Lost("its size differs from its metadata".to_owned()));
             }
             Ok(())
-        })?;
-        Ok(Some(path))
+        })
     }
 
     /// Reports the ranges that no read quorum covers, and salvages what is left of the objects in
@@ -354,11 +396,7 @@ impl SalvagePass<'_> {
                 sink(piece)
             })
         });
-        let (path, reason) = match written {
-            Ok(path) => (Some(path), "it may be deleted, replaced or encrypted".to_owned()),
-            Err(ExtractError::Output(error)) => return Err(error),
-            Err(ExtractError::Lost(reason) | ExtractError::NoKey(reason)) => (None, reason),
-        };
+        let (path, reason) = orphan_outcome(written, "it may be deleted, replaced or encrypted")?;
         let upload = header.key.upload_parts().ok();
         let line = json!({
             "bucket": bucket,
@@ -368,6 +406,43 @@ impl SalvagePass<'_> {
             "path": path,
             "reason": format!("a body without a record; {reason}"),
         });
+        self.report.add(LineStatus::Orphan, line)
+    }
+
+    /// Writes the remote objects that the drives know nothing of, such as those of versions that
+    /// are newer than a backup.
+    fn write_tier_orphans(&mut self, options: &SalvageOptions<'_>) -> io::Result<()> {
+        let is_selected = |file: &TierFile| {
+            options.bucket.as_ref().is_none_or(|bucket| *bucket == file.name.bucket)
+                && file.name.key.starts_with(options.prefix.as_bytes())
+        };
+        for file in self.tiers.into_iter().flat_map(SalvageTiers::files) {
+            match file {
+                Ok(file) if is_selected(&file) && !file.is_known(self.drives, self.buckets) => {
+                    self.write_tier_orphan(file)?;
+                }
+                Ok(_) => self.report.advance(0),
+                Err(reason) => self.report.add(LineStatus::Orphan, json!({ "reason": reason }))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write_tier_orphan(&mut self, file: TierFile) -> io::Result<()> {
+        let key = file.register();
+        let TierFile { name, mut meta, remote, .. } = file;
+        let id = format!("{}-{}", remote.moved_micros, remote.nonce);
+        let paths = [generated_path("orphans", &name.bucket, &name.key, &id)];
+        let tiers = self.tiers;
+        let read: BodyReader<'_> = &|sink| read_remote(tiers, &name.bucket, &remote, sink);
+        let written = self.write_body(&key, &mut meta, &paths, read);
+        let (path, reason) = orphan_outcome(written, "it may be deleted or replaced")?;
+        let mut line = metadata_fields(&meta);
+        line["bucket"] = name.bucket.into();
+        line["key"] = String::from_utf8_lossy(&name.key).into();
+        line["former_version_id"] = name.version.to_string().into();
+        line["path"] = path.into();
+        line["reason"] = format!("a body in a tier without a record; {reason}").into();
         self.report.add(LineStatus::Orphan, line)
     }
 
@@ -384,6 +459,24 @@ impl SalvagePass<'_> {
         line["is_latest"] = version.is_latest.into();
         line["delete_marker"] = (version.value.entry.kind == EntryKind::DeleteMarker).into();
         line
+    }
+}
+
+const fn is_in_tier<T>(written: &Result<T, ExtractError>) -> bool {
+    matches!(written, Err(ExtractError::InTier(_)))
+}
+
+/// The path of an orphan and `doubt`, or why it was not written.
+fn orphan_outcome(
+    written: Result<String, ExtractError>,
+    doubt: &str,
+) -> io::Result<(Option<String>, String)> {
+    match written {
+        Ok(path) => Ok((Some(path), doubt.to_owned())),
+        Err(ExtractError::Output(error)) => Err(error),
+        Err(ExtractError::Lost(why) | ExtractError::NoKey(why) | ExtractError::InTier(why)) => {
+            Ok((None, why))
+        }
     }
 }
 

@@ -30,7 +30,11 @@ impl SalvageVersion {
 
     /// Whether it belongs at `BUCKET/KEY`.
     pub(crate) fn is_current_object(&self) -> bool {
-        self.is_latest && self.value.entry.kind == EntryKind::Put
+        self.is_latest && self.is_object()
+    }
+
+    pub(crate) fn is_object(&self) -> bool {
+        self.value.entry.kind == EntryKind::Put
     }
 }
 

@@ -7,9 +7,12 @@ use holdfast_s3_gateway::admin::{
     error::{AdminResult, invalid},
 };
 use holdfast_services::control::{CommandOptions, MoveControl, PoolCommand};
-use holdfast_types::{SetIndex, view::PoolPlanView};
+use holdfast_types::{
+    SetIndex,
+    view::{PoolPlanView, TierSettings, TierView},
+};
 
-use crate::{operations::Admin, route::AdminApi};
+use crate::{operations::Admin, route::AdminApi, tiers};
 
 /// Returns the plan of a command, and starts it unless this is a dry run.
 pub(crate) async fn command(
@@ -58,7 +61,23 @@ pub(crate) async fn control(
     }
     let pools = admin.pools()?;
     admin.replay_guard.admit_request(request).await?;
-    Ok(pools.control(control).await?)
+    let is_backup = matches!(control, MoveControl::StartBackup { .. } | MoveControl::FinishBackup);
+    let message = pools.control(control).await?;
+    Ok(if is_backup { message + &describe_omissions(admin).await } else { message })
+}
+
+/// A line for each tier whose bodies a backup lacks.
+async fn describe_omissions(admin: &Admin) -> String {
+    const LACKS: &str = "\nthe copies of the drives do not contain the bodies in";
+    let describe = |TierView { settings, .. }: &TierView| {
+        let TierSettings { name, keep_days, .. } = settings;
+        format!("{LACKS} tier {name}, which keeps unused ones for {keep_days} days (--keep-days)")
+    };
+    match tiers::existing(admin).await {
+        Ok(tiers) => tiers.iter().map(describe).collect(),
+        // The command has taken effect, so it must not fail.
+        Err(_) => format!("{LACKS} tiers, if there are any; see `adminctl tier list`"),
+    }
 }
 
 pub(crate) async fn start_backup(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

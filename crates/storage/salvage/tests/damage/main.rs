@@ -35,6 +35,7 @@ fn salvage_prefix(root: &Path, prefix: &str) -> Result<SalvageTotals, SalvageErr
         bucket: Some(format!("unnamed+{}", BUCKET.id)),
         prefix: prefix.to_owned(),
         keys: SalvageKeys { unwrap: &unwrap, exported_ring: None, customer_keys: Vec::new() },
+        tiers: None,
         read_progress: |_| Vec::new(),
     };
     salvage(&options, Rc::new(NoProgress)).map(|(totals, _)| totals)

@@ -1,5 +1,7 @@
 //! `holdfastd salvage`: supplies the keys from the node's settings, and prints the progress.
 
+mod tiers;
+
 use std::{
     cell::Cell,
     path::{Path, PathBuf},
@@ -15,6 +17,7 @@ use holdfast_placement::notation;
 use holdfast_salvage::{SalvageKeys, SalvageOptions, SalvageProgress, SalvageTotals, salvage};
 use holdfast_types::amount::show_bytes;
 
+use self::tiers::TierSources;
 use crate::{
     config::{Config, cli::SalvageArgs},
     kms,
@@ -48,11 +51,13 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
         })?;
         runtime.block_on(root.unwrap(name, wrapped)).map_err(|error| error.to_string())
     };
+    let tiers = TierSources::new(args, config, &runtime)?;
     let options = SalvageOptions {
         drives: expand_drives(&args.drives)?,
         to: args.to.clone(),
         bucket: args.bucket.clone(),
         prefix: args.prefix.clone().unwrap_or_default(),
+        tiers: tiers.as_ref().map(|tiers| tiers as _),
         read_progress: stale_drives::recorded_on,
         keys: SalvageKeys {
             unwrap: &unwrap,
@@ -71,6 +76,9 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
     }
     if totals.after_backup > 0 {
         print(format!("Created during the backup, too late to be in it: {}", totals.after_backup));
+    }
+    if totals.in_tier > 0 {
+        print(format!("Not copied, because their bodies are in tiers: {}", totals.in_tier));
     }
     if reports.join("replaced").exists() {
         print(format!("Files that differed or were deleted: {}/replaced", reports.display()));
