@@ -33,6 +33,7 @@ PAGES: dict[str, dict[str, str]] = {
     "caches": {},
     "events": {},
     "replication": {},
+    "tiers": {},
     "jobs": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }

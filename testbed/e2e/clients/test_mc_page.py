@@ -11,11 +11,6 @@ PAGE = ROOT / "docs/minio-client.md"
 # Each command of these rows, and what people then read.
 REFUSED = """
 sql store/docs/a                                                  | query it on the client
-ilm tier add minio store COLD --endpoint http://127.0.0.1:1 --access-key a --secret-key b --bucket c | tiering is not
-ilm tier update store COLD --access-key a --secret-key b          | tiering is not supported
-ilm tier check store COLD                                         | tiering is not supported
-ilm tier remove store COLD                                        | tiering is not supported
-ilm restore store/docs/a                                          | can always be read
 admin replicate add store other                                   | adminctl site
 admin replicate status store                                      | adminctl site
 admin replicate remove store --all --force                        | adminctl site

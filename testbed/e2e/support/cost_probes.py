@@ -63,7 +63,7 @@ UNSENT_ROUTES = {
     *("requests", "trace", "log", "nodes/machine", "nodes/log", "nodes/requests"),
     *("jobs/show", "kms/rewrap-bucket", "replication/verify"),
     *("events/losses", "replication/losses", "site/losses", "replication/mrf", "cache/keys"),
-    *("hub/uses", "hub/repositories"),
+    *("hub/uses", "hub/repositories", "tier/recall", "tier/*"),
     *("replication-metrics", "replication-reset-status", "pools/status", "rebalance/status"),
     *("config", "get-config-kv", "idp-config/*", "list-config-history-kv", "list-users"),
     *("info-service-account", "info-access-key", "temporary-account-info", "list-service-accounts"),
@@ -146,8 +146,10 @@ class GrowingStore:
     def s3_probes(self) -> Iterator[Probe]:
         special = self.special_s3_probes()
         yield from (Probe("S3", name, count) for name, count in special.items())
-        # Each setting is written, read and deleted in that order. Replication needs another server.
-        for operation in sorted(served_operations() - {*special, "PutBucketReplication"}, reverse=True):
+        # Each setting is written, read and deleted in that order. Replication and tiers need another server.
+        for operation in sorted(
+            served_operations() - {*special, "PutBucketReplication", "RestoreObject"}, reverse=True
+        ):
             needs_versions = any(word in operation for word in ("Lock", "Retention", "LegalHold", "Versioning"))
             is_for_keys = "Object" in operation
             for bucket in ["history"] if needs_versions else ["data", "history"] if is_for_keys else ["data"]:
