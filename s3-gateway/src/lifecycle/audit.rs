@@ -1,10 +1,16 @@
 //! Records of what lifecycle deletes, for the audit log and for traces.
 
 use holdfast_engine_api::api::Deleted;
+use holdfast_notify::event::EventOrigin;
 use holdfast_types::view::RequestView;
 
 /// The value of `identity` and `user` in these records.
 pub(super) const LIFECYCLE: &str = "lifecycle";
+
+/// The origin of the events that lifecycle causes.
+pub(super) fn event_origin() -> EventOrigin {
+    EventOrigin { principal: LIFECYCLE.to_owned(), ..EventOrigin::default() }
+}
 
 /// The record of a deleted object or version, as the equivalent S3 request would have it.
 pub(super) fn deletion(

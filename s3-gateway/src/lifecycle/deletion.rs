@@ -14,14 +14,14 @@ use holdfast_engine_api::{
 };
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages, WorkerRunner};
 use holdfast_macros::dyn_async;
-use holdfast_notify::event::EventOrigin;
 use holdfast_services::events::Notifier;
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
-    abandoned, audit,
+    abandoned,
+    audit::{self, event_origin},
     parts::{self, ScanPart},
     planner::{DueDeletion, ExpiryPlanner},
     rule::VersionFacts,
@@ -498,10 +498,6 @@ pub(super) const fn event_name(creates_marker: bool) -> &'static str {
         true => "s3:LifecycleExpiration:DeleteMarkerCreated",
         false => "s3:LifecycleExpiration:Delete",
     }
-}
-
-pub(super) fn event_origin() -> EventOrigin {
-    EventOrigin { principal: audit::LIFECYCLE.to_owned(), ..EventOrigin::default() }
 }
 
 /// The authorization hook of a lifecycle job. It allows writes only while the bucket has the rules

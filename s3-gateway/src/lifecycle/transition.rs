@@ -27,8 +27,8 @@ use holdfast_types::{
 use parking_lot::Mutex;
 
 use super::{
+    audit::event_origin,
     configuration::LifecycleRules,
-    deletion::event_origin,
     rule::VersionFacts,
     schedule::{RuleTransition, Schedule, can_move},
 };

@@ -326,7 +326,8 @@ operations! {
     get_object: GetObjectInput => GetObjectOutput = read::get, "s3:GetObject";
     head_object: HeadObjectInput => HeadObjectOutput = read::head, "s3:GetObject";
     get_object_attributes: GetObjectAttributesInput => GetObjectAttributesOutput = object_attributes::attributes, "s3:GetObjectAttributes";
-    restore_object: RestoreObjectInput => RestoreObjectOutput = restore::restore, "s3:RestoreObject";
+    restore_object: RestoreObjectInput => RestoreObjectOutput
+        = restore::restore, "s3:RestoreObject";
     copy_object: CopyObjectInput => CopyObjectOutput = copy::copy, "s3:PutObject";
     delete_object: DeleteObjectInput => DeleteObjectOutput = delete::one, "s3:DeleteObject";
     delete_objects: DeleteObjectsInput => DeleteObjectsOutput = delete::many, "s3:DeleteObject";

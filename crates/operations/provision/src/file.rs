@@ -1,4 +1,4 @@
-//! The top level of a provisioning file, and its users, groups and access keys.
+//! The top level of a provisioning file, and its users, groups, access keys and tiers.
 //!
 //! In these entries, a field without a value is an error. The missing value may be a password that
 //! starts with `#`, which YAML reads as a comment. It may also be a list whose last member was
@@ -11,14 +11,15 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     buckets,
-    manifest::{AccessKeySpec, GroupSpec, Manifest, UserSpec},
+    manifest::{AccessKeySpec, GroupSpec, Located, Manifest, UserSpec},
     placeholder::is_placeholder,
-    policies, tiers,
+    policies,
+    tiers::TierRequest,
     value::{FileValue, LineError, Parsed, ValueContent},
     yaml,
 };
 
-pub(crate) const SECRET_FIELDS: [&str; 3] = ["secretKey", "secretKeyEnv", "secretKeyFile"];
+const SECRET_FIELDS: [&str; 3] = ["secretKey", "secretKeyEnv", "secretKeyFile"];
 
 /// Access to the secrets that a file refers to.
 pub struct SecretSources<'a> {
@@ -42,7 +43,7 @@ pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, L
         fields.retain(|name, _| !name.starts_with("x-"));
     }
     root.check_fields(&["buckets", "policies", "users", "groups", "svcaccts", "tiers"])?;
-    let tiers = section(&root, "tiers", "name", |entry| tiers::read(entry, sources))?;
+    let tiers = section(&root, "tiers", "name", |entry| read_tier(entry, sources))?;
     let buckets = section(&root, "buckets", "name", buckets::read)?;
     let policies = section(&root, "policies", "name", policies::read_named)?;
     let users = section(&root, "users", "accessKey", |entry| read_user(entry, sources))?;
@@ -118,10 +119,27 @@ fn read_key(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<AccessKeyS
     })
 }
 
-pub(crate) fn read_secret(
-    entry: &FileValue,
-    sources: &SecretSources<'_>,
-) -> Parsed<Option<SecretText>> {
+fn read_tier(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Located<TierRequest>> {
+    let of_server = ["url", "endpoints", "accessKey", "region", "storageClass", "virtualHosted"];
+    entry.check_fields(&[&of_server[..], &["name", "keepDays"], &SECRET_FIELDS].concat())?;
+    let text = |name| entry.get(name).map(|it| it.text().map(str::to_owned)).transpose();
+    let days = |it: &FileValue| it.text()?.parse().map_err(|_| it.error("expected a number"));
+    let endpoints = entry.get("endpoints").map(FileValue::names).transpose()?;
+    let value = TierRequest {
+        name: entry.required_text("name")?.value,
+        url: Some(entry.required_text("url")?.value),
+        more_endpoints: endpoints.into_iter().flat_map(|names| names.value).collect(),
+        access_key: Some(entry.required_text("accessKey")?.value),
+        secret_key: read_secret(entry, sources)?,
+        region: text("region")?,
+        storage_class: text("storageClass")?,
+        virtual_hosted: entry.get("virtualHosted").map(FileValue::flag).transpose()?,
+        keep_days: entry.get("keepDays").map(days).transpose()?,
+    };
+    Ok(Located { line: entry.line, value })
+}
+
+fn read_secret(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Option<SecretText>> {
     let mut given = entry.map()?.iter().filter(|(name, _)| SECRET_FIELDS.contains(&name.as_str()));
     let Some((name, field)) = given.next() else { return Ok(None) };
     if let Some((other, second)) = given.next() {

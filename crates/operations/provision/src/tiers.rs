@@ -3,12 +3,6 @@
 use holdfast_types::view::{SecretText, TierSettings};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    file::{SECRET_FIELDS, SecretSources, read_secret},
-    manifest::Located,
-    value::{FileValue, Parsed},
-};
-
 const NOT_A_URL: &str = "the URL is not of the form http(s)://HOST[:PORT]/BUCKET[/PREFIX]";
 
 /// A new tier, or the changes of one. An absent field keeps its stored value.
@@ -71,26 +65,6 @@ fn split_url(url: &str) -> Option<(&str, &str, &str)> {
     let (_, path) = url.split_once("://")?.1.split_once('/')?;
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
     Some((&url[..url.len() - path.len() - 1], bucket, prefix))
-}
-
-pub(crate) fn read(entry: &FileValue, sources: &SecretSources<'_>) -> Parsed<Located<TierRequest>> {
-    let of_server = ["url", "endpoints", "accessKey", "region", "storageClass", "virtualHosted"];
-    entry.check_fields(&[&of_server[..], &["name", "keepDays"], &SECRET_FIELDS].concat())?;
-    let text = |name| entry.get(name).map(|it| it.text().map(str::to_owned)).transpose();
-    let days = |it: &FileValue| it.text()?.parse().map_err(|_| it.error("expected a number"));
-    let endpoints = entry.get("endpoints").map(FileValue::names).transpose()?;
-    let value = TierRequest {
-        name: entry.required_text("name")?.value,
-        url: Some(entry.required_text("url")?.value),
-        more_endpoints: endpoints.into_iter().flat_map(|names| names.value).collect(),
-        access_key: Some(entry.required_text("accessKey")?.value),
-        secret_key: read_secret(entry, sources)?,
-        region: text("region")?,
-        storage_class: text("storageClass")?,
-        virtual_hosted: entry.get("virtualHosted").map(FileValue::flag).transpose()?,
-        keep_days: entry.get("keepDays").map(days).transpose()?,
-    };
-    Ok(Located { line: entry.line, value })
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ use super::{
     ages::{AgeMarks, AgeSamples},
 };
 use crate::lifecycle::{
-    audit,
-    deletion::{BATCH_KEYS, event_name, event_origin},
+    audit::{self, event_origin},
+    deletion::{BATCH_KEYS, event_name},
 };
 
 /// A *group* of objects is deleted together, while the next one is listed. A group ends with the
