@@ -18,6 +18,7 @@ from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_min
 from support.imports import LATER, PART, changes, contents, import_step, problems, put_parts, warnings
 from support.replica_requests import send
 from support.s3_calls import error_of, set_versioning, tag_set
+from support.tiers import SIZE_MIN, run_lifecycle, tier_command
 
 pytestmark = pytest.mark.skipif(not (MINIO and MC), reason="MinIO's server and client are not installed")
 
@@ -256,7 +257,8 @@ def test_plan_names_what_cannot_come_and_the_rest_arrives(minio, cluster, bucket
         )
 
         plan = import_step(source, cluster, "plan", "--bucket", bucket, code=1)
-        assert "the tier or storage class WARM" in warnings(plan) and "transitions" in warnings(plan)
+        assert "the tier or storage class WARM" in warnings(plan)
+        assert f"adminctl tier add WARM {minio.url}/{bucket}-tier" in warnings(plan)
         for summary in (
             plan,
             import_step(source, cluster, "run", "--bucket", bucket, code=1),
@@ -268,6 +270,16 @@ def test_plan_names_what_cannot_come_and_the_rest_arrives(minio, cluster, bucket
         assert new.get_object(Bucket=bucket, Key="compressed.txt")["Body"].read() == b"text " * 100_000
         [rule] = new.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
         assert (rule["ID"], rule["Expiration"]) == ("expires", {"Days": 9})
+
+        # With a tier of that name, the transitions arrive too, and apply before the import is finished.
+        tier_command(cluster, (ACCESS_KEY, SECRET_KEY), "add", "WARM", f"{minio.url}/{bucket}-tier")
+        old.delete_object(Bucket=bucket, Key="sse-c")
+        old.put_object(Bucket=bucket, Key="tiered-large", Body=bytes(SIZE_MIN))
+        import_step(source, cluster, "run", "--bucket", bucket)
+        assert len(new.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]) == 2
+        run_lifecycle(cluster, bucket)
+        assert new.head_object(Bucket=bucket, Key="tiered-large")["StorageClass"] == "WARM"
+        import_step(source, cluster, "verify", "--bucket", bucket, "--content")
 
 
 @pytest.mark.long("CI has the quota and the default retention, which rest in the same way")
