@@ -144,6 +144,7 @@ OCCASIONAL = [
     operation("PutObjectRetention", "version", body=RETENTION),
     operation("GetObjectLegalHold", "version"),
     operation("PutObjectLegalHold", "version", body=xml("LegalHold/Status", "ON")),
+    operation("RestoreObject", "object", body=xml("RestoreRequest/Days", "1")),
 ]
 SETTINGS = [setting_operation(name) for name in sorted(set(SERVED) - {it.name for it in EVERYDAY + OCCASIONAL})]
 

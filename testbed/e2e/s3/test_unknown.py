@@ -45,7 +45,7 @@ def test_operations_that_are_not_there_touch_nothing(checked):
     s3.create_bucket(Bucket="empty")
     s3.put_object(Bucket="sums", Key="precious", Body=body)
     asked = others()
-    assert len(asked) >= 29, "the model of S3 was not found"
+    assert len(asked) >= 28, "the model of S3 was not found"
     for name, method, uri in asked:
         bucket = "sums" if "{Key+}" in uri else "empty"
         answer = send(cluster, method, uri.replace("{Bucket}", bucket).replace("{Key+}", "precious"))
