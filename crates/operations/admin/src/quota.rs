@@ -21,25 +21,17 @@ pub(crate) async fn bucket_usage(
     admin: &Admin,
     only: Option<&str>,
 ) -> AdminResult<Vec<BucketUsageView>> {
-    let mut views = Vec::new();
-    for (bucket, BucketReport { usage, quota, .. }) in admin.usage.current(only).await? {
-        let quota_evicts = quota.is_some()
-            && admin
-                .store
-                .newest_settings(&bucket)
-                .await
-                .is_ok_and(|it| EvictingQuota::of(&it.texts).is_some());
-        views.push(BucketUsageView {
-            bucket,
-            objects: usage.objects,
-            versions: usage.versions,
-            delete_markers: usage.delete_markers,
-            bytes: usage.bytes,
-            quota_bytes: quota,
-            quota_evicts,
-        });
-    }
-    Ok(views)
+    let buckets = admin.usage.current(only).await?;
+    let view = |(bucket, BucketReport { usage, quota, evicts, .. })| BucketUsageView {
+        bucket,
+        objects: usage.objects,
+        versions: usage.versions,
+        delete_markers: usage.delete_markers,
+        bytes: usage.bytes,
+        quota_bytes: quota,
+        quota_evicts: evicts,
+    };
+    Ok(buckets.into_iter().map(view).collect())
 }
 
 /// Sets a quota that refuses writes; 0 removes it. Either turns eviction off, and the result says

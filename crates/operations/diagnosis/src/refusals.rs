@@ -79,9 +79,8 @@ fn describe(
             EVICTION_BEHIND,
             format!("eviction in bucket {subject} does not keep up, and has delayed or refused"),
             format!(
-                "fix any problems of drives, workers or the standby; otherwise write fewer or \
-                 larger objects, or raise the quota with `adminctl bucket quota set {word} SIZE \
-                 --evict`"
+                "fix any problems of drives or workers; otherwise write fewer or larger objects, \
+                 or raise the quota with `adminctl bucket quota set {word} SIZE --evict`"
             ),
         ),
         RefusalCause::ExpiredKey => (

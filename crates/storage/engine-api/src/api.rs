@@ -108,6 +108,8 @@ pub struct BucketReport {
     pub usage: BucketUsage,
     /// Its quota in bytes.
     pub quota: Option<u64>,
+    /// Whether the quota evicts.
+    pub evicts: bool,
     /// Whether versioning is enabled or suspended.
     pub is_versioned: bool,
 }

@@ -15,6 +15,7 @@
 //! | [`body_hasher`], `hash_pool` | hashing one body, and many bodies together |
 //! | [`settings`], [`settings_check`] | bucket settings, and the rules for changing them |
 //! | [`bucket_lock`], `site_setting` | two of those: object lock, and the role in a pair of sites |
+//! | [`eviction`] | quotas that evict, and the settings that rule them out |
 //! | [`shared_settings`] | the settings that two sites share |
 //! | [`events`] | the events of writes, and the interface of their targets |
 //! | [`replication`] | which destinations get a write, and the interface of their sender |

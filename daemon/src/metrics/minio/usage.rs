@@ -100,7 +100,7 @@ mod tests {
     fn usage_by_minios_names() {
         let of = |objects, bytes, by_size| {
             let usage = BucketUsage { objects, versions: 5, delete_markers: 2, bytes, by_size };
-            BucketReport { usage, quota: Some(2 * bytes), is_versioned: false }
+            BucketReport { usage, quota: Some(2 * bytes), ..BucketReport::default() }
         };
         let buckets = BTreeMap::from([
             ("photos".to_owned(), of(3, 3000, [1, 2, 0, 0, 0, 0, 0])),

@@ -264,7 +264,7 @@ impl Evictor {
         if self.find_excess(bucket).await?.is_none() {
             return Ok(());
         }
-        let kept = "its oldest objects keep changing, or have not reached the standby site";
+        let kept = "its usage stays high, but its listing has no old object that can be deleted";
         Err(WorkerError::Failed(failure.unwrap_or_else(|| kept.to_owned())))
     }
 }

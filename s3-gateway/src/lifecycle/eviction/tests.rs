@@ -14,7 +14,7 @@ use super::*;
 
 const OBJECT_BYTES: u64 = 10;
 
-/// A cluster of two nodes with the bucket `bkt`.
+/// Two nodes of a cluster with the bucket `bkt`.
 struct EvictingCluster {
     cluster: Cluster,
     nodes: Vec<(Arc<Jobs>, Arc<Activity>)>,
@@ -22,7 +22,10 @@ struct EvictingCluster {
 
 impl EvictingCluster {
     async fn new() -> Self {
-        let cluster = Cluster::new(2, 1);
+        Self::of(Cluster::new(2, 1)).await
+    }
+
+    async fn of(cluster: Cluster) -> Self {
         let node = |node: u16| {
             let knobs = Knobs { background: false, ..Knobs::default() };
             let store =
@@ -195,13 +198,15 @@ async fn a_claim_is_taken_over_only_once_it_is_no_longer_renewed() {
     assert_eq!(it.numbers().await, Vec::from_iter(3..12));
 }
 
-/// The drives refuse every write, but still list.
+/// Half of the drives are offline, which is enough to list but not to delete.
 #[tokio::test(start_paused = true)]
 async fn stuck_eviction_fails_its_worker_refuses_writes_and_recovers() {
-    let it = EvictingCluster::new().await;
+    let it = EvictingCluster::of(Cluster::new(4, 1)).await;
+    let set_down = |is_down| it.cluster.nodes[2..].iter().for_each(|it| it.set_all_down(is_down));
     it.fill(11).await;
     it.set_quota(10).await;
-    it.cluster.nodes[1].set_all_down(true);
+    assert_eq!(it.numbers().await.len(), 11);
+    set_down(true);
     it.start_worker(0);
     let refusal = it.put(0, 11, OBJECT_BYTES).await.expect_err("no space");
     assert!(refusal.to_string().contains("eviction does not keep up"), "{refusal}");
@@ -217,7 +222,7 @@ async fn stuck_eviction_fails_its_worker_refuses_writes_and_recovers() {
         "{:?}",
         error()
     );
-    it.cluster.nodes[1].set_all_down(false);
+    set_down(false);
     sleep(Duration::from_secs(70)).await;
     assert_eq!((it.list().await.len(), error()), (8, None));
 }

@@ -8,6 +8,7 @@ use holdfast_drive_api::{DriveReply, DriveRequest};
 use holdfast_engine_api::{
     StoreError,
     api::BucketReport,
+    eviction::EvictingQuota,
     settings::{BucketSettings, Versioning},
 };
 use holdfast_register::bucket::Ownership;
@@ -64,7 +65,8 @@ pub(crate) async fn usage_of_one(
 
 fn report(settings: &BucketSettings, usage: BucketUsage) -> BucketReport {
     let is_versioned = settings.versioning() != Versioning::Unversioned;
-    BucketReport { usage, quota: settings.quota(), is_versioned }
+    let evicts = EvictingQuota::of(&settings.texts).is_some();
+    BucketReport { usage, quota: settings.quota(), evicts, is_versioned }
 }
 
 /// The usage of each of `buckets`.

@@ -19,6 +19,7 @@ use holdfast_engine_api::{
     api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion},
     conditions::check_write,
     events::ObjectChange,
+    eviction::EvictingQuota,
     replication::{DueVersion, ExpiryCheck, WriteCause, order_of},
 };
 use holdfast_register::Candidate;
@@ -173,7 +174,11 @@ impl Objects {
     }
 
     async fn expiry_check<'a>(&'a self, bucket: &'a str, live: &'a LiveBucket) -> ExpiryCheck<'a> {
-        self.expiry.check(bucket, live.settings.id, live.replication.as_deref()).await
+        // A bucket that evicts may lose any object, and must accept writes while its standby is
+        // offline.
+        let is_cache = || EvictingQuota::of(&live.settings.texts).is_some();
+        let policy = live.replication.as_deref().filter(|_| !is_cache());
+        self.expiry.check(bucket, live.settings.id, policy).await
     }
 
     /// S3: `DeleteObjects`. Returns one result for each key, in order. A key and version that is
