@@ -266,7 +266,6 @@ async fn what_is_not_there_says_so() {
     let calls = [
         ("PUT", "/bkt?accelerate"),
         ("PUT", "/bkt?abac"),
-        ("POST", "/bkt/k?restore"),
         ("POST", "/bkt/k?select&select-type=2"),
         ("PUT", "/bkt/k?renameObject"),
         ("GET", "/_admin/v1/cluster"),

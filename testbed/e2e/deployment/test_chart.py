@@ -13,6 +13,7 @@ from threading import Thread
 import pytest
 from harness import ROOT, run
 from support.single_node import SingleNode
+from support.tiers import transitions
 
 kubernetes_validate = pytest.importorskip(
     "kubernetes_validate", reason="packaging/helm/requirements.txt is not installed"
@@ -398,6 +399,28 @@ def test_a_node_starts_with_the_buckets_and_users_of_minio_values(helm, start, f
         assert [node.put(key, "from-a-secret", bucket) for bucket in ("locked", "site")] == [None, "AccessDenied"]
     changed = render(helm, MINIO_VALUES | {"buckets": None})["StatefulSet", "store"]["spec"]["template"]
     assert changed["metadata"]["annotations"] != pod["metadata"]["annotations"], "new values restart the pods"
+
+
+@pytest.mark.long("CI starts a node with the chart's buckets and users")
+def test_a_node_starts_with_the_tiers_of_the_values_and_keeps_later_edits(helm, start, folder, pair):
+    remote = pair.destination
+    user = {"accessKey": "hot", "secretKey": "from-a-secret", "policy": "readwrite"}
+    (folder / "remote.json").write_text(json.dumps({"users": [user], "buckets": [{"name": "warm"}]}))
+    remote.adminctl("apply", folder / "remote.json")
+    tier = {"name": "WARM", "url": f"{remote.endpoints[0]}/warm", "accessKey": "hot", "keepDays": 14} | APP_SECRET
+    values = {"tiers": [tier], "buckets": [{"name": "data", "lifecycle": transitions("WARM")}]}
+    node = SingleNode(start, folder)
+
+    def keep_days_after_start(values):
+        start_with_values(helm, node, folder, values)
+        [view] = json.loads(node.adminctl("--json", "tier", "list").stdout)
+        return view["settings"]["keep_days"]
+
+    assert keep_days_after_start(values) == 14
+    assert node.s3.get_bucket_lifecycle_configuration(Bucket="data")["Rules"] == transitions("WARM")["Rules"]
+    node.adminctl("tier", "edit", "WARM", "--keep-days", 20)
+    assert keep_days_after_start(values | {"buckets": [{"name": "other"}]}) == 20
+    assert keep_days_after_start(values | {"tiers": [tier | {"keepDays": 30}]}) == 30
 
 
 def test_two_aliases_in_a_parent_chart_share_no_names_or_pods(helm, folder):
