@@ -17,7 +17,6 @@ mod replication_pause;
 mod requested_buckets;
 mod secret_check;
 mod sizes;
-mod tiers;
 
 use std::{
     collections::HashMap,

@@ -8,7 +8,8 @@ use holdfast_types::view::TierCheckView;
 use super::exposition::{MetricFamily, labels};
 
 pub(super) fn families(tiers: &Tiers) -> [MetricFamily; 7] {
-    let (own, checks) = (tiers.counters(), tiers.last_checks());
+    let own = tiers.counters();
+    let checks = tiers.last_checks();
     let counter = |name, help, value: fn(&TierCounters) -> &AtomicU64| {
         let samples =
             own.iter().map(|(tier, it)| (labels([("tier", tier)]), value(it).load(Relaxed)));

@@ -41,6 +41,8 @@ use holdfast_s3_gateway::{
     ticket::TicketSeal,
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
+use holdfast_tiers::{TierConfig, Tiers};
+use holdfast_types::limits::PART_BYTES_MIN;
 
 use super::{Process, disk_cache, replication_pause::PausableNetwork};
 use crate::{
@@ -57,6 +59,12 @@ use crate::{
     },
     server::{console::PeerS3Ports, router::RequestRouter},
 };
+
+/// A failed upload or restore repeats at most this much, unless its object has terabytes.
+const TIER_PIECE_BYTES: u64 = 256 << 20;
+
+/// One tier gets at most this fraction of a node's requests.
+const TIER_READS_DIVISOR: usize = 8;
 
 impl Process {
     /// Builds the gateway's configuration from the settings.
@@ -223,6 +231,34 @@ impl Process {
         }
     }
 
+    /// Creates the tiers. Only a node with drives does their background work.
+    fn start_tiers(
+        &self,
+        gateway: &GatewayConfig,
+        engine: &Arc<Engine>,
+        services: &Services,
+        has_drives: bool,
+    ) -> Arc<Tiers> {
+        // Unlike replication, this network stays open after a restore, so that a drill can read.
+        let connector = self.config.connector().with_network(self.platform.target_network());
+        let config = TierConfig {
+            exchange: engine.clone(),
+            connector: connector.with_guard(self.config.outbound.clone()),
+            clock: self.clock.clone(),
+            random: self.random.clone(),
+            day: gateway.lifecycle_day,
+            piece_bytes: PART_BYTES_MIN.max(TIER_PIECE_BYTES / u64::from(self.config.scale.max(1))),
+            reads_max: gateway.requests_max.div_ceil(TIER_READS_DIVISOR),
+        };
+        let tiers = Tiers::new(services, config);
+        engine.attach_remote_bodies(Arc::<Tiers>::downgrade(&tiers));
+        services.install_tiers(tiers.clone());
+        if has_drives {
+            tiers.start_work();
+        }
+        tiers
+    }
+
     /// Starts to send changes to the destinations.
     fn start_replication(
         &self,
@@ -327,6 +363,29 @@ impl Process {
         Metrics::new(sources, gateway, admin, agent, reader, self.config.bucket_metrics_are_public)
     }
 
+    /// Collects the parts that reports are made from, and removes what old speed tests have left.
+    fn node_parts(
+        &self,
+        admin: Arc<dyn AdminView>,
+        sources: &Arc<MetricSources>,
+        pools: &PoolManager,
+    ) -> NodeParts {
+        speed::drives::clean(&sources.sizes, self.platform.storage());
+        let parts = NodeParts {
+            admin,
+            sources: sources.clone(),
+            clock: self.clock.clone(),
+            volumes: redacted::nodes(&self.config),
+            pools: pools.volumes.clone(),
+            settings: redacted::settings(&self.config),
+            commit: self.config.commit,
+            secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
+            tests: SpeedTests::default(),
+        };
+        speed::objects::clean(&parts);
+        parts
+    }
+
     /// Starts S3, and returns the source of this node's reports.
     pub(super) fn open_s3(
         &self,
@@ -374,19 +433,7 @@ impl Process {
             sharing,
             services,
         });
-        speed::drives::clean(sizes, self.platform.storage());
-        let parts = NodeParts {
-            admin,
-            sources: sources.clone(),
-            clock: self.clock.clone(),
-            volumes: redacted::nodes(&self.config),
-            pools: pools.volumes.clone(),
-            settings: redacted::settings(&self.config),
-            commit: self.config.commit,
-            secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
-            tests: SpeedTests::default(),
-        };
-        speed::objects::clean(&parts);
+        let parts = self.node_parts(admin, &sources, pools);
         let process = ProcessReports::new(&parts, router.readiness(), self.end_orders.clone());
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, sources.peers.clone());

@@ -11,14 +11,15 @@ use holdfast_engine_api::{StoreError, remote_body::VersionName};
 use holdfast_types::view::{TierCheckView, TierLossView, TierPhase};
 
 use crate::{
+    claims,
     error::TierError,
     format::RemoteId,
     moved::{MovedPages, MovedVersion},
     names::parse_key,
     records::{LOSSES_MAX, TierState},
-    restore::ReturnKind,
+    restore::{self, ReturnKind},
     tiers::{TierLink, Tiers},
-    unused::{CheckTimes, CleanupStep, RemoteEntry},
+    unused::{self, CheckTimes, CleanupStep, RemoteEntry},
     used_ids::UsedIds,
 };
 
@@ -51,7 +52,8 @@ pub(crate) struct TierCheck<'a> {
 impl<'a> TierCheck<'a> {
     /// Checks the tier, and stores the result.
     pub(crate) async fn run(tiers: &'a Tiers, link: &'a Arc<TierLink>) -> Result<(), StoreError> {
-        let (began, day) = (tiers.now_micros(), tiers.days_micros(1));
+        let began = tiers.now_micros();
+        let day = tiers.days_micros(1);
         let keep = tiers.days_micros(link.record.settings.keep_days.max(1));
         let mut check = Self {
             tiers,
@@ -87,9 +89,9 @@ impl<'a> TierCheck<'a> {
         let Self { tiers, link, .. } = *self;
         let mut buckets = self.before.buckets.clone();
         if !self.is_abandoned() {
-            tiers.probe(link).await?;
+            claims::probe(tiers, link).await?;
             // A full tier refuses the claim, and only deletes can make room there.
-            self.note(tiers.claim(link).await);
+            self.note(claims::claim(tiers, link).await);
             let directories = link.bucket.names_in(&link.bucket.root.data()).await?;
             if !directories.iter().all(|it| buckets.contains(it)) {
                 let add = |state: &mut TierState| state.buckets.extend(directories.clone());
@@ -193,7 +195,7 @@ impl<'a> TierCheck<'a> {
         let Self { tiers, link, times, .. } = *self;
         let mut running = Vec::new();
         for (entry, step) in &steps {
-            running.push(Box::pin(tiers.clean_up(link, (bucket, entry), (*step, times))));
+            running.push(Box::pin(unused::clean_up(tiers, link, (bucket, entry), (*step, times))));
         }
         for ((entry, step), outcome) in steps.iter().zip(futures::future::join_all(running).await) {
             if self.note(outcome) != Some(true) && *step != CleanupStep::Unmark {
@@ -235,7 +237,7 @@ impl<'a> TierCheck<'a> {
         };
         let name =
             VersionName { bucket: loss.bucket.clone(), key: loss.key.clone().into(), version };
-        let found = self.tiers.find_moved(&name, id).await?;
+        let found = restore::find_moved(self.tiers, &name, id).await?;
         let Some((_, remote)) = found.filter(|(_, it)| !it.is_local) else { return Ok(false) };
         match self.link.bucket.verify(&name.bucket, &remote).await {
             Err(error) if error.is_loss() => Ok(true),
@@ -284,7 +286,7 @@ impl<'a> TierCheck<'a> {
             if tiers.obstacle(&link.record).await?.is_some() {
                 return Ok(());
             }
-            tiers.delete_claims(link, &tiers.list_claims(link).await?.own).await?;
+            claims::delete_claims(link, &claims::list_claims(tiers, link).await?.own).await?;
         } else if tiers.condition().await?.is_backing_up {
             return Ok(());
         }
@@ -303,15 +305,15 @@ async fn tend(tiers: &Tiers, link: &Arc<TierLink>, version: MovedVersion) -> Res
     }
     if link.record.is_removed() {
         // Its transition overtook the removal.
-        return Ok(tiers.bring_back(link, body, ReturnKind::Recall).await?);
+        return Ok(restore::bring_back(tiers, link, body, ReturnKind::Recall).await?);
     }
     if remote.restore_until_micros <= tiers.now_micros() {
         let is_open = link.record.phase == TierPhase::Open;
         if is_open && tiers.obstacle(&link.record).await?.is_none() {
-            tiers.expire_copy(link, body).await?;
+            restore::expire_copy(tiers, link, body).await?;
         }
     } else if remote.is_restoring() && !tiers.restoring.lock().contains(&body.1) {
-        tiers.bring_back(link, body, ReturnKind::Restore).await?;
+        restore::bring_back(tiers, link, body, ReturnKind::Restore).await?;
     }
     Ok(())
 }

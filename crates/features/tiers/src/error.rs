@@ -26,7 +26,7 @@ pub enum TierError {
 impl TierError {
     /// Whether the remote object is gone for good, unless someone repairs it.
     #[must_use]
-    pub const fn is_loss(&self) -> bool {
+    pub(crate) const fn is_loss(&self) -> bool {
         matches!(self, Self::Missing | Self::Corrupt)
     }
 

@@ -12,7 +12,7 @@ use std::{fmt, mem, ops::Range};
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
 use holdfast_engine_api::ObjectMeta;
-use holdfast_engine_api::remote_body::{BodyState, RemoteBody, VersionName};
+use holdfast_engine_api::remote_body::{FoundState, RemoteBody, VersionName};
 use holdfast_types::{BucketId, OperationId, VersionId, limits};
 use prost::Message;
 
@@ -99,10 +99,11 @@ struct StoredLabel {
 
 /// The label and the footer of the remote object of a version.
 #[must_use]
-pub fn write_label(name: &VersionName, state: &BodyState, remote: &RemoteBody) -> Bytes {
+pub(crate) fn write_label(name: &VersionName, state: &FoundState, remote: &RemoteBody) -> Bytes {
     let ids = [name.version.0, state.bucket_id.0, state.operation.0].map(u128::to_be_bytes);
     let meta = ObjectMeta { remote: Some(Box::new(remote.clone())), ..state.meta.clone() };
-    let (bucket, key) = (name.bucket.clone(), name.key.clone());
+    let bucket = name.bucket.clone();
+    let key = name.key.clone();
     let label = StoredLabel { bucket, key, ids: ids.concat(), meta: meta.to_bytes() };
     let label = label.encode_to_vec();
     let length = (label.len() as u32).to_be_bytes();
@@ -249,7 +250,8 @@ impl BlockReader {
         let mut pieces = mem::take(&mut self.pieces);
         let mut offset = start;
         pieces.retain_mut(|piece| {
-            let (first, bytes) = (offset, piece.len() as u64);
+            let first = offset;
+            let bytes = piece.len() as u64;
             let within = |at: u64| at.saturating_sub(first).min(bytes) as usize;
             offset += bytes;
             piece.truncate(within(self.wanted.end));
@@ -332,8 +334,10 @@ mod tests {
     #[test]
     fn a_label_opens_only_whole_and_for_its_object() {
         let name = VersionName { bucket: "b".into(), key: "k".into(), version: VersionId(9) };
-        let (bucket_id, operation, meta) = (BucketId(4), OperationId(5), ObjectMeta::default());
-        let state = BodyState { bucket_id, operation, meta, local_bytes: 1 };
+        let bucket_id = BucketId(4);
+        let operation = OperationId(5);
+        let meta = ObjectMeta::default();
+        let state = FoundState { bucket_id, operation, meta, local_bytes: 1 };
         let tail = write_label(&name, &state, &remote(1));
         let id = RemoteId::of(&remote(1));
         assert_eq!(RemoteId::parse(&id.to_string()), Some(id));

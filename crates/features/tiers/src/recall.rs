@@ -11,7 +11,7 @@ use crate::{
     format::RemoteId,
     moved::{MovedVersion, listing_of, moved_in},
     records::find_record,
-    restore::ReturnKind,
+    restore::{self, ReturnKind},
     tiers::{TierLink, Tiers},
 };
 
@@ -49,7 +49,7 @@ impl JobWork for RecallWork {
             let (tiers, link) = &self.tier_of(&id).await?;
             let recall = |version: MovedVersion| async move {
                 let body = (&version.name, RemoteId::of(&version.remote));
-                let recall = || tiers.bring_back(link, body, ReturnKind::Recall);
+                let recall = || restore::bring_back(tiers, link, body, ReturnKind::Recall);
                 (retry_outages(recall).await, version)
             };
             let moved = moved_in(page, bucket, link.record.id);

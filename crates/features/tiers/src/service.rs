@@ -9,12 +9,15 @@ use holdfast_types::{
 };
 
 use crate::{
+    claims,
     error::TierError,
     moved::MovedPages,
     recall::TIER_ID,
     records::{TierRecord, TierRecords, TierState, find_record},
+    restore,
     suitability::{normalize, try_out},
     tiers::{Tiers, no_such_tier},
+    transition,
 };
 
 /// Each tier has connections and metrics on every node.
@@ -139,8 +142,8 @@ impl TierService for Tiers {
         }
         let take_over = async {
             let link = self.link(&record).await?;
-            self.delete_claims(&link, &self.list_claims(&link).await?.foreign).await?;
-            self.probe(&link).await
+            claims::delete_claims(&link, &claims::list_claims(self, &link).await?.foreign).await?;
+            claims::probe(self, &link).await
         };
         take_over.await.map_err(|error| error.of_tier(name))?;
         let losses = self.store.losses();
@@ -182,7 +185,7 @@ impl TierService for Tiers {
         tier: &str,
         is_due: &IsDue<'_>,
     ) -> Result<TransitionOutcome, StoreError> {
-        self.move_out(version, tier, is_due).await
+        transition::move_out(self, version, tier, is_due).await
     }
 
     async fn restore(
@@ -190,7 +193,7 @@ impl TierService for Tiers {
         version: &VersionName,
         days: u32,
     ) -> Result<RestoreOutcome, StoreError> {
-        self.request_restore(version, days).await
+        restore::request_restore(self, version, days).await
     }
 }
 

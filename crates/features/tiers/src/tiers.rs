@@ -331,8 +331,10 @@ impl Tiers {
         range: Range<u64>,
     ) -> Result<ByteStream, StoreError> {
         let opened = link.bucket.open(&name.bucket, remote, range).await;
-        let (tiers, link) = (self.me.clone(), link.clone());
-        let (name, remote) = (name.clone(), remote.clone());
+        let tiers = self.me.clone();
+        let link = link.clone();
+        let name = name.clone();
+        let remote = remote.clone();
         let counters = link.load.counters.clone();
         let report = move |error: TierError| {
             link.load.counters.failures.fetch_add(1, Relaxed);
@@ -391,7 +393,8 @@ impl RemoteBodyReader for Tiers {
     ) -> Result<ByteStream, StoreError> {
         let link = self.holding(remote).await?;
         let Ok(slot) = timeout(READ_WAIT, link.load.reads.clone().acquire_owned()).await else {
-            let (tier, most) = (&remote.tier, self.config.reads_max);
+            let tier = &remote.tier;
+            let most = self.config.reads_max;
             let message = format!("this node already reads {most} objects from tier {tier}");
             return Err(StoreError::Overloaded { message });
         };

@@ -1,8 +1,8 @@
 //! Deletes the remote objects that no version uses (INV-TIER-3).
 //!
-//! A check that finds such an object writes a *mark* beside it. A check that comes `keep_days` later
-//! reads the version that the object's label names, and deletes the object unless that version uses
-//! it or still could. The listings of the bucket thus decide only when an object is looked at.
+//! A check that finds such an object writes a *mark* beside it. A check `keep_days` later reads
+//! the version that the object's label names, and deletes the object unless that version uses it or
+//! still could. The listings of the bucket thus decide only when an object is looked at.
 
 use crate::{
     error::TierError,
@@ -76,65 +76,63 @@ impl RemoteEntry {
     }
 }
 
-impl Tiers {
-    /// Carries out a step in the directory of `bucket`. Returns whether the object was deleted.
-    pub(crate) async fn clean_up(
-        &self,
-        link: &TierLink,
-        (bucket, entry): (&str, &RemoteEntry),
-        (step, times): (CleanupStep, CheckTimes),
-    ) -> Result<bool, TierError> {
-        let tier = &link.bucket;
-        if matches!(step, CleanupStep::Leave | CleanupStep::Wait)
-            || self.obstacle(&link.record).await?.is_some()
-        {
-            return Ok(false);
-        }
-        if step == CleanupStep::Mark {
-            tier.put_empty(&tier.root.mark(bucket, entry.id, self.now_micros())).await?;
-            return Ok(false);
-        }
-        let is_overdue = entry.has_waited(2 * times.keep, times);
-        let is_unused = step == CleanupStep::Delete
-            && match self.prove_unused(link, bucket, entry).await {
-                // Without a label there is no version to ask. The object was unused in two checks,
-                // and a transition whose label fails its verification never uses its object.
-                Err(TierError::Corrupt) if is_overdue => true,
-                Err(TierError::Missing) if is_overdue && entry.is_archived => true,
-                Err(error) if error.is_loss() => return Ok(false),
-                outcome => outcome?,
-            };
-        if is_unused {
-            tier.delete(&tier.root.object(bucket, entry.id)).await?;
-            tracing::debug!(rare_path = "tier orphan deleted", "deleted an unused remote object");
-        }
-        for micros in &entry.marks {
-            tier.delete(&tier.root.mark(bucket, entry.id, *micros)).await?;
-        }
-        Ok(is_unused)
+/// Carries out a step in the directory of `bucket`. Returns whether the object was deleted.
+pub(crate) async fn clean_up(
+    tiers: &Tiers,
+    link: &TierLink,
+    (bucket, entry): (&str, &RemoteEntry),
+    (step, times): (CleanupStep, CheckTimes),
+) -> Result<bool, TierError> {
+    let tier = &link.bucket;
+    if matches!(step, CleanupStep::Leave | CleanupStep::Wait)
+        || tiers.obstacle(&link.record).await?.is_some()
+    {
+        return Ok(false);
     }
+    if step == CleanupStep::Mark {
+        tier.put_empty(&tier.root.mark(bucket, entry.id, tiers.now_micros())).await?;
+        return Ok(false);
+    }
+    let is_overdue = entry.has_waited(2 * times.keep, times);
+    let is_unused = step == CleanupStep::Delete
+        && match prove_unused(tiers, link, bucket, entry).await {
+            // Without a label there is no version to ask. The object was unused in two checks,
+            // and a transition whose label fails its verification never uses its object.
+            Err(TierError::Corrupt) if is_overdue => true,
+            Err(TierError::Missing) if is_overdue && entry.is_archived => true,
+            Err(error) if error.is_loss() => return Ok(false),
+            outcome => outcome?,
+        };
+    if is_unused {
+        tier.delete(&tier.root.object(bucket, entry.id)).await?;
+        tracing::debug!(rare_path = "tier orphan deleted", "deleted an unused remote object");
+    }
+    for micros in &entry.marks {
+        tier.delete(&tier.root.mark(bucket, entry.id, *micros)).await?;
+    }
+    Ok(is_unused)
+}
 
-    /// Whether no version uses the object, and none ever will.
-    async fn prove_unused(
-        &self,
-        link: &TierLink,
-        bucket: &str,
-        entry: &RemoteEntry,
-    ) -> Result<bool, TierError> {
-        let label = link.bucket.label((bucket, entry.id), entry.size.unwrap_or(0)).await?;
-        let Some(mut found) = self.config.exchange.find(&label.name).await? else {
+/// Whether no version uses the object, and none ever will.
+async fn prove_unused(
+    tiers: &Tiers,
+    link: &TierLink,
+    bucket: &str,
+    entry: &RemoteEntry,
+) -> Result<bool, TierError> {
+    let label = link.bucket.label((bucket, entry.id), entry.size.unwrap_or(0)).await?;
+    let Some(mut found) = tiers.config.exchange.find(&label.name).await? else {
+        return Ok(true);
+    };
+    // Only this write can be replaced by the object's transition, whose node may be stalled.
+    if found.state().operation == label.operation {
+        found.seal().await?;
+        let Some(sealed) = tiers.config.exchange.find(&label.name).await? else {
             return Ok(true);
         };
-        // Only this write can be replaced by the object's transition, whose node may be stalled.
-        if found.state().operation == label.operation {
-            found.seal().await?;
-            let Some(sealed) = self.config.exchange.find(&label.name).await? else {
-                return Ok(true);
-            };
-            found = sealed;
-        }
-        Ok(found.state().meta.remote.as_deref().is_none_or(|it| RemoteId::of(it) != entry.id))
+        found = sealed;
     }
+    Ok(found.state().meta.remote.as_deref().is_none_or(|it| RemoteId::of(it) != entry.id))
 }
 
 #[cfg(test)]

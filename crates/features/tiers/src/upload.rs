@@ -1,4 +1,4 @@
-//! [`RemoteUpload`]: streams a body from the drives into a new remote object.
+//! [`TierUpload`]: streams a body from the drives into a new remote object.
 //!
 //! A key is written only once. After a second PUT, a delayed first one could replace the bytes
 //! that were verified.
@@ -24,7 +24,7 @@ use crate::{
     suitability::check_expiry,
 };
 
-pub(crate) struct RemoteUpload<'a> {
+pub(crate) struct TierUpload<'a> {
     pub(crate) tier: &'a TierBucket,
     pub(crate) key: &'a str,
     pub(crate) body: &'a dyn FoundBody,
@@ -33,7 +33,7 @@ pub(crate) struct RemoteUpload<'a> {
     pub(crate) label: &'a Bytes,
 }
 
-impl RemoteUpload<'_> {
+impl TierUpload<'_> {
     /// A body above `piece_bytes` is sent in parts, so that a failure repeats only one of them.
     pub(crate) async fn run(&self, piece_bytes: u64) -> Result<(), TierError> {
         let Self { tier, key, .. } = *self;

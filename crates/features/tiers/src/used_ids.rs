@@ -64,7 +64,8 @@ mod tests {
     fn every_nonce_is_in_exactly_one_range() {
         let nonces: Vec<u64> =
             (0..100_u64).map(|it| it.wrapping_mul(0x9e37_79b9_7f4a_7c15)).collect();
-        let (mut found, mut ranges) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut ranges = 0;
         let mut start = Some(0);
         while let Some(first) = start {
             let mut used = UsedIds::new(first, 16);

@@ -11,6 +11,7 @@ use holdfast_types::view::TierPhase;
 
 use crate::{
     check::TierCheck,
+    claims,
     error::TierError,
     recall::RecallWork,
     records::{TierRecord, TierRecords, TierState},
@@ -97,7 +98,7 @@ impl TierWorker {
     async fn probe(&self, record: &TierRecord) -> Result<(), StoreError> {
         let tiers = &self.0;
         self.reseal(record).await?;
-        let error = match async { tiers.probe(&*tiers.link(record).await?).await }.await {
+        let error = match async { claims::probe(tiers, &*tiers.link(record).await?).await }.await {
             Ok(()) => return Ok(()),
             Err(TierError::Local(error)) => return Err(error),
             Err(error) => error.to_string(),
@@ -121,7 +122,8 @@ impl TierWorker {
 
     async fn check_if_due(&self, id: u64) -> Result<(), StoreError> {
         let tiers = &self.0;
-        let (now, day) = (tiers.now_micros(), tiers.days_micros(1));
+        let now = tiers.now_micros();
+        let day = tiers.days_micros(1);
         // A time that is further ahead was stored by a wrong clock.
         let is_due = |state: &TierState| !(now + 1..now + 2 * day).contains(&state.due_micros);
         if !tiers.with_state(id, is_due).await? {

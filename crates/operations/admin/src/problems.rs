@@ -69,7 +69,7 @@ async fn read_background(
     let jobs = async { Ok(admin.jobs.list().await?) };
     let usage =
         async { if needs_usage { quota::bucket_usage(admin, None).await } else { Ok(Vec::new()) } };
-    let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub, tiers, usage) = tokio::join!(
+    let reports = tokio::join!(
         read(pools.boxed()),
         read(if_allowed(request, "admin:Heal", scrub.boxed())),
         read(if_allowed(request, "admin:ListBatchJobs", jobs.boxed())),
@@ -81,6 +81,8 @@ async fn read_background(
         read(crate::tiers::list(admin).boxed()),
         read(if_allowed(request, "admin:DataUsageInfo", usage.boxed())),
     );
+    let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub, tiers, usage) =
+        reports;
     let usage = usage.unwrap_or_default();
     BackgroundReports {
         pools,

@@ -36,7 +36,8 @@ fn lost(tier: &TierView) -> Option<Problem> {
 }
 
 fn failing(tier: &TierView) -> Option<Problem> {
-    let (name, handle) = (&tier.settings.name, handle(tier));
+    let name = &tier.settings.name;
+    let handle = handle(tier);
     let errors = [&tier.error, &tier.write_error, &tier.check_error];
     let error = errors.into_iter().find(|it| !it.is_empty())?.escape_debug();
     if tier.phase == TierPhase::Removed {

@@ -15,7 +15,6 @@ use prost::{Enumeration, Message};
 use crate::{
     attributes::{Acl, AttributeTimes, ObjectAttributes, Tags, stored_headers},
     error::StoreError,
-    remote_body::RemoteBody,
 };
 
 /// A checksum of S3's additional kinds, as stored and echoed.
@@ -113,6 +112,40 @@ pub struct ReplicationState {
     /// By destination ID.
     #[prost(btree_map = "string, enumeration(ReplicationStatus)", tag = "2")]
     pub statuses: BTreeMap<String, i32>,
+}
+
+/// Where a version's body is in a tier. No copy or replica inherits it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RemoteBody {
+    /// The tier's name, which clients see as the storage class.
+    #[prost(string, tag = "1")]
+    pub tier: String,
+    /// The tier's ID.
+    #[prost(fixed64, tag = "2")]
+    pub tier_id: u64,
+    /// The random half of the remote object's ID.
+    #[prost(fixed64, tag = "3")]
+    pub nonce: u64,
+    /// The other half: when the transition began, in microseconds since the Unix epoch.
+    #[prost(fixed64, tag = "4")]
+    pub moved_micros: u64,
+    /// The size of the body as it is stored.
+    #[prost(uint64, tag = "5")]
+    pub stored_bytes: u64,
+    /// Until when a restored copy is wanted, in microseconds since the Unix epoch; 0 if none is.
+    #[prost(uint64, tag = "6")]
+    pub restore_until_micros: u64,
+    /// Whether the drives have the whole body too.
+    #[prost(bool, tag = "7")]
+    pub is_local: bool,
+}
+
+impl RemoteBody {
+    /// Whether a restore was requested and has not finished.
+    #[must_use]
+    pub const fn is_restoring(&self) -> bool {
+        self.restore_until_micros != 0 && !self.is_local
+    }
 }
 
 fn shown_id(origin: Option<&ReplicaOrigin>, register: VersionId) -> VersionId {

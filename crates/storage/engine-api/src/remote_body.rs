@@ -10,41 +10,8 @@ use bytes::Bytes;
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, OperationId, VersionId};
 
+pub use crate::meta::RemoteBody;
 use crate::{api::ByteStream, error::StoreError, meta::ObjectMeta};
-
-/// Where a version's body is. No copy or replica inherits it.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct RemoteBody {
-    /// The tier's name, which clients see as the storage class.
-    #[prost(string, tag = "1")]
-    pub tier: String,
-    /// The tier's ID.
-    #[prost(fixed64, tag = "2")]
-    pub tier_id: u64,
-    /// The random half of the remote object's ID.
-    #[prost(fixed64, tag = "3")]
-    pub nonce: u64,
-    /// The other half: when the transition began, in microseconds since the Unix epoch.
-    #[prost(fixed64, tag = "4")]
-    pub moved_micros: u64,
-    /// The size of the body as it is stored.
-    #[prost(uint64, tag = "5")]
-    pub stored_bytes: u64,
-    /// Until when a restored copy is wanted, in microseconds since the Unix epoch; 0 if none is.
-    #[prost(uint64, tag = "6")]
-    pub restore_until_micros: u64,
-    /// Whether the drives have the whole body too.
-    #[prost(bool, tag = "7")]
-    pub is_local: bool,
-}
-
-impl RemoteBody {
-    /// Whether a restore was requested and has not finished.
-    #[must_use]
-    pub const fn is_restoring(&self) -> bool {
-        self.restore_until_micros != 0 && !self.is_local
-    }
-}
 
 /// A version, by the names that clients know.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +52,7 @@ pub trait BodyExchange: Send + Sync {
 
 /// What a read of a version has found.
 #[derive(Clone, Debug)]
-pub struct BodyState {
+pub struct FoundState {
     /// The ID of its bucket.
     pub bucket_id: BucketId,
     /// The write that was found. Every change of the version is a write with a new ID.
@@ -102,7 +69,7 @@ pub enum BodyChange {
     Release(RemoteBody),
     /// Changes only the record. `None` needs the whole body on the drives.
     Record(Option<RemoteBody>),
-    /// Stores the `length` bytes that follow [`BodyState::local_bytes`], and changes the record.
+    /// Stores the `length` bytes that follow [`FoundState::local_bytes`], and changes the record.
     /// The engine sets [`RemoteBody::is_local`] with the last byte.
     Append {
         /// The new record.
@@ -118,7 +85,7 @@ pub enum BodyChange {
 #[dyn_async]
 pub trait FoundBody: Send + Sync {
     /// What was found.
-    fn state(&self) -> &BodyState;
+    fn state(&self) -> &FoundState;
 
     /// Opens a range of the bytes on the drives.
     async fn read(&self, range: Range<u64>) -> Result<ByteStream, StoreError>;

@@ -7,11 +7,10 @@
 
 use std::{ops::Range, sync::Arc};
 
-use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::ByteStream,
-    remote_body::{BodyChange, BodyState, FoundBody, RemoteBody, VersionName},
+    remote_body::{BodyChange, FoundBody, FoundState, RemoteBody, VersionName},
 };
 use holdfast_macros::dyn_async;
 use holdfast_register::Candidate;
@@ -50,7 +49,7 @@ pub(crate) struct ExchangedVersion {
     set: SetIndex,
     query: ReadQuery,
     found: FoundValue,
-    state: BodyState,
+    state: FoundState,
 }
 
 impl ExchangedVersion {
@@ -69,7 +68,8 @@ impl ExchangedVersion {
             let Some(found) = set.read_with_inline(&query).await? else { return Ok(None) };
             let Some(meta) = live_meta(Some(&found.candidate))? else { return Ok(None) };
             let entry = &found.candidate.entry;
-            let (operation, local_bytes) = (entry.operation, entry.body_len());
+            let operation = entry.operation;
+            let local_bytes = entry.body_len();
             Ok(Some(Self {
                 objects: objects.clone(),
                 uploads: uploads.clone(),
@@ -77,7 +77,7 @@ impl ExchangedVersion {
                 set: set.index(),
                 query,
                 found,
-                state: BodyState { bucket_id: scope.id, operation, meta, local_bytes },
+                state: FoundState { bucket_id: scope.id, operation, meta, local_bytes },
             }))
         };
         match objects.buckets.with_live(&name.bucket, find).await {
@@ -99,7 +99,8 @@ impl ExchangedVersion {
     where
         F: Future<Output = Result<T, StoreError>> + Send,
     {
-        let (buckets, work) = (&self.objects.buckets, &work);
+        let buckets = &self.objects.buckets;
+        let work = &work;
         let checked = |live: LiveBucket| async move {
             let set = buckets.set_of(&live, &self.name.key).await?;
             if live.stamp.id != self.state.bucket_id || set.index() != self.set {
@@ -232,7 +233,8 @@ impl ExchangedVersion {
     ) -> Result<bool, StoreError> {
         let old = &self.found.candidate;
         let meta = ObjectMeta { remote: Some(Box::new(remote)), ..self.state.meta.clone() };
-        let (metadata, with_body): (&Bytes, _) = (&meta.to_bytes(), &with_body);
+        let metadata = &meta.to_bytes();
+        let with_body = &with_body;
         self.as_owner(|set, stamp| async move {
             ensure_event(set, stamp, self.key(), old).await?;
             let draft = Draft::record(self.objects.sets.draw_operation(), metadata.clone());
@@ -252,7 +254,7 @@ impl ExchangedVersion {
 
 #[dyn_async]
 impl FoundBody for ExchangedVersion {
-    fn state(&self) -> &BodyState {
+    fn state(&self) -> &FoundState {
         &self.state
     }
 

@@ -22,7 +22,7 @@ use crate::cluster::AdminView;
 /// The number of versions that are located or healed concurrently.
 const LOCATED_AT_ONCE: usize = 8;
 
-type VersionName = (Bytes, VersionId);
+type KeyAndVersion = (Bytes, VersionId);
 
 pub(super) struct HealWork {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -79,14 +79,14 @@ impl HealWork {
         &self,
         run: &mut JobRun,
         bucket: &str,
-        names: Vec<VersionName>,
+        names: Vec<KeyAndVersion>,
     ) -> Result<Vec<Value>, StoreError> {
         let before = self.locate_all(bucket, names.clone()).await?;
         let is_dry = run.job.argument(DRY_RUN) == "true";
         // Also heal versions that look intact: `locate` omits delete markers and some parts.
         let mut failures = self.heal_all(bucket, if is_dry { Vec::new() } else { names }).await?;
         let short = before.iter().filter(|(_, object)| !is_whole(object));
-        let short: Vec<VersionName> = short.map(|(name, _)| name.clone()).collect();
+        let short: Vec<KeyAndVersion> = short.map(|(name, _)| name.clone()).collect();
         let after: BTreeMap<_, _> = self.locate_all(bucket, short).await?.into_iter().collect();
         let mut items = Vec::new();
         for (name, old) in &before {
@@ -115,9 +115,9 @@ impl HealWork {
     async fn heal_all(
         &self,
         bucket: &str,
-        names: Vec<VersionName>,
-    ) -> Result<BTreeMap<VersionName, String>, StoreError> {
-        let heal = |name: VersionName| async move {
+        names: Vec<KeyAndVersion>,
+    ) -> Result<BTreeMap<KeyAndVersion, String>, StoreError> {
+        let heal = |name: KeyAndVersion| async move {
             match self.view.heal_version(bucket, &name.0, name.1).await {
                 Ok(failure) => Ok(failure.map(|why| (name, why))),
                 Err(StoreError::NoSuchKey { .. }) => Ok(None),
@@ -133,9 +133,9 @@ impl HealWork {
     async fn locate_all(
         &self,
         bucket: &str,
-        names: Vec<VersionName>,
-    ) -> Result<Vec<(VersionName, ObjectView)>, StoreError> {
-        let locate = |name: VersionName| async move {
+        names: Vec<KeyAndVersion>,
+    ) -> Result<Vec<(KeyAndVersion, ObjectView)>, StoreError> {
+        let locate = |name: KeyAndVersion| async move {
             match self.view.locate(bucket, &name.0, Some(name.1)).await {
                 Ok(object) => Ok(Some((name, object))),
                 Err(StoreError::NoSuchKey { .. }) => Ok(None),
