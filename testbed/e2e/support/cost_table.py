@@ -55,8 +55,8 @@ def served_operations() -> set[str]:
 
 def served_hub_operations() -> set[str]:
     """The variants of the enums into which the hub parses a path."""
-    source = "".join((ROOT / f"crates/features/hub/src/{it}.rs").read_text() for it in ("route", "push/route"))
-    bodies = re.findall(r"enum (?:RepoOperation|PushRoute|PushOperation) \{$(.*?)^\}", source, re.M | re.S)
+    source = "".join(path.read_text() for path in (ROOT / "crates/features/hub/src").rglob("route.rs"))
+    bodies = re.findall(r"enum (?:\w+Operation|PushRoute) \{$(.*?)^\}", source, re.M | re.S)
     return set(re.findall(r"^    (\w+)(?:,| \{)", "".join(bodies), re.M))
 
 

@@ -81,13 +81,17 @@ def read_tensors(model: Path) -> Iterator[tuple[str, list[int], int, bytes]]:
             yield name, shape, BF16, values.tobytes()
 
 
-def write_gguf(model: Path, target: Path) -> None:
-    metadata = read_metadata(model)
-    tensors = list(read_tensors(model))
-    head = b"GGUF" + struct.pack("<IQQ", 3, len(tensors), len(metadata))
+def encode_header(metadata: dict[str, object], tensor_count: int = 0) -> bytes:
+    head = b"GGUF" + struct.pack("<IQQ", 3, tensor_count, len(metadata))
     for key, value in metadata.items():
         kind, encoded = encode(value)
         head += encode(key)[1] + struct.pack("<I", kind) + encoded
+    return head
+
+
+def write_gguf(model: Path, target: Path, more_metadata: dict[str, object] | None = None) -> None:
+    tensors = list(read_tensors(model))
+    head = encode_header(read_metadata(model) | (more_metadata or {}), len(tensors))
     offset = 0
     for name, shape, kind, content in tensors:
         head += encode(name)[1] + struct.pack(f"<I{len(shape)}QIQ", len(shape), *reversed(shape), kind, offset)

@@ -108,6 +108,8 @@ class GrowingHub:
         }
         for name, request in requests.items():
             yield Probe("Hub", name, partial(self.count_read, *request))
+        for name, path in {"Ping": "", "SignIn": "token"}.items():
+            yield Probe("Hub", name, partial(self.node.count, partial(self.hub.request, "GET", f"/v2/{path}")))
         existing = {"organization": "o", "name": "m"}
         yield Probe("Hub", "CreateRepository", partial(self.count, "POST", "api/repos/create", existing, 409))
 

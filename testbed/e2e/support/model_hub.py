@@ -47,7 +47,8 @@ class HubClient:
         """Does not follow redirects."""
         authorization = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         with closing(http.client.HTTPConnection(urlsplit(self.node).netloc, timeout=60)) as connection:
-            connection.request(method, f"/_hub/{path.removeprefix('/_hub/')}", body, authorization | (headers or {}))
+            target = path if path.startswith(("/_hub/", "/v2/")) else f"/_hub/{path}"
+            connection.request(method, target, body, authorization | (headers or {}))
             response = connection.getresponse()
             return Reply(response.status, response.headers, response.read())
 

@@ -130,6 +130,7 @@ def test_repositories_are_searched_and_a_commit_shows_all_its_files(tab, cluster
     expect(tab.page.locator(".markdown")).to_have_text("Hello")
     tab.click("Load")
     tab.sees(f'revision="{commit}"')
+    expect(tab.page.get_by_label("Image volume", exact=True)).to_have_value(re.compile(f"/shown/model:{commit}-tar$"))
     tab.check_accessibility()
     tab.submit("Close")
     tab.page.get_by_role("link", name="Files").click()

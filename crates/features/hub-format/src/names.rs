@@ -188,6 +188,12 @@ impl Repository {
         self.files_prefix(".untagged") + commit
     }
 
+    /// The key of an image of the registry. Its `path` is the commit, a slash and a name.
+    #[must_use]
+    pub fn image_key(&self, path: &str) -> String {
+        self.files_prefix(".images") + path
+    }
+
     /// The key of a writer's hold, or of a sweep's lock.
     #[must_use]
     pub fn lock_key(&self, name: &str) -> String {

@@ -124,6 +124,7 @@ impl RepoMove<'_> {
         let Self { from, to, .. } = *self;
         self.claim().await?;
         self.copy_commits().await?;
+        self.copy_images().await?;
         let lock = SweepLock::new(from)?;
         let finishing = async {
             cancel_holds(from).await?;
@@ -226,6 +227,17 @@ impl RepoMove<'_> {
         for (commit, seconds) in read_untagged(from).await? {
             if copied.get(&commit).is_none_or(|known| *known < seconds) {
                 to.put(&to.repository.untagged_key(&commit), seconds.to_string().into()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Without these, a client that has pinned a digest could not pull it.
+    async fn copy_images(&self) -> Result<(), CallError> {
+        let Self { from, to, .. } = *self;
+        for image in from.list(&from.repository.image_key("")).await? {
+            if let Some((_, json)) = from.read(&from.repository.image_key(&image.path)).await? {
+                to.put(&to.repository.image_key(&image.path), json).await?;
             }
         }
         Ok(())
@@ -350,6 +362,7 @@ async fn remove_everything(repo: RepoStore<'_>) -> Result<(), CallError> {
     delete_below(repo, &repo.repository.tag_key("")).await?;
     remove_revisions(repo, &read_revisions(repo).await?).await?;
     delete_below(repo, &crate::chunk_list_key(repo.repository, "")).await?;
+    delete_below(repo, &repo.repository.image_key("")).await?;
     delete_below(repo, &repo.repository.untagged_key("")).await
 }
 

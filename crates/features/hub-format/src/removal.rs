@@ -341,7 +341,26 @@ async fn unpublish(
             repo.delete(&repo.repository.untagged_key(&object.path)).await?;
         }
     }
+    if !commits.is_empty() {
+        delete_images(repo).await?;
+    }
     Ok(unsaved)
+}
+
+/// Deletes the registry's images of commits without a list. That includes those of plain
+/// directories, which the next pull of a tag builds again.
+async fn delete_images(repo: RepoStore<'_>) -> Result<(), CallError> {
+    let images = repo.list(&repo.repository.image_key("")).await?;
+    if images.is_empty() {
+        return Ok(());
+    }
+    let published = repo.list_names().await?.commits;
+    for image in images {
+        if !image.path.split_once('/').is_some_and(|(commit, _)| published.contains(commit)) {
+            repo.delete(&repo.repository.image_key(&image.path)).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn finish_removal(

@@ -120,12 +120,7 @@ impl HubClient {
 
     /// The URL of `path` at the address that the client has used.
     pub(crate) fn url(&self, path: &str) -> HubResult<String> {
-        let header = |name: &str| self.request.headers.get(name)?.to_str().ok();
-        let host = header("host").or(self.request.uri.authority().map(Authority::as_str));
-        let host = host.ok_or_else(|| HubError::bad_request("the request has no Host"))?;
-        let scheme = header("x-forwarded-proto").or(header(SCHEME_HEADER));
-        let is_tls = scheme.is_some_and(|scheme| scheme.starts_with("https"));
-        Ok(format!("{}://{host}{path}", if is_tls { "https" } else { "http" }))
+        absolute_url(&self.request, path)
     }
 
     /// Like [`Self::url`], with a token of the caller that is valid only for this path.
@@ -168,6 +163,16 @@ impl HubStore for HubClient {
     fn stores_by_content(&self) -> bool {
         self.bucket.stores_by_content()
     }
+}
+
+/// The URL of `path` at the address to which a request was sent.
+pub(crate) fn absolute_url(request: &Parts, path: &str) -> HubResult<String> {
+    let header = |name: &str| request.headers.get(name)?.to_str().ok();
+    let host = header("host").or(request.uri.authority().map(Authority::as_str));
+    let host = host.ok_or_else(|| HubError::bad_request("the request has no Host"))?;
+    let scheme = header("x-forwarded-proto").or(header(SCHEME_HEADER));
+    let is_tls = scheme.is_some_and(|scheme| scheme.starts_with("https"));
+    Ok(format!("{}://{host}{path}", if is_tls { "https" } else { "http" }))
 }
 
 pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {

@@ -101,7 +101,7 @@ fn has_file(client: &HubClient, file: &CommitFile) -> bool {
     tags.any(|tag| tag == "*" || tag.trim_start_matches("W/") == quoted_hash(file))
 }
 
-async fn read(
+pub(crate) async fn read(
     access: &RepoAccess<'_>,
     snapshot: &Arc<RepoSnapshot>,
     path: &str,

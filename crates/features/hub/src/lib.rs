@@ -15,11 +15,13 @@
 //! | `client` | tokens, and requests to the gateway |
 //! | `bucket` | the hub's own requests to the gateway |
 //! | `names` | finding a repository by its name in any letter case, or by an alias |
+//! | `finding` | from a route to its revision, here or upstream |
 //! | `revisions` | from a revision's name to its files, with a cache |
 //! | `download`, `range` | HEAD and GET of a file |
 //! | `view` | the directories of commits, as S3 clients see them |
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `push` | uploads and commits of clients |
+//! | `registry` | the models as images, for Ollama, oras and container runtimes |
 //! | `xet` | the access to Xet's services, and downloads above 50 GB |
 //! | `listing`, `history` | the lists of repositories, and of a revision's commits |
 //! | `retry` | the status that makes a client retry |
@@ -29,6 +31,7 @@
 mod bucket;
 mod client;
 mod download;
+mod finding;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -39,6 +42,7 @@ mod names;
 mod pull;
 mod push;
 mod range;
+mod registry;
 mod response;
 mod retry;
 mod revisions;

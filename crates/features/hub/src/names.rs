@@ -14,9 +14,19 @@ pub(crate) async fn locate(
     bucket: &ServedBucket,
     name: &Repository,
 ) -> Result<(Repository, RepoOrigin), CallError> {
+    Ok(locate_with_spellings(bucket, name).await?.0)
+}
+
+/// Also returns the [`spellings`] of a name that has no repository.
+async fn locate_with_spellings(
+    bucket: &ServedBucket,
+    name: &Repository,
+) -> Result<((Repository, RepoOrigin), Vec<Repository>), CallError> {
     let own = bucket.repository(name).origin().await?;
+    let mut spelled = Vec::new();
     if own == RepoOrigin::Absent {
-        let mut others = spellings(bucket, name).await?;
+        spelled = spellings(bucket, name).await?;
+        let mut others = spelled.clone();
         match bucket.repository(name).read_alias().await {
             Err(error) if error.has_code("NoSuchBucket") => {}
             alias => others.extend(alias?),
@@ -24,11 +34,11 @@ pub(crate) async fn locate(
         for other in others {
             let found = bucket.repository(&other).origin().await?;
             if found != RepoOrigin::Absent {
-                return Ok((other, found));
+                return Ok(((other, found), spelled));
             }
         }
     }
-    Ok((name.clone(), own))
+    Ok(((name.clone(), own), spelled))
 }
 
 /// Like [`locate`], and also finds a repository by a name that it had before a move. Only reads do
@@ -37,11 +47,16 @@ pub(crate) async fn follow_moves(
     bucket: &ServedBucket,
     name: &Repository,
 ) -> Result<(Repository, RepoOrigin), CallError> {
-    let found = locate(bucket, name).await?;
+    let (found, spelled) = locate_with_spellings(bucket, name).await?;
     if is_in_use(bucket, &found.0, found.1).await? {
         return Ok(found);
     }
     let mut next = read_other_name(bucket.repository(name), &name.moved_key()).await?;
+    for old in spelled.iter().filter(|it| *it != name) {
+        if next.is_none() {
+            next = read_other_name(bucket.repository(old), &old.moved_key()).await?;
+        }
+    }
     if next.is_none() {
         next = bucket.repository(name).read_alias().await?;
     }

@@ -16,6 +16,8 @@ use serde_json::json;
 /// Keeps a response's headers within the 4 KiB that nginx accepts by default.
 const HEADER_CHARACTERS_MAX: usize = 2_400;
 
+pub(crate) const HUB_IS_OFF: &str = "the model hub is off; set HOLDFAST_HUB_BUCKET on every node";
+
 /// The body of a response of the hub.
 pub type HubBody = UnsyncBoxBody<Bytes, StreamFailure>;
 

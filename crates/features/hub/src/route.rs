@@ -7,10 +7,13 @@ use http::{HeaderValue, Method, Request};
 /// The start of every path of the hub. No bucket can have the name `_hub`.
 pub(crate) const ROOT: &str = "/_hub/";
 
-/// Whether a path-style request is for the hub.
+/// The start of every path of the registry. It is too short for a bucket's name.
+pub(crate) const REGISTRY_ROOT: &str = "/v2/";
+
+/// Whether a path-style request is for the hub, which includes its registry.
 #[must_use]
 pub fn is_hub_path(path: &str) -> bool {
-    path.starts_with(ROOT)
+    path.starts_with(ROOT) || path.starts_with(REGISTRY_ROOT)
 }
 
 /// The scheme that the client has used with the first process of Holdfast, which may be a cache.

@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use holdfast_hub_format::{HubStore as _, RepoKind, Repository, is_revision, list_tags};
-use holdfast_macros::dyn_async;
+use holdfast_hub_format::{HubStore as _, RepoKind, is_revision};
 use holdfast_s3_gateway::{GatewayService, hub_bucket::ViewFactory, view::BucketView};
 use holdfast_types::seam::Clock;
 use http::{Method, Request, Response, StatusCode, request::Parts};
@@ -16,10 +15,12 @@ use serde_json::{Value, json};
 use crate::{
     bucket::ServedBucket,
     client::HubClient,
-    download, history, info, listing, names,
+    download,
+    finding::{RepoRequest, RouteTarget},
+    history, info, listing,
     pull::{
         cleanup::FetchCleanup,
-        lookup, owner,
+        owner,
         peers::PEER_PATH,
         pruning::HubPruning,
         state::{HubConfig, HubNode},
@@ -29,9 +30,10 @@ use crate::{
         self, discard_body, expiry::PushExpiry, memory::PushMemory, route::PushRoute,
         space::StagedUsage,
     },
-    response::{HubBody, HubError, HubResult, json_response, set_header},
-    revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
-    route::{ROOT, RepoOperation, RepoRoute, form_values, is_set},
+    registry::{self, ImageStore, ModelRegistry},
+    response::{HUB_IS_OFF, HubBody, HubError, HubResult, json_response, set_header},
+    revisions::SnapshotCache,
+    route::{REGISTRY_ROOT, ROOT, RepoOperation, RepoRoute, form_values, is_set},
     tree,
     view::CommitView,
     xet,
@@ -47,6 +49,7 @@ pub struct Hub {
     /// `None` if the hub is off.
     node: Option<Arc<HubNode>>,
     cache: Arc<SnapshotCache>,
+    registry: Option<ModelRegistry>,
     push_memory: PushMemory,
     /// The gateway refers to it weakly, because it holds the gateway.
     _bystander: Arc<Bystander>,
@@ -68,19 +71,6 @@ impl Bystander {
         self.nodes.lock().push(node.clone());
         Arc::new(CommitView::new(&node, Arc::default()))
     }
-}
-
-/// A request about a repository.
-struct RepoRequest<'a> {
-    client: &'a HubClient,
-    node: &'a Arc<HubNode>,
-    cache: &'a SnapshotCache,
-}
-
-/// What a request is about, once its repository has been found.
-enum RouteTarget {
-    Revision(Arc<RepoSnapshot>),
-    Json(String),
 }
 
 impl Hub {
@@ -115,7 +105,11 @@ impl Hub {
         let cache = Arc::<SnapshotCache>::default();
         let view = node.as_ref().map(|node| CommitView::new(node, cache.clone()));
         hub_buckets.install(view.map(|view| Arc::new(view) as Arc<dyn BucketView>), factory);
-        Self { node, cache, push_memory, _bystander: bystander }
+        let registry = node.clone().map(|node| {
+            let images = Arc::new(ImageStore::new(node.clone()));
+            ModelRegistry { node, cache: cache.clone(), images }
+        });
+        Self { node, cache, registry, push_memory, _bystander: bystander }
     }
 
     /// The operations for the admin API; `None` if the hub is off.
@@ -128,8 +122,11 @@ impl Hub {
     pub fn handle(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<HubBody>> {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
-            let response = self.route(parts, body).await;
-            let mut response = response.unwrap_or_else(HubError::into_response);
+            let mut response = if parts.uri.path().starts_with(REGISTRY_ROOT) {
+                Box::pin(registry::serve(self.registry.as_ref(), parts, body)).await
+            } else {
+                self.route(parts, body).await.unwrap_or_else(HubError::into_response)
+            };
             set_header(&mut response, "x-content-type-options", "nosniff");
             // A proxy that compresses a file hides its length from the client.
             set_header(&mut response, "cache-control", "no-store, no-transform");
@@ -140,8 +137,7 @@ impl Hub {
     async fn route(&self, parts: Parts, mut body: Incoming) -> HubResult {
         let Some(node) = &self.node else {
             // Clients report other codes as a network problem.
-            let message = "the model hub is off; set HOLDFAST_HUB_BUCKET on every node";
-            return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message));
+            return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", HUB_IS_OFF));
         };
         let bucket = &node.bucket;
         let uri = parts.uri.clone();
@@ -171,7 +167,7 @@ impl Hub {
         let client = HubClient::authenticate(bucket.clone(), parts).await?;
         let request = RepoRequest { client: &client, node, cache: &self.cache };
         match (route, path.split('/').collect::<Vec<_>>().as_slice()) {
-            (Some(route), _) => request.serve(route, body).await,
+            (Some(route), _) => serve_repository(&request, route, body).await,
             (None, ["api", "holdfast"]) => {
                 let version = if bucket.stores_by_content() { 3 } else { 2 };
                 let json = json!({ "bucket": bucket.name, "list_version": version });
@@ -199,85 +195,39 @@ impl Hub {
     }
 }
 
-impl RepoRequest<'_> {
-    async fn serve(&self, mut route: RepoRoute, body: Incoming) -> HubResult {
-        let target = match self.find(&route).await {
-            Err(miss) if miss.is_miss() => Box::pin(self.find_elsewhere(&mut route, miss)).await,
-            target => target,
-        };
-        let snapshot = match target? {
-            RouteTarget::Revision(snapshot) => snapshot,
-            RouteTarget::Json(json) => return Ok(json_response(json)),
-        };
-        let RepoRoute { operation, repository, revision, path } = &route;
-        if snapshot.list_etag.is_some() && *operation != RepoOperation::Commits {
-            uses::note_use(self.node, repository, &snapshot.commit);
-        }
-        let access = self.access(repository);
-        let query = self.client.request.uri.query().unwrap_or_default();
-        match operation {
-            RepoOperation::File => download::serve(&access, &snapshot, revision, path).await,
-            RepoOperation::XetToken => {
-                let route = format!("xet-read/{}", snapshot.commit);
-                xet::describe_access(self.client, repository, &route, xet::READ_SECONDS)
-            }
-            RepoOperation::Xet => Box::pin(xet::download::serve(&access, &snapshot, path)).await,
-            RepoOperation::Commits => history::list(&access, &snapshot).await,
-            RepoOperation::Tree => tree::list(snapshot, path, is_set(query, "recursive")),
-            RepoOperation::PathsInfo => {
-                let paths = requested_paths(&read_body(body).await?)?;
-                let paths = paths.iter().map(|it| it.trim_matches('/')).collect();
-                Ok(json_response(tree::describe(&snapshot, &paths)))
-            }
-            _ => {
-                let fields = info::fields(&access, &snapshot).await?;
-                Ok(tree::info(&fields, snapshot, is_set(query, "blobs")))
-            }
-        }
+async fn serve_repository(
+    request: &RepoRequest<'_>,
+    mut route: RepoRoute,
+    body: Incoming,
+) -> HubResult {
+    let snapshot = match request.locate(&mut route).await? {
+        RouteTarget::Revision(snapshot) => snapshot,
+        RouteTarget::Json(json) => return Ok(json_response(json)),
+    };
+    let RepoRoute { operation, repository, revision, path } = &route;
+    if snapshot.list_etag.is_some() && *operation != RepoOperation::Commits {
+        uses::note_use(request.node, repository, &snapshot.commit);
     }
-
-    #[dyn_async]
-    async fn find(&self, route: &RepoRoute) -> HubResult<RouteTarget> {
-        let access = self.access(&route.repository);
-        let only_path = (route.operation == RepoOperation::File).then_some(&*route.path);
-        match route.operation {
-            RepoOperation::Refs => describe_refs(&access).await.map(RouteTarget::Json),
-            RepoOperation::AuthCheck => {
-                access.check_visible().await.map(|()| RouteTarget::Json("{}".to_owned()))
-            }
-            _ => access.resolve(&route.revision, only_path).await.map(RouteTarget::Revision),
+    let access = request.access(repository);
+    let query = request.client.request.uri.query().unwrap_or_default();
+    match operation {
+        RepoOperation::File => download::serve(&access, &snapshot, revision, path).await,
+        RepoOperation::XetToken => {
+            let route = format!("xet-read/{}", snapshot.commit);
+            xet::describe_access(request.client, repository, &route, xet::READ_SECONDS)
         }
-    }
-
-    /// Tries the repository's other names, and then upstream. It changes `route` to the repository
-    /// that it finds, and the caller's permissions are checked against that repository.
-    async fn find_elsewhere(
-        &self,
-        route: &mut RepoRoute,
-        mut miss: HubError,
-    ) -> HubResult<RouteTarget> {
-        let bucket = &self.client.bucket;
-        let (repository, origin) = names::follow_moves(bucket, &route.repository).await?;
-        if repository != route.repository {
-            route.repository = repository;
-            miss = match self.find(route).await {
-                Err(miss) if miss.is_miss() => miss,
-                target => return target,
-            };
+        RepoOperation::Xet => Box::pin(xet::download::serve(&access, &snapshot, path)).await,
+        RepoOperation::Commits => history::list(&access, &snapshot).await,
+        RepoOperation::Tree => tree::list(snapshot, path, is_set(query, "recursive")),
+        RepoOperation::PathsInfo => {
+            let paths = requested_paths(&read_body(body).await?)?;
+            let paths = paths.iter().map(|it| it.trim_matches('/')).collect();
+            Ok(json_response(tree::describe(&snapshot, &paths)))
         }
-        let pulled = lookup::pull_revision(
-            self.node,
-            self.client,
-            (&route.repository, origin),
-            &route.revision,
-        );
-        route.repository = pulled.await?.ok_or(miss)?;
-        self.find(route).await
-    }
-
-    fn access<'a>(&'a self, repository: &'a Repository) -> RepoAccess<'a> {
-        let Self { client, node, cache } = *self;
-        RepoAccess { client, repository, cache, clock: &*client.bucket.clock, node }
+        _ => {
+            let fields = info::fields(&access, &snapshot).await?;
+            Ok(tree::info(&fields, snapshot, is_set(query, "blobs")))
+        }
     }
 }
 
@@ -288,22 +238,6 @@ fn describe_caller(client: &HubClient) -> HubResult {
     let token = json!({ "displayName": format!("holdfast-{name}"), "role": role });
     let auth = json!({ "type": "access_token", "accessToken": token });
     Ok(json_response(json!({ "type": "user", "name": name, "orgs": [], "auth": auth }).to_string()))
-}
-
-/// Lists a repository's branches and tags. A plain directory can change, so it is a branch.
-async fn describe_refs(access: &RepoAccess<'_>) -> HubResult<String> {
-    let named = access.named_commits().await?;
-    let fixed = list_tags(access.client.bucket.repository(access.repository)).await?;
-    let mut branches = Vec::new();
-    let mut tags = Vec::new();
-    for (name, commit) in named {
-        let is_tag = fixed.contains(&name);
-        let full_name = format!("refs/{}/{name}", if is_tag { "tags" } else { "heads" });
-        let list = if is_tag { &mut tags } else { &mut branches };
-        list.push(json!({ "name": name, "ref": full_name, "targetCommit": commit }));
-    }
-    let json = json!({ "branches": branches, "tags": tags, "converts": [], "pullRequests": [] });
-    Ok(json.to_string())
 }
 
 async fn read_body(body: Incoming) -> HubResult<String> {

@@ -168,6 +168,19 @@ export function showSnippets({ repository, revision, prefix, unfetched_files }) 
     unfetched_files > 0
       ? h("p", {}, "For an S3 URL, first run ", pull, ".")
       : copyField("S3 URL", `s3://${session.hub_bucket}/${prefix}`),
+    !kind && registryFields(name, revision),
   ];
   openDialog(`Load ${name}`, content, { isWide: true });
+}
+
+/** @param {string} name @param {string} revision */
+function registryFields(name, revision) {
+  const { host, protocol } = new URL(s3Endpoint());
+  const image = `${host}/${name.toLowerCase()}:${revision}`;
+  const [insecure, plain] = protocol === "http:" ? [" --insecure", " --plain-http"] : ["", ""];
+  return [
+    copyField("Ollama, for GGUF files", `ollama pull${insecure} ${image}`),
+    copyField("oras", `oras pull${plain} ${image}`),
+    copyField("Image volume", `${image}-tar`),
+  ];
 }

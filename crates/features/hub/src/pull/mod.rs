@@ -47,7 +47,7 @@ pub(crate) mod pruning;
 mod pulls;
 mod reader;
 pub(crate) mod settings;
-mod shared_calls;
+pub(crate) mod shared_calls;
 pub(crate) mod space;
 pub(crate) mod state;
 pub(crate) mod stream;

@@ -22,7 +22,7 @@ struct SharedCall<T> {
     result: watch::Receiver<Option<(HubResult<T>, u64)>>,
 }
 
-pub(super) struct SharedCalls<T> {
+pub(crate) struct SharedCalls<T> {
     calls: Mutex<FifoCache<String, SharedCall<T>>>,
     running: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
@@ -32,7 +32,7 @@ pub(super) struct SharedCalls<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> SharedCalls<T> {
-    pub(super) fn new(
+    pub(crate) fn new(
         clock: Arc<dyn Clock>,
         wait_max: Duration,
         reuse_seconds: fn(&HubResult<T>) -> u64,
@@ -42,7 +42,7 @@ impl<T: Clone + Send + Sync + 'static> SharedCalls<T> {
         Self { calls, running, clock, wait_max, reuse_seconds }
     }
 
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &self,
         key: String,
         work: BoxFuture<'static, HubResult<T>>,
