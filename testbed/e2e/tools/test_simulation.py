@@ -18,6 +18,15 @@ REPLICATION_PATHS = [
     "replica too old",
     "resumed transfer",
 ]
+TIER_PATHS = ["tier read", "version in the tier", "version recalled", "tier orphan deleted"]
+RAREST_TIER_PATHS = [
+    "tier swap refused",
+    "tier copy expired",
+    "restored read",
+    "last copy kept",
+    "recall under faults",
+    "multipart transition",
+]
 QUICK_BUGS = [
     "ack-early",
     "read-below-quorum",
@@ -39,6 +48,7 @@ SLOW_BUGS = [
     "delete-needs-memory",
     "ceiling-ignored",
     "failed-rounds-forgotten",
+    "tier-frees-early",
 ]
 RECEIVER_BUGS = [
     "replica-age-ignored",
@@ -109,6 +119,19 @@ def test_more_seeds_pass_with_other_parities():
 
 
 @costly
+def test_a_faulty_tier_loses_nothing_and_is_left_empty():
+    summary = simulate("--seeds 2 --tiers --shapes 1x4")
+    assert all(summary["rare_paths"].get(path) for path in TIER_PATHS), summary
+
+
+@pytest.mark.long("CI runs one seed")
+@pytest.mark.timeout(3600)
+def test_more_seeds_with_a_tier_pass_and_reach_its_rare_paths():
+    simulate("--seeds 1 --tiers --twice")
+    summary = simulate("--seeds 3..60 --tiers")
+    assert all(summary["rare_paths"].get(path) for path in TIER_PATHS + RAREST_TIER_PATHS), summary
+
+
 def test_a_two_way_pair_converges_and_replays():
     summary = simulate("--seeds 1 --twice --replication two-way --shapes 1x4 --wan-faults late")
     assert summary["rare_paths"].get("replica echo") and summary["rare_paths"]["recovery point checked"], summary

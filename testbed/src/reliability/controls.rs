@@ -15,7 +15,7 @@ const REAL_SEEDS: u32 = 5;
 const SIMULATED_SEEDS: u32 = 300;
 
 /// Every bug, with the workloads and faults under which it shows. Others only take time.
-const CONTROLS: [(&str, &str); 31] = [
+const CONTROLS: [(&str, &str); 32] = [
     ("skip-log-sync", "powercut --runs 40"),
     ("skip-volume-sync", "powercut --runs 40"),
     (
@@ -98,6 +98,7 @@ const CONTROLS: [(&str, &str); 31] = [
         "repair-removes-lost",
         "simulate --shapes 1x4 --faults none --replication restore --wan-faults none",
     ),
+    ("tier-frees-early", "simulate --shapes 1x4 --faults none --tiers wrong-writes,down"),
 ];
 
 pub(super) fn bugs() -> impl Iterator<Item = &'static str> {

@@ -78,7 +78,9 @@ async fn run_phases(run: &TierRun) -> Result<()> {
     cluster.note("recovery");
     cluster.wait_healthy().await?;
     if run.plan.recalls_under_faults {
-        wait_for("the recall", async || audit::check_recalled(run).await).await?;
+        // A transition that was in progress may have ended behind the first job.
+        operator::insist(run, "recall").await?;
+        audit::check_recalled(run).await?;
         run.count("recall under faults", 1);
         operator::insist(run, "resume").await?;
     }
@@ -174,7 +176,7 @@ async fn remove_tier(run: &TierRun) -> Result<()> {
     ensure!(moved == 0 || !is_removed, "a tier with {moved} versions was removed");
     if !is_removed {
         operator::insist(run, "recall").await?;
-        wait_for("the recall", async || audit::check_recalled(run).await).await?;
+        audit::check_recalled(run).await?;
         operator::insist(run, "remove").await?;
     }
     run.count("version recalled", moved);
