@@ -1,4 +1,4 @@
-//! Reads the bodies in tiers for a salvage: from copies on this machine, or from the tiers' servers.
+//! Reads the bodies in tiers for a salvage: from local copies, or from the tiers' servers.
 
 use std::{
     cell::RefCell,
@@ -60,7 +60,8 @@ impl<'a> TierSources<'a> {
             let fix = format!("name the directory that contains {ROOT_PREFIX}ID");
             return Err(FatalError::new(cause, fix));
         }
-        let (copies, may_fetch) = (&args.tier_copy[..], args.fetch_tiers);
+        let copies = &args.tier_copy[..];
+        let may_fetch = args.fetch_tiers;
         let sources = Self { config, runtime, copies, may_fetch, servers: RefCell::default() };
         Ok((may_fetch || !copies.is_empty()).then_some(sources))
     }
@@ -71,9 +72,10 @@ impl<'a> TierSources<'a> {
         let bytes_of = |secret: &Option<NodeSecret>| Some(secret.as_ref()?.0.as_bytes().to_vec());
         let secrets =
             ClusterSecrets { current: bytes_of(&config.secret), old: bytes_of(&config.old_secret) };
-        let (key, _) = secrets.sealing_keys(kept).and_then(|keys| record.open_secret(&keys)).ok_or(
-            "cannot decrypt the tier's credentials; set HOLDFAST_CLUSTER_SECRET as it was on the nodes",
-        )?;
+        let (key, _) = secrets
+            .sealing_keys(kept)
+            .and_then(|keys| record.open_secret(&keys))
+            .ok_or("cannot decrypt its credentials; set HOLDFAST_CLUSTER_SECRET as on the nodes")?;
         let connector = config.connector().with_guard(config.outbound.clone());
         let clock = Arc::new(SystemClock::default());
         TierBucket::connect(connector, clock, record.id, &record.settings, &key)

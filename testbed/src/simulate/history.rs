@@ -127,7 +127,7 @@ impl History {
         Ok(())
     }
 
-    /// Checks one field of a version whose ID a client knows.
+    /// Checks one field of a version.
     pub(super) fn check_field(
         &self,
         name: &VersionName,
@@ -135,7 +135,12 @@ impl History {
         value: &str,
         horizons: Horizons,
     ) -> Result<()> {
-        let changes = Vec::from_iter(self.changes.values().filter(|it| it.name == *name));
+        let of = |name: &VersionName| {
+            Vec::from_iter(self.changes.values().filter(|it| it.name == *name))
+        };
+        let unanswered = VersionName { id: String::new(), ..name.clone() };
+        // Only a write without a response can have created a version that no change names.
+        let changes = Some(of(name)).filter(|it| !it.is_empty()).unwrap_or_else(|| of(&unanswered));
         self.require(name, &changes, field, value, horizons)
     }
 

@@ -278,7 +278,7 @@ impl Selection {
         anyhow::ensure!(
             (self.replication.is_empty() && self.tiers.is_empty())
                 || !self.faults.contains(&FaultKind::Corrupt),
-            "a run with --replication or --tiers does not corrupt drives; remove corrupt from --faults"
+            "--replication or --tiers does not corrupt drives; remove corrupt from --faults"
         );
         anyhow::ensure!(
             self.disasters.is_empty() || !self.shapes.contains(&PoolShape::OneByFour),

@@ -56,7 +56,7 @@ pub struct SalvageTotals {
 }
 
 impl SalvageTotals {
-    /// Whether nothing is lost, uncertain, unknown or left in a tier, and no encryption key is missing.
+    /// Whether nothing is lost, uncertain, unknown, left in a tier or without its key.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.lost + self.without_key + self.in_tier + self.uncertain + self.unknown == 0

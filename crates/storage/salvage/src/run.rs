@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Passes the stored bytes of a body to a sink.
-type BodyReader<'a> = &'a dyn Fn(PieceSink<'_>) -> Result<(), ExtractError>;
+type StoredBytes<'a> = &'a dyn Fn(PieceSink<'_>) -> Result<(), ExtractError>;
 
 /// What to salvage, and where to.
 pub struct SalvageOptions<'a> {
@@ -283,7 +283,7 @@ impl SalvagePass<'_> {
         let remote = ObjectMeta::from_bytes(&value.entry.metadata).ok().and_then(|it| it.remote);
         // During a restore, the drives have only the beginning of the body.
         if remote.as_ref().is_none_or(|remote| remote.is_local) {
-            let read: BodyReader<'_> = &|sink| read_entry(drives, value.set, &value.entry, sink);
+            let read: StoredBytes<'_> = &|sink| read_entry(drives, value.set, &value.entry, sink);
             match self.write_body(key, meta, paths, read) {
                 Err(ExtractError::Lost(_)) if remote.is_some() => {}
                 written => return written.map(Some),
@@ -291,7 +291,7 @@ impl SalvagePass<'_> {
         }
         let remote = remote.expect("a body that is only local has returned above");
         let bucket = self.buckets.name(key.bucket);
-        let read: BodyReader<'_> = &|sink| read_remote(tiers, &bucket, &remote, sink);
+        let read: StoredBytes<'_> = &|sink| read_remote(tiers, &bucket, &remote, sink);
         self.write_body(key, meta, paths, read).map(Some)
     }
 
@@ -301,7 +301,7 @@ impl SalvagePass<'_> {
         key: &RegisterKey,
         meta: &mut ObjectMeta,
         paths: &[String],
-        read: BodyReader<'_>,
+        read: StoredBytes<'_>,
     ) -> Result<String, ExtractError> {
         let object_key = meta.envelope().map(|envelope| self.keys.object_key(key, envelope));
         let object_key = object_key.transpose().map_err(ExtractError::NoKey)?;
@@ -434,7 +434,7 @@ impl SalvagePass<'_> {
         let id = format!("{}-{}", remote.moved_micros, remote.nonce);
         let paths = [generated_path("orphans", &name.bucket, &name.key, &id)];
         let tiers = self.tiers;
-        let read: BodyReader<'_> = &|sink| read_remote(tiers, &name.bucket, &remote, sink);
+        let read: StoredBytes<'_> = &|sink| read_remote(tiers, &name.bucket, &remote, sink);
         let written = self.write_body(&key, &mut meta, &paths, read);
         let (path, reason) = orphan_outcome(written, "it may be deleted or replaced")?;
         let mut line = metadata_fields(&meta);

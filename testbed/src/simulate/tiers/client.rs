@@ -145,7 +145,12 @@ impl<'a> TierClient<'a> {
 
     async fn copy(&mut self, source: &VersionName, size: u64) -> Result<()> {
         let name = self.draw_name(PLAIN);
-        let (values, mut headers) = self.draw_attributes(size);
+        let (mut values, mut headers) = self.draw_attributes(size);
+        // A copy of an encrypted version is encrypted too.
+        for change in self.run.history.borrow().changes.values().filter(|it| it.name == *source) {
+            let encryption = change.values.get(&Field::Encryption).filter(|it| !it.is_empty());
+            values.extend(encryption.map(|mode| (Field::Encryption, mode.clone())));
+        }
         let VersionName { bucket, key, id } = source;
         headers.push(("x-amz-copy-source", format!("/{bucket}/{key}?versionId={id}")));
         headers.push(("x-amz-tagging-directive", "REPLACE".to_owned()));
