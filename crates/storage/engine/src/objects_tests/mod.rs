@@ -39,6 +39,7 @@ mod overwritten_uploads;
 mod rebuild;
 mod redundancy;
 mod reencode;
+mod remote_bodies;
 mod replicas;
 mod sets;
 mod settings;
