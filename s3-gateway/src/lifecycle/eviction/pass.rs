@@ -45,7 +45,7 @@ pub(super) struct EvictionPass {
 
 /// What a pass has done.
 #[derive(Default)]
-pub(super) struct PassOutcome {
+pub(super) struct EvictionOutcome {
     pub(super) deleted_bytes: u64,
     /// The first deletion that failed, with its key.
     pub(super) failure: Option<String>,
@@ -62,10 +62,10 @@ impl EvictionPass {
 
     /// Deletes the objects that were written at or before `cutoff`, as long as the bucket is above
     /// its target. Without a cutoff, this only samples.
-    pub(super) async fn run(&self, cutoff: Option<u64>) -> Result<PassOutcome, StoreError> {
+    pub(super) async fn run(&self, cutoff: Option<u64>) -> Result<EvictionOutcome, StoreError> {
         let bucket = self.bucket.clone();
         let mut next = Some(ListObjects { bucket, limit: PAGE_KEYS_MAX, ..ListObjects::default() });
-        let mut outcome = PassOutcome::default();
+        let mut outcome = EvictionOutcome::default();
         let mut samples = AgeSamples::default();
         let mut group = Vec::new();
         while next.is_some() || !group.is_empty() {
@@ -79,7 +79,7 @@ impl EvictionPass {
             }
             group = listed?;
         }
-        Ok(PassOutcome { marks: samples.into_marks(), ..outcome })
+        Ok(EvictionOutcome { marks: samples.into_marks(), ..outcome })
     }
 
     /// Continues the listing `next`, and returns the objects up to the cutoff.
@@ -109,7 +109,7 @@ impl EvictionPass {
     async fn delete_group(
         &self,
         mut group: Vec<ListedObject>,
-        outcome: &mut PassOutcome,
+        outcome: &mut EvictionOutcome,
     ) -> Result<Vec<ListedObject>, StoreError> {
         if group.is_empty() {
             return Ok(group);
