@@ -21,10 +21,16 @@ PAGES = {
     "models": {},
     "model": {"name": "acme/encoder"},
     **{name: {} for name in ("overview", "drives", "pools", "caches", "repair", "jobs", "trace")},
-    **{name: {} for name in ("events", "replication", "kms", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("events", "replication", "tiers", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
-DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user", "events": "Add target"}
+DIALOGS = {
+    "object": "Share",
+    "settings": "Add policy",
+    "users": "Create user",
+    "events": "Add target",
+    "tiers": "Add tier",
+}
 
 
 @pytest.fixture(scope="module")
@@ -311,6 +317,17 @@ def test_bucket_quota(tab, cluster):
     tab.submit("Save")
     tab.sees("50% of 2.0 MiB")
     assert cluster.ask("bucket", "usage", "capped")[0]["quota_bytes"] == 2 << 20
+    tab.sees("Rejects writes")
+    for size in ("3", "4"):
+        tab.click("Edit quota")
+        box = tab.page.get_by_label("permanently delete the oldest objects")
+        assert box.is_checked() == (size == "4")
+        box.check()
+        tab.field("Size").fill(size)
+        tab.submit("Save")
+        tab.sees(f"of {size}.0 MiB")
+        tab.sees("Deletes the oldest objects")
+    assert cluster.ask("bucket", "usage", "capped")[0]["quota_evicts"]
     tab.click("Remove quota")
     tab.submit("Remove")
     tab.sees("Set quota")
