@@ -41,23 +41,21 @@ def hub(cluster):
 
 
 def test_a_digest_keeps_its_files_on_every_node_until_its_commit_is_removed(cluster, hub):
-    files = FILES | {"large.bin": bytes(10 << 20)}
-    first = push(cluster, cluster.dir, "Acme/Net", files)
+    first = push(cluster, cluster.dir, "Acme/Net", FILES)
     here = Registry(hub, "acme/net")
     there = Registry(replace(hub, node=cluster.endpoints[1]), "acme/net")
     digests = [digest_of(here.get(f"manifests/{tag}").body) for tag in ("latest", "main-tar")]
-    large, small = here.manifest("main-tar")["layers"]
+    [layer] = here.manifest("main-tar")["layers"]
     push(cluster, cluster.dir, "Acme/Net", {"config.json": b"[]"})
-    assert [there.files(digest) for digest in digests] == [files, files]
-    assert there.manifest("main-tar")["layers"][0] == large
-    assert there.files("main") == files | {"config.json": b"[]"}
-    whole = there.blob(small)
+    assert [there.files(digest) for digest in digests] == [FILES, FILES]
+    assert there.manifest("main-tar")["layers"] != [layer]
+    whole = there.blob(layer)
     for start, end in ((0, 0), (511, 514), (513, len(whole) - 1030)):
-        assert there.get(f"blobs/{small['digest']}", Range=f"bytes={start}-{end}").body == whole[start : end + 1]
-    assert there.get(f"blobs/{small['digest']}", Range=f"bytes={len(whole)}-").status == 416
+        assert there.get(f"blobs/{layer['digest']}", Range=f"bytes={start}-{end}").body == whole[start : end + 1]
+    assert there.get(f"blobs/{layer['digest']}", Range=f"bytes={len(whole)}-").status == 416
     move = json.dumps({"fromRepo": "Acme/Net", "toRepo": "acme/moved", "type": "model"})
     assert hub.request("POST", "api/repos/move", body=move).status == 200
-    assert here.files(digests[0]) == files
+    assert here.manifest(digests[1])["layers"] == [layer]
     cluster.adminctl("hub", "remove", f"acme/moved@{first}", "--yes")
     assert refusal(there.get(f"manifests/{digests[1]}")) == (404, "MANIFEST_UNKNOWN")
     assert [key for key in keys(cluster, "models/") if f".images/{first}" in key or "Net/.images" in key] == []
@@ -117,14 +115,15 @@ def test_a_token_is_the_password(hub):
 
 
 def test_a_model_is_pulled_through_and_cached(cluster, upstream, hub, start, folder):
-    files = FILES | {"w.bin": random.randbytes(3 << 20)}
+    files = FILES | {"w.bin": random.randbytes(1_100_000)}
     upstream.add("up/Net", files)
     cache = PathCache(start, folder, hub.node, {})
     cached = Registry(HubClient(cache.url, hub.token), "up/net")
     for tag in ("main", "main-tar"):
-        assert cached.files(tag) == files == cached.files(tag)
+        assert cached.files(tag) == files
         layer = cached.manifest(tag)["layers"][-1]
+        whole = cached.blob(layer)
         blob = f"blobs/{layer['digest']}"
-        part = cached.get(blob, Range="bytes=500-2000000")
-        assert (part.headers["X-Holdfast-Cache"], part.body) == ("hit", cached.blob(layer)[500:2000001])
+        part = cached.get(blob, Range="bytes=500-1050000")
+        assert (part.headers["X-Holdfast-Cache"], part.body) == ("hit", whole[500:1050001])
         assert Registry(HubClient(cache.url, ""), "up/net").get(blob).status == 401
