@@ -27,7 +27,9 @@ use super::{
     rule::VersionFacts,
     scans::{FinishedScan, LifecycleScans, active_rules, read_rules, scan_basis},
     schedule::{EarliestDue, Schedule},
-    transition::{self, MOVED, TransitionContext, TransitionPass, TransitionPlanner, UNMOVED},
+    transition::{
+        self, DamagedTiers, MOVED, TransitionContext, TransitionPass, TransitionPlanner, UNMOVED,
+    },
 };
 use crate::{
     activity::Activity,
@@ -118,7 +120,11 @@ impl JobWork for ExpiryWork {
 
     async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
         let now = run.job.argument(DUE_AT).parse().unwrap_or(0);
-        let pass = ExpiryPass { work: self.clone(), now };
+        let damaged = match (&self.transitions, self.kind) {
+            (Some(context), ExpiryKind::Rules) => context.find_damaged().await?,
+            _ => DamagedTiers::default(),
+        };
+        let pass = ExpiryPass { work: self.clone(), now, damaged };
         let outcome = match self.kind {
             ExpiryKind::Rules => pass.bucket(bucket, run).await,
             ExpiryKind::IdleUploads(expiry) => pass.idle_uploads(bucket, expiry, run).await,
@@ -154,6 +160,7 @@ fn record_failure(run: &mut JobRun, key: &[u8], error: StoreError) -> Result<(),
 struct ExpiryPass {
     work: ExpiryWork,
     now: u64,
+    damaged: DamagedTiers,
 }
 
 /// A bucket with its rules.
@@ -407,7 +414,9 @@ impl ExpiryPass {
                 is_marker: version.is_delete_marker,
                 ..VersionFacts::of(key, &version.meta)
             });
-            schedule.removing_rule_among(&facts.collect::<Vec<_>>(), at, listed, self.now).is_some()
+            let rule =
+                schedule.removing_rule_among(&facts.collect::<Vec<_>>(), at, listed, self.now);
+            rule.is_some() && !self.damaged.spares(versions, at)
         };
         let deleted = match *version {
             Some(version) => {
@@ -572,7 +581,7 @@ mod tests {
             day,
             kind: ExpiryKind::Rules,
         };
-        let pass = ExpiryPass { work, now: 9_000_000 };
+        let pass = ExpiryPass { work, now: 9_000_000, damaged: DamagedTiers::default() };
         let cases =
             [("a", false, false), ("b", true, false), ("c", false, true), ("d", true, true)];
         for (key, is_restored, is_anchored) in cases {

@@ -10,7 +10,10 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_engine_api::{
-    ObjectStore, StoreError, api::ListedVersion, meta::ObjectMeta, remote_body::VersionName,
+    ObjectStore, StoreError,
+    api::{KeyVersion, ListedVersion},
+    meta::ObjectMeta,
+    remote_body::VersionName,
     settings::BucketSettings,
 };
 use holdfast_jobs::JobRun;
@@ -76,6 +79,11 @@ impl TransitionContext {
         })
     }
 
+    pub(super) async fn find_damaged(&self) -> Result<DamagedTiers, StoreError> {
+        let tiers = self.tiers.list().await?.into_iter().filter(|tier| !tier.lost.is_empty());
+        Ok(DamagedTiers(tiers.map(|tier| tier.settings.name).collect()))
+    }
+
     /// Drops the transitions to tiers that take no versions, and returns whether there were any.
     pub(super) async fn drop_unusable(
         &self,
@@ -101,6 +109,20 @@ impl TransitionContext {
             run.report(MISSING_TIERS, format!("tier {name} does not exist; {advice}"));
         }
         !dropped.is_empty()
+    }
+}
+
+/// The tiers that have lost objects. They name only some, so all their objects are suspect.
+#[derive(Clone, Default)]
+pub(super) struct DamagedTiers(BTreeSet<String>);
+
+impl DamagedTiers {
+    /// Whether `versions[at]` may be the last readable one of its key (INV-VERSION-8).
+    pub(super) fn spares(&self, versions: &[KeyVersion], at: usize) -> bool {
+        let is_suspect = |version: &KeyVersion| {
+            version.meta.remote.as_ref().is_some_and(|it| !it.is_local && self.0.contains(&it.tier))
+        };
+        at > 0 && !versions[at].is_delete_marker && versions[..at].iter().all(is_suspect)
     }
 }
 

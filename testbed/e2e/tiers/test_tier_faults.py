@@ -7,9 +7,19 @@ import pytest
 from botocore.exceptions import ClientError
 from harness import shared, until
 from objects import listed
+from support.replication import create_versioned
 from support.s3_calls import read
 from support.sites import two_sites, wait_caught_up
-from support.tiers import TierServer, add_tier, move_all, run_lifecycle, set_transitions, storage_classes
+from support.tiers import (
+    TierServer,
+    add_tier,
+    move_all,
+    run_lifecycle,
+    set_transitions,
+    storage_classes,
+    tier_command,
+    tier_view,
+)
 
 pytestmark = pytest.mark.long("it waits for days to pass; CI reads a version whose remote object is lost")
 BODY = os.urandom(300_000)
@@ -104,6 +114,55 @@ def test_status_names_a_missing_object_before_a_client_reads_it(cluster, remote)
     server.s3.put_object(Bucket=remote_bucket, Key=key, Body=saved)
     assert read(s3, "data", "a") == BODY
     wait_problem(cluster, "tier-objects-lost", False)
+
+
+def test_a_loss_stays_reported_and_keeps_older_versions_until_it_is_repaired(cluster, remote):
+    s3, server = cluster.s3(), TierServer.of(remote)
+    tier, remote_bucket = add_tier(cluster, server)
+    create_versioned(s3, "data")
+    for key, body in [("a", b"older"), ("a", BODY), ("b", b"older"), ("b", b"newer")]:
+        s3.put_object(Bucket="data", Key=key, Body=body)
+    move_all(cluster, "data", tier)
+    [key] = server.bodies(remote_bucket)
+    saved = read(server.s3, remote_bucket, key)
+    server.s3.delete_object(Bucket=remote_bucket, Key=key)
+    wait_problem(cluster, "tier-objects-lost")
+    server.s3.put_object(Bucket=remote_bucket, Key=key, Body=b"")
+
+    def wait_versions(*expected):
+        until(f"only {expected} should be left", lambda: tuple(storage_classes(s3, "data")) == expected)
+
+    rule = {"Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
+    s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+    wait_versions(("a", tier), ("a", "STANDARD"), ("b", "STANDARD"))
+    until("a check should read it", lambda: any(it["is_corrupt"] for it in tier_view(cluster, tier)["lost"]))
+    server.s3.put_object(Bucket=remote_bucket, Key=key, Body=saved)
+    wait_versions(("a", tier), ("b", "STANDARD"))
+
+
+def test_status_names_an_object_that_the_tier_lists_and_refuses_to_return(cluster, remote):
+    s3, server = cluster.s3(2), TierServer.of(remote)
+    remote_bucket = server.new_bucket()
+    keys = "hot", "a-long-secret"
+    (remote.dir / "users").write_text(
+        json.dumps({"users": [{"accessKey": keys[0], "secretKey": keys[1], "policy": "readwrite"}]})
+    )
+    remote.adminctl("apply", remote.dir / "users")
+    tier_command(cluster, keys, "add", "WARM", f"{server.url}/{remote_bucket}")
+    s3.create_bucket(Bucket="data")
+    s3.put_object(Bucket="data", Key="a", Body=BODY)
+    move_all(cluster, "data", "WARM")
+    objects = f"arn:aws:s3:::{remote_bucket}/*"
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": objects}
+    server.s3.put_bucket_policy(
+        Bucket=remote_bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]})
+    )
+    with pytest.raises(ClientError, match="ServiceUnavailable.*AccessDenied"):
+        read(s3, "data", "a")
+    wait_problem(cluster, "tier-failing")
+    assert "cannot read data/a: AccessDenied" in tier_view(cluster, "WARM")["check_error"]
+    server.s3.delete_bucket_policy(Bucket=remote_bucket)
+    wait_problem(cluster, "tier-failing", False)
 
 
 def test_a_standby_gets_the_bytes_and_may_have_its_own_tier(remote):

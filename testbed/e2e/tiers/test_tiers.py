@@ -223,6 +223,9 @@ def test_unsuitable_tiers_are_refused(cluster, server, warm):
         ("STANDARD", f"/{warm}", server.keys, "STANDARD"),
     ]:
         assert message in tier_command(cluster, keys, "add", name, server.url + path, check=False).stderr, message
+    with_password = server.url.replace("//", "//hot:hidden@") + f"/{warm}"
+    refusal = tier_command(cluster, server.keys, "add", "NEW", with_password, check=False).stderr
+    assert "not of the form" in refusal and "hidden" not in refusal
     assert not tier_view(cluster, "NEW")
     elsewhere = server.url.replace("127.0.0.1", "localhost")
     assert "secret key" in cluster.adminctl("tier", "edit", "WARM", f"{elsewhere}/{warm}", check=False).stderr

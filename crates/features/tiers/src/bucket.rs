@@ -50,8 +50,9 @@ impl TierBucket {
         };
         let mut endpoints = Vec::new();
         for url in &settings.endpoints {
+            // The message leaves out the URL, which may have a password.
             let mut endpoint = S3Endpoint::new(url, credentials.clone(), clock.clone())
-                .ok_or_else(|| format!("{url} is not of the form http(s)://HOST[:PORT]"))?;
+                .ok_or("a server's address is not of the form http(s)://HOST[:PORT]")?;
             endpoint.is_virtual_hosted = settings.is_virtual_hosted;
             endpoints.push(endpoint);
         }

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, stream};
-use holdfast_engine_api::{StoreError, remote_body::VersionName};
+use holdfast_engine_api::StoreError;
 use holdfast_types::view::{TierCheckView, TierLossView, TierPhase};
 
 use crate::{
@@ -15,7 +15,6 @@ use crate::{
     error::TierError,
     format::RemoteId,
     moved::{MovedPages, MovedVersion},
-    names::parse_key,
     records::{LOSSES_MAX, TierState},
     restore::{self, ReturnKind},
     tiers::{TierLink, Tiers},
@@ -102,10 +101,8 @@ impl<'a> TierCheck<'a> {
         for bucket in &buckets {
             self.compare(bucket).await?;
         }
-        for loss in self.before.lost.clone().into_iter().filter(|it| it.is_corrupt) {
-            if self.is_still_lost(&loss).await? {
-                self.lost.push(loss);
-            }
+        for loss in self.before.lost.clone() {
+            self.check_again(&loss).await?;
         }
         if !self.is_abandoned() && tiers.obstacle(&link.record).await?.is_none() {
             let CheckTimes { began, keep, .. } = self.times;
@@ -229,20 +226,19 @@ impl<'a> TierCheck<'a> {
         Ok(())
     }
 
-    /// Whether a version that a read has reported as corrupt still exists, and is still corrupt.
-    async fn is_still_lost(&self, loss: &TierLossView) -> Result<bool, TierError> {
-        let (Some((id, _)), Ok(version)) = (parse_key(&loss.remote_key), loss.version.parse())
-        else {
-            return Ok(false);
-        };
-        let name =
-            VersionName { bucket: loss.bucket.clone(), key: loss.key.clone().into(), version };
-        let found = restore::find_moved(self.tiers, &name, id).await?;
-        let Some((_, remote)) = found.filter(|(_, it)| !it.is_local) else { return Ok(false) };
-        match self.link.bucket.verify(&name.bucket, &remote).await {
-            Err(error) if error.is_loss() => Ok(true),
-            outcome => outcome.map(|()| false),
+    /// Keeps an earlier loss until its version is gone or readable, even if the object is listed.
+    async fn check_again(&mut self, loss: &TierLossView) -> Result<(), TierError> {
+        if self.lost.iter().all(|it| it.remote_key != loss.remote_key)
+            && let Some((name, remote)) = restore::find_reported(self.tiers, loss).await?
+        {
+            match self.link.bucket.verify(&name.bucket, &remote).await {
+                Err(error) if error.is_loss() => {
+                    self.lost.push(self.link.loss((&name, &remote), &error));
+                }
+                outcome => outcome?,
+            }
         }
+        Ok(())
     }
 
     fn is_left_empty(&self) -> bool {

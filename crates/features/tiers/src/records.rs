@@ -95,12 +95,24 @@ pub(crate) struct TierState {
     pub(crate) check: Option<TierCheckView>,
     pub(crate) check_error: String,
     pub(crate) lost: Vec<TierLossView>,
+    /// A read that has failed without showing a loss. The probes repeat it until it succeeds.
+    pub(crate) failed_read: Option<FailedRead>,
     /// When the next check is due.
     pub(crate) due_micros: u64,
     /// Counts the requests for a check, so that a running check does not satisfy a later one.
     pub(crate) requests: u64,
     /// Since when the checks of a removed tier have found nothing.
     pub(crate) empty_since_micros: Option<u64>,
+}
+
+/// A place in a remote object that the tier's server has not returned.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FailedRead {
+    pub(crate) version: TierLossView,
+    pub(crate) offset: u64,
+    /// Empty until a probe has failed too.
+    pub(crate) error: String,
 }
 
 impl TierState {

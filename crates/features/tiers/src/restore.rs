@@ -19,10 +19,12 @@ use holdfast_engine_api::{
 use holdfast_jobs::retry_outages;
 use holdfast_remote::s3::part_bytes;
 use holdfast_services::tiers::RestoreOutcome;
+use holdfast_types::view::TierLossView;
 
 use crate::{
     error::TierError,
     format::{BLOCK_BYTES, RemoteId},
+    names::parse_key,
     tiers::{TierLink, Tiers},
 };
 
@@ -54,6 +56,21 @@ pub(crate) async fn find_moved(
         let remote = found.state().meta.remote.clone()?;
         (RemoteId::of(&remote) == id).then_some((found, *remote))
     }))
+}
+
+/// The version that a report names, if its only copy is still the reported remote object.
+pub(crate) async fn find_reported(
+    tiers: &Tiers,
+    report: &TierLossView,
+) -> Result<Option<(VersionName, RemoteBody)>, StoreError> {
+    let (Some((id, _)), Ok(version)) = (parse_key(&report.remote_key), report.version.parse())
+    else {
+        return Ok(None);
+    };
+    let key = report.key.clone().into();
+    let name = VersionName { bucket: report.bucket.clone(), key, version };
+    let found = find_moved(tiers, &name, id).await?;
+    Ok(found.map(|(_, remote)| (name, remote)).filter(|(_, remote)| !remote.is_local))
 }
 
 pub(crate) async fn request_restore(

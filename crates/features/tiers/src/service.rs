@@ -225,8 +225,10 @@ impl Tiers {
             return Ok(view);
         }
         let state = self.with_state(record.id, TierState::clone).await?;
+        let read_error = state.failed_read.map(|it| it.error).unwrap_or_default();
         let TierState { error, write_error, unsuitable, check, check_error, lost, .. } = state;
         let write_error = if unsuitable.is_empty() { write_error } else { unsuitable };
+        let check_error = if check_error.is_empty() { read_error } else { check_error };
         let pause = self.pause(record).await?;
         Ok(TierView { pause, error, write_error, check, check_error, lost, ..view })
     }

@@ -38,7 +38,9 @@ use crate::{
     bucket::TierBucket,
     error::{TierError, unavailable},
     format::RemoteId,
-    records::{RECORDS, STATES, TierRecord, TierRecords, TierState, TierStates, find_record},
+    records::{
+        FailedRead, RECORDS, STATES, TierRecord, TierRecords, TierState, TierStates, find_record,
+    },
 };
 
 pub(crate) const WORKER: &str = "tiers";
@@ -323,32 +325,52 @@ impl Tiers {
         Ok(self.pause(record).await?.map(TierPause::cause).or(backup))
     }
 
-    /// Opens a range of a version's stored bytes, and reports a loss that the read finds.
+    /// Opens a range of a version's stored bytes, and reports a failure of the tier.
     pub(crate) async fn read(
         &self,
         link: &Arc<TierLink>,
         (name, remote): (&VersionName, &RemoteBody),
         range: Range<u64>,
     ) -> Result<ByteStream, StoreError> {
+        let mut offset = range.start;
         let opened = link.bucket.open(&name.bucket, remote, range).await;
         let tiers = self.me.clone();
         let link = link.clone();
         let name = name.clone();
         let remote = remote.clone();
         let counters = link.load.counters.clone();
-        let report = move |error: TierError| {
+        let report = move |error: TierError, offset| {
             link.load.counters.failures.fetch_add(1, Relaxed);
-            if let Some(tiers) = tiers.upgrade().filter(|_| error.is_loss()) {
-                tiers.report_loss(remote.tier_id, link.loss((&name, &remote), &error));
+            let version = link.loss((&name, &remote), &error);
+            match tiers.upgrade() {
+                Some(tiers) if error.is_loss() => tiers.report_loss(remote.tier_id, version),
+                Some(tiers) => {
+                    let read = FailedRead { version, offset, error: String::new() };
+                    tiers.report_failed_read(remote.tier_id, read);
+                }
+                None => {}
             }
             error.of_tier(&remote.tier)
         };
-        let counted = opened.map_err(&report)?.map(move |chunk| {
-            let chunk = chunk.map_err(&report)?;
+        let counted = opened.map_err(|error| report(error, offset))?.map(move |chunk| {
+            let chunk = chunk.map_err(|error| report(error, offset))?;
+            offset += chunk.len() as u64;
             counters.read_bytes.fetch_add(chunk.len() as u64, Relaxed);
             Ok(chunk)
         });
         Ok(counted.boxed())
+    }
+
+    fn report_failed_read(self: Arc<Self>, id: u64, read: FailedRead) {
+        tokio::spawn(async move {
+            let is_wanted = |it: &TierState| it.error.is_empty() && it.failed_read.is_none();
+            if self.with_state(id, is_wanted).await == Ok(true) {
+                let add = |it: &mut TierState| _ = it.failed_read.get_or_insert(read.clone());
+                // The next read that fails tries again.
+                let _ = self.edit_state(id, &add).await;
+                self.wake_worker.notify_one();
+            }
+        });
     }
 
     fn report_loss(self: Arc<Self>, id: u64, loss: TierLossView) {

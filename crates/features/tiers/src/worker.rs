@@ -14,8 +14,9 @@ use crate::{
     claims,
     error::TierError,
     recall::RecallWork,
-    records::{TierRecord, TierRecords, TierState},
-    tiers::{Tiers, WORKER},
+    records::{FailedRead, TierRecord, TierRecords, TierState},
+    restore::find_reported,
+    tiers::{TierLink, Tiers, WORKER},
 };
 
 /// The pause between probes. It is shorter in tests, whose days are short.
@@ -98,12 +99,39 @@ impl TierWorker {
     async fn probe(&self, record: &TierRecord) -> Result<(), StoreError> {
         let tiers = &self.0;
         self.reseal(record).await?;
-        let error = match async { claims::probe(tiers, &*tiers.link(record).await?).await }.await {
+        let probe = async {
+            let link = tiers.link(record).await?;
+            claims::probe(tiers, &link).await?;
+            Ok(Box::pin(self.repeat_failed_read(&link)).await?)
+        };
+        let error = match probe.await {
             Ok(()) => return Ok(()),
             Err(TierError::Local(error)) => return Err(error),
             Err(error) => error.to_string(),
         };
         tiers.edit_state(record.id, &|state| state.error.clone_from(&error)).await
+    }
+
+    /// A server may list its objects and still refuse to return them, as after a change of its
+    /// policies or a loss of its drives.
+    async fn repeat_failed_read(&self, link: &Arc<TierLink>) -> Result<(), StoreError> {
+        let tiers = &self.0;
+        let id = link.record.id;
+        let Some(read) = tiers.with_state(id, |state| state.failed_read.clone()).await? else {
+            return Ok(());
+        };
+        let mut failed = None;
+        if let Some((name, remote)) = find_reported(tiers, &read.version).await? {
+            let offset = read.offset.min(remote.stored_bytes - 1);
+            if let Err(error) = link.bucket.open(&name.bucket, &remote, offset..offset + 1).await {
+                let error = format!("cannot read {}/{}: {error}", name.bucket, read.version.key);
+                failed = Some(FailedRead { error, ..read.clone() });
+            }
+        }
+        if failed == Some(read) {
+            return Ok(());
+        }
+        tiers.edit_state(id, &|state| state.failed_read.clone_from(&failed)).await
     }
 
     /// Stores a secret key again that an old cluster secret has encrypted.
