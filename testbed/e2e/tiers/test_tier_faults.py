@@ -157,7 +157,7 @@ def test_status_names_an_object_that_the_tier_lists_and_refuses_to_return(cluste
     server.s3.put_bucket_policy(
         Bucket=remote_bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]})
     )
-    with pytest.raises(ClientError, match="ServiceUnavailable.*AccessDenied"):
+    with pytest.raises(ClientError, match=r"ServiceUnavailable.*AccessDenied"):
         read(s3, "data", "a")
     wait_problem(cluster, "tier-failing")
     assert "cannot read data/a: AccessDenied" in tier_view(cluster, "WARM")["check_error"]
