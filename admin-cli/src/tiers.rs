@@ -9,6 +9,7 @@ use holdfast_types::view::{JobState, SecretText, TierPause, TierPhase, TierSetti
 
 use crate::{
     client::{Client, ClientError, routes},
+    confirm::confirm,
     jobs,
     tables::{bytes, format_timestamp, number, print, table},
 };
@@ -52,6 +53,9 @@ pub(crate) enum TierCommand {
     Resume {
         /// The tier.
         name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Remove a tier that has no versions and that no rule names.
     Remove {
@@ -104,7 +108,8 @@ pub(crate) async fn run(
             client.with_timeout(TRIAL_TIMEOUT).call(routes::TIER_CHECK, &[("name", &name)]).await?
         }
         TierCommand::Recall { name } => return recall(&client, &name, json).await,
-        TierCommand::Resume { name } => {
+        TierCommand::Resume { name, yes } => {
+            confirm_resume(&client, &name, yes).await?;
             client.with_timeout(TRIAL_TIMEOUT).call(routes::TIER_RESUME, &[("name", &name)]).await?
         }
         TierCommand::Remove { name, abandon } => {
@@ -113,6 +118,19 @@ pub(crate) async fn run(
         }
     };
     Ok((text, true))
+}
+
+/// A tier that is only read may have the last copies of objects.
+async fn confirm_resume(client: &Client, name: &str, yes: bool) -> Result<(), ClientError> {
+    let tiers = client.call(routes::TIERS, &[]).await?;
+    let is_named = |it: &&TierView| it.id == name || it.settings.name.eq_ignore_ascii_case(name);
+    let Some(pause) = tiers.iter().filter(is_named).find_map(|it| it.pause) else { return Ok(()) };
+    let effect = format!(
+        "Tier {name} is only read, because {}. Once it is resumed, the remote objects that this \
+         cluster does not use will be permanently deleted.",
+        pause.cause()
+    );
+    confirm(&effect, yes)
 }
 
 async fn store(

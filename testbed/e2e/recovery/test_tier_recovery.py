@@ -148,7 +148,7 @@ def test_a_drill_reads_the_tier_and_changes_nothing_in_it(live, tier, node):
     drill.s3().delete_object(Bucket="data", Key="deleted-in-the-drill")
     drill.put("only-in-the-drill", LARGE)
     until("it should say why it only reads", lambda: pause_of(drill) == "restored")
-    assert drill.admin("tier", "resume", "COLD").returncode == 1
+    assert drill.admin("tier", "resume", "COLD", "--yes").returncode == 1
     drill.admin("tier", "check", "COLD")
     time.sleep(SWEEP_SECONDS)
     assert keys_of(tier.s3()) == before
@@ -179,7 +179,7 @@ def test_a_restored_cluster_keeps_newer_remote_objects_until_the_tier_is_resumed
     copy = download(tier, folder / "download")
     result = Salvage([restored.data(0) / "0"], folder / "out", "--tier-copy", copy, env=SECRETS)
     assert {it["key"]: result.body(it) for it in result.problems} == later
-    assert start(restored).admin("tier", "resume", "COLD").returncode == 0
+    assert start(restored).admin("tier", "resume", "COLD", "--yes").returncode == 0
     until("the newer object should be deleted", lambda: len(remote_objects(tier)) == 1)
     restored.assert_contents(expected | moved(restored, restored.put("new", LARGE)))
 

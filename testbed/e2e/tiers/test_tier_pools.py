@@ -56,6 +56,8 @@ def test_the_last_copies_of_a_lost_pool_stay_until_the_tier_is_resumed(moved):
     time.sleep(SWEEP_SECONDS)
     assert len(left) < len(objects) <= len(bodies())
     assert json.loads(admin("--json", "tier", "list").stdout)[0]["pause"] == "loss"
-    admin("tier", "resume", "COLD")
+    assert "permanently deleted" in admin("tier", "resume", "COLD", check=False).stderr
+    assert json.loads(admin("--json", "tier", "list").stdout)[0]["pause"] == "loss"
+    admin("tier", "resume", "COLD", "--yes")
     until("the lost versions' objects should go", lambda: len(bodies()) == len(left))
     assert stored(site.s3()) == left

@@ -4,6 +4,8 @@
 //! the version that the object's label names, and deletes the object unless that version uses it or
 //! still could. The listings of the bucket thus decide only when an object is looked at.
 
+use holdfast_engine_api::remote_body::{FoundBody, VersionName};
+
 use crate::{
     error::TierError,
     format::RemoteId,
@@ -121,6 +123,15 @@ async fn prove_unused(
     entry: &RemoteEntry,
 ) -> Result<bool, TierError> {
     let label = link.bucket.label((bucket, entry.id), entry.size.unwrap_or(0)).await?;
+    let uses_it = |found: &dyn FoundBody| {
+        found.state().meta.remote.as_deref().is_some_and(|it| RemoteId::of(it) == entry.id)
+    };
+    // `drive accept` gives this name to a bucket whose record is lost.
+    let bucket = format!("recovered-{}", label.bucket_id);
+    let renamed = tiers.config.exchange.find(&VersionName { bucket, ..label.name.clone() }).await?;
+    if renamed.is_some_and(|found| uses_it(&*found)) {
+        return Ok(false);
+    }
     let Some(mut found) = tiers.config.exchange.find(&label.name).await? else {
         return Ok(true);
     };
@@ -132,7 +143,7 @@ async fn prove_unused(
         };
         found = sealed;
     }
-    Ok(found.state().meta.remote.as_deref().is_none_or(|it| RemoteId::of(it) != entry.id))
+    Ok(!uses_it(&*found))
 }
 
 #[cfg(test)]
