@@ -100,6 +100,18 @@ def test_policies_apply_and_a_digest_opens_no_other_repository(cluster, hub):
     assert refusal(hub.request("POST", "/v2/open/plain/blobs/uploads/")) == (405, "UNSUPPORTED")
 
 
+def test_an_image_that_does_not_fit_in_the_bucket_is_found_on_every_node(cluster, hub):
+    push(cluster, cluster.dir, "acme/full", {"w.bin": b"weights"})
+    there = Registry(replace(hub, node=cluster.endpoints[1]), "acme/full")
+    cluster.adminctl("bucket", "quota", "set", "hub", "1")
+    try:
+        digest = digest_of(Registry(hub, "acme/full").get("manifests/main-tar").body)
+    finally:
+        cluster.adminctl("bucket", "quota", "clear", "hub")
+    assert keys(cluster, "models/acme/full/.images/") == []
+    assert there.files(digest) == {"w.bin": b"weights"}
+
+
 def test_a_token_is_the_password(hub):
     nobody = replace(hub, token="")
 

@@ -22,6 +22,7 @@
 //! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `push` | uploads and commits of clients |
 //! | `registry` | the models as images, for Ollama, oras and container runtimes |
+//! | `image_format`, `known_images` | the document that describes an image, and those in memory |
 //! | `xet` | the access to Xet's services, and downloads above 50 GB |
 //! | `listing`, `history` | the lists of repositories, and of a revision's commits |
 //! | `retry` | the status that makes a client retry |
@@ -36,7 +37,9 @@ mod finding;
 #[doc(hidden)]
 pub mod fuzzing;
 mod history;
+mod image_format;
 mod info;
+mod known_images;
 mod listing;
 mod names;
 mod pull;

@@ -39,6 +39,10 @@ pub(super) enum OwnerCall {
     Used(BTreeMap<String, u64>),
     /// Asks when a repository's commits were last used.
     Uses(Repository),
+    /// Leaves the JSON of an image that cannot be stored.
+    KeepImage(Repository, String),
+    /// Asks the called node alone for the JSON of an image that has this digest.
+    Image(Repository, String),
     /// Asks for the fetches, pulls and stale tags of the called node alone.
     Status,
 }

@@ -27,6 +27,7 @@
 //! | `stream` | the response to a waiting client |
 //! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
 //! | `space`, `uses` | the keeper's work |
+//! | `unstored_images` | the registry's images that other processes remember |
 //! | `cache_pins` | the gateways' pins, which the keeper does not evict |
 //! | `pruning` | the worker that prunes by the operator's rule |
 //! | `operator` | the admin API's operations |
@@ -53,4 +54,5 @@ pub(crate) mod state;
 pub(crate) mod stream;
 pub(crate) mod tags;
 mod transfer;
+pub(crate) mod unstored_images;
 pub(crate) mod uses;

@@ -76,6 +76,13 @@ fn execute(
             OwnerCall::Release(name) => reply(&hub.claims.lock().remove(&name).is_some()),
             OwnerCall::Used(uses) => reply(&uses::record_uses(hub, uses).await?),
             OwnerCall::Uses(repository) => reply(&uses::uses_of(hub, &repository).await?),
+            OwnerCall::KeepImage(repository, json) => {
+                hub.images.adopt(&repository, &json);
+                reply(&())
+            }
+            OwnerCall::Image(repository, digest) => {
+                reply(&hub.images.describe(&repository, &digest))
+            }
             OwnerCall::Status => {
                 tags::drop_settled_tags(hub).await;
                 reply(&own_status(hub))

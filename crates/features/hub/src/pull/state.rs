@@ -31,6 +31,7 @@ use super::{
 };
 use crate::{
     bucket::ServedBucket,
+    known_images::KnownImages,
     response::{HubChunks, HubError, HubResult},
 };
 
@@ -181,6 +182,7 @@ pub struct HubNode {
     pub(super) pulls: Mutex<BTreeMap<String, (watch::Receiver<PullView>, u64)>>,
     /// The tags that fail to follow upstream, by the key of the tag's object.
     pub(super) stale_tags: Mutex<BTreeMap<String, StaleTag>>,
+    pub(crate) images: KnownImages,
 
     // The state of this process as the keeper, which grants space and records the uses of commits.
     /// The claims on space by name, each with its expiry by the monotonic clock.
@@ -275,6 +277,7 @@ impl HubNode {
             memory: Semaphore::new(config.budget_kib()),
             pulls: Mutex::default(),
             stale_tags: Mutex::default(),
+            images: KnownImages::new(),
             claims: Mutex::default(),
             granting: tokio::sync::Mutex::default(),
             uses: Mutex::default(),

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::{
-    format::{BlobSource, StoredImage, VERSION, digest_of},
-    layers::{LayerFiles, LayerPiece, OpenedCommit},
+use super::layers::{LayerPiece, OpenedCommit};
+use crate::{
+    image_format::{BlobSource, LayerFiles, StoredImage, VERSION, digest_of},
+    response::HubResult,
 };
-use crate::response::HubResult;
 
 const HASHES_AT_ONCE: usize = 4;
 

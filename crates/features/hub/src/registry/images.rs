@@ -5,21 +5,15 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_hub_format::{HubStore as _, Repository, is_full, replacing, short_hash};
-use holdfast_types::fifo_cache::FifoCache;
 use http::Method;
-use parking_lot::Mutex;
 
-use super::{format::StoredImage, layers::OpenedCommit, manifests, tags::ImageKind};
+use super::{layers::OpenedCommit, manifests, tags::ImageKind};
 use crate::{
     bucket::is_lost_race,
-    pull::{shared_calls::SharedCalls, state::HubNode},
+    image_format::StoredImage,
+    pull::{shared_calls::SharedCalls, state::HubNode, unstored_images},
     response::{HubError, HubResult},
 };
-
-const CACHE_BYTES: usize = 32 << 20;
-
-/// The memory of an entry of a cache, beside its texts.
-const ENTRY_BYTES: usize = 200;
 
 /// Building an image can mean fetching and hashing a whole model. That continues if the client
 /// gives up, so its next attempt finds the result.
@@ -27,21 +21,12 @@ const BUILD_WAIT: Duration = Duration::from_secs(6 * 3_600);
 
 pub(crate) struct ImageStore {
     node: Arc<HubNode>,
-    /// By the key of the image, even if it could not be stored.
-    images: Mutex<FifoCache<String, Arc<StoredImage>>>,
-    /// The key of an image, by its repository's prefix and one of its digests.
-    digests: Mutex<FifoCache<String, String>>,
     builds: SharedCalls<()>,
 }
 
 impl ImageStore {
     pub(crate) fn new(node: Arc<HubNode>) -> Self {
-        Self {
-            images: Mutex::new(FifoCache::new(CACHE_BYTES)),
-            digests: Mutex::new(FifoCache::new(CACHE_BYTES / 4)),
-            builds: SharedCalls::new(node.bucket.clock.clone(), BUILD_WAIT, |_| 0),
-            node,
-        }
+        Self { builds: SharedCalls::new(node.bucket.clock.clone(), BUILD_WAIT, |_| 0), node }
     }
 
     pub(super) async fn find_or_build(
@@ -65,7 +50,7 @@ impl ImageStore {
             let files = files.clone();
             let own_key = key.clone();
             let work = async move {
-                let image = match store.cached(&own_key) {
+                let image = match store.node.images.get(&own_key) {
                     Some(image) => image,
                     None => {
                         let earlier = store.read_all(&files.repository).await?;
@@ -75,29 +60,25 @@ impl ImageStore {
                 store.write(&files, image, etag.as_deref()).await
             };
             self.builds.run(call, Box::pin(work)).await?;
-            image = self.cached(&key);
+            image = self.node.images.get(&key);
         }
         let image = image.ok_or_else(|| HubError::unavailable("the node is busy; try again"))?;
-        for digest in image.blobs.keys() {
-            self.note_digest(repository, digest, &image);
-        }
+        self.node.images.note_digests(repository, &image);
         Ok(image)
     }
 
-    /// The image in which this node has last seen a digest.
-    pub(super) fn recent(&self, repository: &Repository, digest: &str) -> Option<Arc<StoredImage>> {
-        let key = self.digests.lock().get(&(repository.prefix() + digest))?.clone();
-        self.cached(&key)
-    }
-
-    pub(super) fn note_digest(&self, repository: &Repository, digest: &str, image: &StoredImage) {
-        let name = repository.prefix() + digest;
-        let key = image.key(repository);
-        let mut digests = self.digests.lock();
-        if digests.get(&name) != Some(&key) {
-            let bytes = ENTRY_BYTES + 2 * name.len() + key.len();
-            digests.insert(name, key, bytes);
+    /// The images with this digest that other nodes remember.
+    pub(super) async fn ask_others(
+        &self,
+        repository: &Repository,
+        digest: &str,
+    ) -> HubResult<Vec<Arc<StoredImage>>> {
+        let mut images = Vec::new();
+        for json in unstored_images::collect(&self.node, repository, digest).await? {
+            self.node.images.adopt(repository, &json);
+            images.extend(self.node.images.recent(repository, digest));
         }
+        Ok(images)
     }
 
     /// A repository's stored images, the newest last.
@@ -114,7 +95,7 @@ impl ImageStore {
         let mut images = Vec::new();
         for object in objects {
             let key = repository.image_key(&object.path);
-            images.extend(match self.cached(&key) {
+            images.extend(match self.node.images.get(&key) {
                 None => self.read(repository, &key).await?.1,
                 image => image,
             });
@@ -134,12 +115,12 @@ impl ImageStore {
         };
         let image = StoredImage::parse(repository, key, &json).map(Arc::new);
         if let Some(image) = &image {
-            self.remember(key, image.clone(), json.len());
+            self.node.images.insert(key, image.clone(), json.len());
         }
         Ok((Some(etag), image))
     }
 
-    /// At a standby and in a full bucket, the image stays only in this node's memory.
+    /// At a standby and in a full bucket, the image stays only in memory.
     async fn write(
         &self,
         files: &OpenedCommit,
@@ -149,19 +130,23 @@ impl ImageStore {
         let bucket = &self.node.bucket;
         let repository = &files.repository;
         let key = image.key(repository);
-        let json = serde_json::to_vec(&*image).expect("the value serializes to JSON");
-        self.remember(&key, image, json.len());
+        let json = image.to_json();
+        self.node.images.insert(&key, image, json.len());
         if bucket.is_standby().await? {
+            unstored_images::hand_over(&self.node, repository, json).await;
             return Ok(());
         }
-        match bucket.request(Method::PUT, &key, &[replacing(etag)], json.into()).await {
+        match bucket.request(Method::PUT, &key, &[replacing(etag)], json.clone().into()).await {
             Err(error) if is_lost_race(&error) => {
                 return self.read(repository, &key).await.map(drop);
             }
             Err(error) if error.is_transient() && !is_full(&error) => {
                 return Err(HubError::unavailable(error));
             }
-            Err(error) => tracing::warn!(key, %error, "cannot store an image of the registry"),
+            Err(error) => {
+                tracing::warn!(key, %error, "cannot store an image of the registry");
+                unstored_images::hand_over(&self.node, repository, json).await;
+            }
             Ok(_) => {}
         }
         // A removal of the commit may have missed this write.
@@ -170,14 +155,5 @@ impl ImageStore {
             bucket.erase(&key).await.map_err(HubError::unavailable)?;
         }
         Ok(())
-    }
-
-    fn cached(&self, key: &str) -> Option<Arc<StoredImage>> {
-        self.images.lock().get(&key.to_owned()).cloned()
-    }
-
-    fn remember(&self, key: &str, image: Arc<StoredImage>, json_bytes: usize) {
-        let bytes = json_bytes + ENTRY_BYTES * (1 + image.blobs.len());
-        self.images.lock().insert(key.to_owned(), image, bytes);
     }
 }

@@ -4,19 +4,19 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use holdfast_hub_format::{CommitFile, CommitList, Repository, short_hash};
+use holdfast_hub_format::{CommitFile, CommitList, Repository};
 use holdfast_remote::s3::CONTENT_ID_HEADER;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use ring::digest::{Context, SHA256};
-use serde::{Deserialize, Serialize};
 
 use super::tar;
 use crate::{
     client::HubClient,
     download,
     finding::RepoRequest,
+    image_format::LayerFiles,
     pull::state::HubNode,
     range,
     response::{HubBody, HubChunks, HubError, HubResult, set_header},
@@ -24,15 +24,6 @@ use crate::{
 };
 
 const ENCRYPTION_HEADER: &str = "x-amz-server-side-encryption";
-
-/// A blob that is one file, or a tar archive of files.
-#[derive(PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LayerFiles {
-    pub(super) paths: Vec<String>,
-    pub(super) is_tar: bool,
-    /// A hash of all that the blob's bytes depend on.
-    pub(super) fingerprint: String,
-}
 
 pub(super) enum LayerPiece {
     Fixed(Bytes),
@@ -49,16 +40,6 @@ pub(super) struct OpenedCommit {
 }
 
 impl LayerFiles {
-    pub(super) fn new(list: &CommitList, paths: Vec<String>, is_tar: bool) -> Self {
-        let mut text = format!("{is_tar}\n");
-        for path in &paths {
-            let file = list.files.get(path);
-            let (hash, size) = file.map_or(("", 0), |it| (it.content_hash(), it.size));
-            text += &format!("{hash} {size} {path}\n");
-        }
-        Self { paths, is_tar, fingerprint: short_hash(&text) }
-    }
-
     pub(super) fn pieces(&self, list: &CommitList) -> HubResult<Vec<LayerPiece>> {
         let mut pieces = Vec::new();
         for path in &self.paths {

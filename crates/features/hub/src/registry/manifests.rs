@@ -8,12 +8,14 @@ use serde_json::{Value, json};
 
 use super::{
     builder::ImageBuilder,
-    format::StoredImage,
-    layers::{LayerFiles, OpenedCommit},
+    layers::OpenedCommit,
     ollama::{self, DOCKER_MANIFEST},
     tags::ImageKind,
 };
-use crate::response::HubResult;
+use crate::{
+    image_format::{LayerFiles, StoredImage},
+    response::HubResult,
+};
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";

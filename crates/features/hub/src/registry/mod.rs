@@ -10,7 +10,6 @@
 //! | `sign_in` | the token service |
 //! | `errors` | the hub's errors in the registry's form |
 //! | `tags` | from a tag to a revision and some of its files |
-//! | `format` | the document that describes an image |
 //! | `images` | storing images, and finding the one that has a digest |
 //! | `manifests`, `builder` | building an image |
 //! | `ollama`, `gguf` | what Ollama needs beside the weights |
@@ -18,7 +17,6 @@
 
 mod builder;
 mod errors;
-mod format;
 mod gguf;
 mod images;
 mod layers;
@@ -39,7 +37,6 @@ use serde_json::json;
 pub(crate) use self::images::ImageStore;
 use self::{
     errors::RegistryCaller,
-    format::{BlobSource, StoredImage},
     layers::{LayerPiece, OpenedCommit},
     route::{RegistryOperation, RegistryRoute},
     tags::ImageTag,
@@ -48,11 +45,12 @@ use crate::{
     client::HubClient,
     download,
     finding::RepoRequest,
+    image_format::{BlobSource, StoredImage},
     names,
     pull::{state::HubNode, uses},
     push::discard_body,
     response::{HUB_IS_OFF, HubBody, HubError, HubResult, json_response, set_header},
-    revisions::{RepoSnapshot, SnapshotCache},
+    revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
     route::{REGISTRY_ROOT, form_values},
 };
 
@@ -155,31 +153,49 @@ impl ModelRegistry {
     ) -> HubResult<(Arc<OpenedCommit>, Arc<StoredImage>)> {
         let request = self.request(client);
         let access = request.access(repository);
-        let mut candidates = Vec::from_iter(self.images.recent(repository, digest));
+        let recent = Vec::from_iter(self.node.images.recent(repository, digest));
+        if let Some(found) = self.open_image(&access, recent, digest).await? {
+            return Ok(found);
+        }
         // This spares the search for callers who could use none of its results.
-        let mut may_search = client.may("s3:GetObject", &repository.commit_key("")).await?;
-        loop {
-            let Some(image) = candidates.pop() else {
-                if !std::mem::take(&mut may_search) {
-                    break;
-                }
-                candidates = self.images.read_all(repository).await?;
-                candidates.retain(|image| image.blobs.contains_key(digest));
-                continue;
-            };
+        let may_search = client.may("s3:GetObject", &repository.commit_key("")).await?;
+        if may_search {
+            let mut stored = self.images.read_all(repository).await?;
+            stored.retain(|image| image.blobs.contains_key(digest));
+            if let Some(found) = self.open_image(&access, stored, digest).await? {
+                return Ok(found);
+            }
+        }
+        access.check_visible().await?;
+        let others = self.images.ask_others(repository, digest).await?;
+        let found = self.open_image(&access, others, digest).await?;
+        found.ok_or_else(|| {
+            HubError::no_revision(format!("{repository} has no {digest}; pull a tag"))
+        })
+    }
+
+    /// The last of the images whose commit the caller may read, and still has this blob.
+    async fn open_image(
+        &self,
+        access: &RepoAccess<'_>,
+        images: Vec<Arc<StoredImage>>,
+        digest: &str,
+    ) -> HubResult<Option<(Arc<OpenedCommit>, Arc<StoredImage>)>> {
+        let RepoAccess { client, repository, .. } = *access;
+        for image in images.into_iter().rev() {
             match access.resolve(&image.commit, None).await {
                 Ok(snapshot)
                     if image.blobs.get(digest).is_some_and(|it| it.fits(&snapshot.list)) =>
                 {
-                    self.images.note_digest(repository, digest, &image);
-                    return Ok((self.open_commit(client, repository.clone(), snapshot), image));
+                    self.node.images.note_digest(repository, digest, &image);
+                    let files = self.open_commit(client, repository.clone(), snapshot);
+                    return Ok(Some((files, image)));
                 }
                 Err(error) if !error.is_miss() => return Err(error),
                 _ => {}
             }
         }
-        access.check_visible().await?;
-        Err(HubError::no_revision(format!("{repository} has no {digest}; pull a tag")))
+        Ok(None)
     }
 
     async fn list_tags(&self, client: &HubClient, name: &Repository) -> HubResult {
