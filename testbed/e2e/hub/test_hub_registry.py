@@ -61,6 +61,15 @@ def test_a_digest_keeps_its_files_on_every_node_until_its_commit_is_removed(clus
     assert [key for key in keys(cluster, "models/") if f".images/{first}" in key or "Net/.images" in key] == []
 
 
+def test_latest_is_main_unless_a_revision_has_that_name(cluster, hub):
+    first = push(cluster, cluster.dir, "Acme/Tagged", {"a": b"1"})
+    push(cluster, cluster.dir, "Acme/Tagged", {"a": b"2"})
+    registry = Registry(hub, "acme/tagged")
+    assert registry.files("latest") == {"a": b"2"}
+    cluster.adminctl("hub", "tag", f"Acme/Tagged@{first}", "latest")
+    assert [registry.files(tag) for tag in ("latest", "latest-tar", "main")] == [{"a": b"1"}, {"a": b"1"}, {"a": b"2"}]
+
+
 def test_ollama_gets_a_quantization_and_a_template(cluster, hub):
     models = {f"net-{it}.gguf": encode_header(CHATML | {"general.architecture": it}) for it in ("Q4_K_M", "Q8_0")}
     push(cluster, cluster.dir, "open/gguf", models | {"net-F16.gguf": b"GGUF, but broken", "system": b"Be brief."})

@@ -129,7 +129,7 @@ impl ModelRegistry {
         let name = route.repository()?;
         let mut first_miss = None;
         for tag in ImageTag::readings(&route.reference, is_ollama) {
-            let found = self.request(client).find_revision(&name, tag.revision).await;
+            let found = self.find_revision(client, &name, tag.revision).await;
             let selected = found.and_then(|found| Ok((tag.select(&found.1.list)?, found)));
             match selected {
                 Ok((paths, (repository, snapshot))) => {
@@ -142,6 +142,25 @@ impl ModelRegistry {
             }
         }
         Err(first_miss.expect("a tag has at least one reading"))
+    }
+
+    /// `latest` stands for `main`, unless the repository has a revision of that name.
+    async fn find_revision(
+        &self,
+        client: &HubClient,
+        name: &Repository,
+        revision: &str,
+    ) -> HubResult<(Repository, Arc<RepoSnapshot>)> {
+        let request = self.request(client);
+        if revision != "latest" {
+            return request.find_revision(name, revision).await;
+        }
+        let repository = names::follow_moves(&client.bucket, name).await?.0;
+        let own = request.access(&repository).resolve(revision, None).await;
+        match own {
+            Err(miss) if miss.is_miss() => request.find_revision(name, "main").await,
+            own => Ok((repository, own?)),
+        }
     }
 
     /// Finds an image with this blob whose commit the caller may read.

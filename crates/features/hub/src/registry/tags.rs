@@ -41,10 +41,7 @@ impl<'a> ImageTag<'a> {
             Some(tag) => (ImageKind::Tar, tag),
             None => (ImageKind::ModelPack, tag),
         };
-        let new = |revision, quantization| {
-            let revision = if revision == "latest" { "main" } else { revision };
-            Self { kind, revision, quantization }
-        };
+        let new = |revision, quantization| Self { kind, revision, quantization };
         let (revision, last) = tag.rsplit_once('-').unwrap_or(("main", tag));
         let quantized = is_quantization(last).then(|| new(revision, Some(last)));
         quantized.into_iter().chain([new(tag, None)]).collect()
