@@ -82,7 +82,8 @@ fn read_quota(entry: &FileValue) -> Parsed<Option<Located<SettingSpec>>> {
     if evicts && bytes == 0 {
         return Err(field.error("a quota that evicts must be above 0"));
     }
-    Ok(Some(field.locate(SettingSpec::Quota { bytes, evicts })))
+    let quota = if evicts { SettingSpec::EvictingQuota } else { SettingSpec::Quota };
+    Ok(Some(field.locate(quota(bytes))))
 }
 
 fn read_policy(field: &FileValue) -> Parsed<SettingSpec> {

@@ -87,7 +87,7 @@ impl SettingSpec {
             Self::Policy(_) | Self::Anonymous(_) => field::POLICY,
             Self::Versioning(_) => "versioning",
             Self::ObjectLock(_) => "object-lock",
-            Self::Quota { .. } => "quota",
+            Self::Quota(_) | Self::EvictingQuota(_) => "quota",
             Self::DropsLeadingSlash(_) => "leading-slash",
         }
     }

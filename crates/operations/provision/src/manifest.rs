@@ -69,13 +69,10 @@ pub enum SettingSpec {
     Versioning(bool),
     /// Whether object lock is enabled. A default retention stays as it is.
     ObjectLock(bool),
-    /// The quota.
-    Quota {
-        /// Its size; 0 for none.
-        bytes: u64,
-        /// Whether it deletes the oldest objects instead of refusing new ones.
-        evicts: bool,
-    },
+    /// The quota in bytes; 0 for none.
+    Quota(u64),
+    /// A quota that deletes the oldest objects instead of refusing new ones.
+    EvictingQuota(u64),
     /// Whether the leading slash of keys is dropped, as in MinIO.
     DropsLeadingSlash(bool),
 }

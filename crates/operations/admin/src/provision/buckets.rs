@@ -95,8 +95,9 @@ impl BucketPlan {
             SettingSpec::ObjectLock(false) => {
                 self.new.remove(OBJECT_LOCK);
             }
-            SettingSpec::Quota { bytes, evicts } => {
-                quota::edit(&mut self.new, *bytes, *evicts);
+            SettingSpec::Quota(bytes) => quota::edit(&mut self.new, *bytes, false),
+            SettingSpec::EvictingQuota(bytes) => {
+                quota::edit(&mut self.new, *bytes, true);
                 if self.new_evicting_quota().is_some() {
                     quota::check_evicting(admin, &self.name).await?;
                 }
