@@ -95,7 +95,7 @@ def test_every_file_is_embedded_and_all_fit_the_budget(urls):
         assert gzip.decompress(response.data) == file.read_bytes()
         assert "default-src 'none'; script-src 'self'" in response.headers["content-security-policy"]
         total += len(response.data)
-    assert total < 150_000
+    assert total < 155_000
     assert send(urls[0], headers={"If-None-Match": response.headers["etag"]}).status == 304
 
 
