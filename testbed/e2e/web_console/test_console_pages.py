@@ -415,9 +415,7 @@ def test_charts_show_requests_to_other_nodes(tab, cluster):
 def test_drive_commands_reach_the_node_that_owns_the_drive(tab, cluster):
     cluster.wait_healthy()
     tab.open("overview")
-    # Other files may fill the test machine's disk, which is then the only problem.
-    crowded = r"Needs attentionFiles that do not belong to Holdfast [^,]*, or give the drive a dedicated disk\. Drives$"
-    expect(tab.page.locator(".verdict")).to_have_text(re.compile(f"^(Healthy|{crowded})"))
+    expect(tab.page.locator(".verdict")).to_have_text(re.compile("^Healthy"))
     tab.open("drives")
     tile = tab.page.locator(f'.tile[title="{cluster.drive(2, 1)}"]')
 

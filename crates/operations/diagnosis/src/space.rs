@@ -362,10 +362,12 @@ fn has_other_files(drive: &DriveView) -> bool {
     is_crowded(drive) || other_bytes(drive) > drive.space().capacity_bytes / 10 + (1 << 30)
 }
 
-/// Whether objects have little free space on a drive because other files take it.
+/// Whether objects have little free space on a drive because other files take it. A small store
+/// that can still double is not short of space, even on a well-filled disk such as a laptop's.
 fn is_crowded(drive: &DriveView) -> bool {
     let space = drive.space();
-    let is_tight = space.free_bytes < space.capacity_bytes / 10 && !space.lacks_inodes;
+    let wanted = space.used_bytes.clamp(space.capacity_bytes / 100, space.capacity_bytes / 10);
+    let is_tight = space.free_bytes < wanted && !space.lacks_inodes;
     drive.state.serves() && is_tight && other_bytes(drive) > space.capacity_bytes / 2
 }
 
@@ -436,6 +438,17 @@ mod tests {
     }
 
     /// Regression: uploads were refused, but the set counted as full only with no byte left.
+    #[test]
+    fn other_files_are_a_problem_only_if_objects_lack_room_to_grow() {
+        // The used and the free thousandths of the disk.
+        let cases = [(0, 50, false), (0, 9, true), (60, 50, true), (300, 100, false)];
+        for (used_bytes, free_bytes, expected) in cases {
+            let healthy = drive("http://a", DriveState::Healthy, "");
+            let view = DriveView { capacity_bytes: 1000, used_bytes, free_bytes, ..healthy };
+            assert_eq!(is_crowded(&view), expected, "{used_bytes} used, {free_bytes} free");
+        }
+    }
+
     #[test]
     fn set_with_almost_no_free_space_is_full() {
         for (used_bytes, code) in [(970, SPACE_LOW), (990, SPACE_FULL)] {
