@@ -21,6 +21,9 @@ const UNKNOWN_SOURCES: [&str; 4] = ["ADR 0", "DESIGN section", "STYLE rule", "PR
 /// The limit for the pages directly in `docs`, counted as `wc -w` does.
 const MANUAL_WORDS_MAX: usize = 42_600;
 
+/// The limit for all pages below `docs/internals`.
+const INTERNALS_WORDS_MAX: usize = 55_000;
+
 fn pages() -> BTreeMap<String, String> {
     files(&[".md"])
 }
@@ -178,17 +181,29 @@ fn every_page_is_in_its_index() {
     report("pages that their index does not list", &unlisted_pages(&pages()));
 }
 
+/// Checks the words of the pages that belong to a part of the documents, such as the manual.
+fn check_length(index: &str, words_max: usize, belongs: impl Fn(&Path) -> bool) {
+    let mut part = pages();
+    part.retain(|name, _| belongs(Path::new(name)));
+    assert!(part.contains_key(index), "{index} was not found");
+    let words: usize = part.values().map(|text| text.split_whitespace().count()).sum();
+    assert!(
+        words < words_max,
+        "the pages of {index} have {words} words, and must stay under {words_max}; cut what is \
+         outdated, or what another page or the code already says"
+    );
+}
+
 #[test]
 fn the_manual_stays_short() {
-    let mut manual = pages();
-    manual.retain(|name, _| Path::new(name).parent() == Some(Path::new("docs")));
-    assert!(manual.contains_key("docs/README.md"), "the manual was not found");
-    let words: usize = manual.values().map(|text| text.split_whitespace().count()).sum();
-    assert!(
-        words < MANUAL_WORDS_MAX,
-        "the manual has {words} words, and must stay under {MANUAL_WORDS_MAX}; cut repetition, \
-         or move details to docs/internals"
-    );
+    let belongs = |page: &Path| page.parent() == Some(Path::new("docs"));
+    check_length("docs/README.md", MANUAL_WORDS_MAX, belongs);
+}
+
+#[test]
+fn the_internals_stay_short() {
+    let belongs = |page: &Path| page.starts_with("docs/internals");
+    check_length("docs/internals/README.md", INTERNALS_WORDS_MAX, belongs);
 }
 
 #[test]
