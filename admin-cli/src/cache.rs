@@ -34,8 +34,9 @@ pub(crate) enum CacheCommand {
     /// uses HF_TOKEN, or else AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else no credentials.
     /// The cache continues to fetch after Ctrl-C.
     Path(CachePathArgs),
-    /// Fill the disk of every gateway, and of every cache with a key, and wait until each has
-    /// everything.
+    /// Fetch a model to the disks of the caches before a rollout, and wait until each has it.
+    ///
+    /// This covers every `holdfastd cache` that has a key, and every gateway.
     ///
     /// Exits with code 1 if there is no such machine, or one is unreachable or lacks a disk cache
     /// or space. Machines that start or become reachable in the next 24 hours are filled too.

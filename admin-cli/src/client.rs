@@ -163,7 +163,8 @@ impl ClientError {
             Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
             Self::Model(ModelError { kind: ModelErrorKind::NotACache, .. }) => {
-                "pass the cache's address as --endpoint, such as http://127.0.0.1:9000"
+                "pass the cache's address as --endpoint; docs/first-model.md shows how to run a \
+                 cache beside a node"
             }
             Self::Model(ModelError { kind: ModelErrorKind::Denied, .. }) => {
                 "credentials come from --user and --password (HOLDFAST_ROOT_*), or else HF_TOKEN, \

@@ -12,7 +12,7 @@
 //! | `apply` | buckets and users from a provisioning file |
 //! | `backup` | making sure that copies of the drives are consistent with each other |
 //! | `buckets` | creating buckets, and their usage and quotas |
-//! | `cache` | warming the disk caches of gateways |
+//! | `cache` | warming caches and gateways, and their status |
 //! | `cache_path` | a model as a directory on this machine |
 //! | `client` | signing admin requests and sending them to a node |
 //! | `confirm` | the question before a command with lasting effects |
@@ -228,7 +228,7 @@ enum AdminCommand {
     /// datasets/ORG/NAME, and a kernel as kernels/ORG/NAME.
     #[command(subcommand)]
     Hub(hub::HubCommand),
-    /// Get a model as a directory, fill disk caches before a rollout, and show what they have.
+    /// Get a model as a directory from `holdfastd cache`, and warm or inspect the caches.
     #[command(subcommand)]
     Cache(cache::CacheCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.

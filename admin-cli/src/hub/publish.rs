@@ -35,7 +35,8 @@ impl Publication {
         let tag = self.tag.as_ref().map_or("without a tag".to_owned(), |tag| format!("as {tag}"));
         format!(
             "published {repository}@{commit} {tag}: {files} files, {} ({} copied)\n\
-             load it: HF_ENDPOINT={}/_hub hf download {download_arguments}\n\
+             load it: HF_ENDPOINT={}/_hub HF_TOKEN=$(adminctl hub token) \
+             hf download {download_arguments}\n\
              or from: {s3_url}",
             bytes(self.bytes),
             bytes(self.copied_bytes),
