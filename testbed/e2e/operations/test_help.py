@@ -7,7 +7,7 @@ import pytest
 from harness import BIN, ROOT, TIMEOUT
 
 PAGE = (ROOT / "docs/settings.md").read_text()
-DAEMON_SETTINGS = re.findall(r"(?m)^\| `([A-Z_]+)`", PAGE.split("## Settings for tests")[0])
+DAEMON_SETTINGS = re.findall(r"(?m)^\| `([A-Z_]+)`", PAGE.split("## adminctl")[0])
 
 
 def output(program, *arguments, env):

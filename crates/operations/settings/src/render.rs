@@ -2,7 +2,7 @@
 
 use crate::{
     NONE, Setting,
-    table::{DAEMON, OTHERS},
+    table::{ADMINCTL, DAEMON},
 };
 
 /// The width of the help text.
@@ -84,7 +84,7 @@ pub fn man_section() -> String {
 #[must_use]
 pub fn markdown() -> String {
     let mut lines = vec![INTRODUCTION.to_owned()];
-    for group in DAEMON.iter().chain(OTHERS) {
+    for group in DAEMON.iter().chain([&ADMINCTL]) {
         lines.push(format!("\n## {}\n", group.title));
         lines.extend((!group.note.is_empty()).then(|| format!("{}\n", group.note)));
         let has_minio = group.settings.iter().any(|setting| !setting.minio_names.is_empty());

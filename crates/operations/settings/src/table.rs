@@ -20,7 +20,7 @@ pub(crate) const DAEMON: &[SettingGroup] = &[
     TRACES,
 ];
 
-/// The groups that only the manual shows.
+/// The groups that `holdfastd --help` leaves out. The manual shows only the last.
 pub(crate) const OTHERS: &[SettingGroup] = &[TESTS, ADMINCTL];
 
 /// The root access key.
@@ -714,12 +714,12 @@ const TESTS: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_SCALE",
             "`1`",
-            "`1/N` [simulates large drives](internals/sizes.md#simulate-large-drives)",
+            "`1/N` divides all sizes of a drive by N, to simulate a large one",
         ),
         Setting::new(
             "HOLDFAST_FAULTS",
             NONE,
-            "Lets the [testbed](internals/testbed.md) inject faults into development builds",
+            "Lets the testbed inject faults into development builds",
         ),
         Setting::new(
             "HOLDFAST_SABOTAGE",
@@ -729,7 +729,7 @@ const TESTS: SettingGroup = SettingGroup {
     ],
 };
 
-const ADMINCTL: SettingGroup = SettingGroup {
+pub(crate) const ADMINCTL: SettingGroup = SettingGroup {
     title: "adminctl",
     note: "`adminctl` signs with `HOLDFAST_ROOT_USER` (`--user`) and `HOLDFAST_ROOT_PASSWORD` \
            (`--password`), which can be the keys of any user.",
