@@ -19,7 +19,7 @@ const SOURCES: [&str; 8] =
 const UNKNOWN_SOURCES: [&str; 4] = ["ADR 0", "DESIGN section", "STYLE rule", "PROTOCOL section"];
 
 /// The limit for the pages directly in `docs`, counted as `wc -w` does.
-const MANUAL_WORDS_MAX: usize = 42_600;
+const MANUAL_WORDS_MAX: usize = 42_000;
 
 /// The limit for all pages below `docs/internals`.
 const INTERNALS_WORDS_MAX: usize = 55_000;

@@ -4,6 +4,7 @@
 //! The checks work on text, not on syntax trees: a file that is formatted by rustfmt has its functions
 //! opened and closed at the same indentation, which is all that the caps need.
 
+mod audience;
 mod crates;
 mod documents;
 mod files;
