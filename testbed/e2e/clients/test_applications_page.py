@@ -1,4 +1,5 @@
-"""The commands and settings of docs/applications.md, as they are written, and `adminctl bucket create`."""
+"""The commands and settings of docs/applications.md, as they are written, and `adminctl bucket create`. The SFTP recipe
+is in test_sftp.py."""
 
 import os
 import re
@@ -11,7 +12,7 @@ from harness import ROOT
 from support.recipes import Page, Terminal, quick_start, root_client
 
 PAGE = Page("applications.md")
-BLOCKS = {"Create a bucket and credentials": 1, "Client settings": 2}
+BLOCKS = {"Create a bucket and credentials": 1, "Client settings": 2, "SFTP": 1}
 TOOLS = ["aws", "mc", "rclone", "s3cmd"]
 SDKS = dict(re.findall(r"^\| (.+) \| `(.+)` \|$", PAGE.sections["Client settings"], re.MULTILINE))
 # .ci/install-tools does not install these SDKs.

@@ -59,6 +59,7 @@ class Terminal:
         # `hf` and `s3cmd` are installed beside the suite's Python.
         path = [BIN, Path(find_mc()).parent, ROOT / "target/ci-aws/bin", Path(sys.executable).parent]
         self.env = {"PATH": ":".join([*map(str, path), os.environ["PATH"]]), "HOME": str(home)}
+        self.started: list[Daemon] = []
 
     def fill_in(self, commands: str) -> str:
         for theirs, ours in self.values.items():
@@ -80,7 +81,8 @@ class Terminal:
     def start(self, commands: str, *before: str) -> Daemon:
         """Runs commands that end with a `holdfastd`, which keeps running."""
         script = re.sub("^holdfastd", "exec holdfastd", self.fill_in(commands), flags=re.MULTILINE)
-        return Daemon(self.home, "-ec", script, env=self.env, before=before, binary=Path("bash"))
+        self.started.append(Daemon(self.home, "-ec", script, env=self.env, before=before, binary=Path("bash")))
+        return self.started[-1]
 
 
 @contextmanager
