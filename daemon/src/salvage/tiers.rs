@@ -81,12 +81,12 @@ impl<'a> TierSources<'a> {
         TierBucket::connect(connector, clock, record.id, &record.settings, &key)
     }
 
-    fn fetch(&self, bucket: &str, remote: &RemoteBody) -> Result<RemotePieces<'_>, String> {
+    fn fetch(&self, remote: &RemoteBody) -> Result<RemotePieces<'_>, String> {
         let unknown = "the drives have lost the tier's address; use --tier-copy";
         let tier = self.servers.borrow().get(&remote.tier_id).cloned().ok_or(unknown)??;
-        let key = remote_key("", bucket, remote);
+        let key = remote_key("", remote);
         let failed = move |error| format!("cannot fetch {key}: {error}");
-        let opened = self.runtime.block_on(tier.open(bucket, remote, 0..remote.stored_bytes));
+        let opened = self.runtime.block_on(tier.open(remote, 0..remote.stored_bytes));
         let mut pieces = opened.map_err(&failed)?;
         let next = move || Some(self.runtime.block_on(pieces.next())?.map_err(&failed));
         Ok(Box::new(iter::from_fn(next)))
@@ -105,11 +105,11 @@ impl SalvageTiers for TierSources<'_> {
         }
     }
 
-    fn open(&self, bucket: &str, remote: &RemoteBody) -> Result<RemotePieces<'_>, String> {
-        let key = remote_key("", bucket, remote);
+    fn open(&self, remote: &RemoteBody) -> Result<RemotePieces<'_>, String> {
+        let key = remote_key("", remote);
         match self.copies.iter().map(|copy| copy.join(&key)).find(|path| path.exists()) {
             Some(path) => read_file(path, remote),
-            None if self.may_fetch => self.fetch(bucket, remote),
+            None if self.may_fetch => self.fetch(remote),
             None => Err(format!("no --tier-copy has {key}")),
         }
     }

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from harness import BIN, run, until
-from support.backups import ROOT, SECRETS, SETTINGS, Nodes, flip, keys_of
+from support.backups import ROOT, SECRETS, SETTINGS, Nodes, damage_first, flip, keys_of
 from support.salvaging import INCOMPLETE, Salvage
 
 DAY_SECONDS = 2
@@ -195,3 +195,44 @@ def test_a_copy_that_was_never_accepted_deletes_none_of_the_running_original(liv
     time.sleep(SWEEP_SECONDS)
     assert len(remote_objects(tier)) == 2
     live.assert_contents(expected)
+
+
+@pytest.mark.long("it waits for several checks of the tier; CI has a renamed bucket without tiers")
+def test_a_bucket_that_has_lost_its_name_keeps_its_moved_versions(live, tier, folder):
+    """INV-TIER-3."""
+    s3 = live.s3()
+    kept = moved(live, live.put("kept", LARGE, ServerSideEncryption="AES256"))
+    both = kept | moved(live, live.put("deleted", LARGE))
+    # Large records give that of `data` a block of its own.
+    tags = [{"Key": str(number), "Value": "v" * 250} for number in range(40)]
+    s3.create_bucket(Bucket="before")
+    for bucket in ("before", "data"):
+        marker = {"Key": "marker", "Value": f"record-of-{bucket}"}
+        s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [marker, *tags]})
+    live.stop()
+    damage_first(live.data(0).glob("0/runs/*.run"), b"record-of-data")
+    result = Salvage([live.data(0) / "0"], folder / "out", "--fetch-tiers", env=SECRETS)
+    assert {it["key"]: result.body(it) for it in result.lines if it.get("path")} == both
+
+    def stored():
+        return {key for key in keys_of(tier.s3()) if "/claims/" not in key}
+
+    before = stored()
+    live.start()
+    time.sleep(SWEEP_SECONDS)
+    assert stored() == before, "an unreadable record says nothing about the bucket's objects"
+    [renamed] = [bucket for (bucket, _), outcome in live.accept().items() if outcome == "renamed"]
+    live.assert_contents(both, renamed)
+
+    s3.create_bucket(Bucket="data")
+    s3.delete_object(Bucket=renamed, Key="deleted")
+    assert live.admin("tier", "resume", "COLD", "--yes").returncode == 0
+    until("only the deleted version's object should go", lambda: len(stored()) == 1)
+    time.sleep(SWEEP_SECONDS)
+    [view] = live.ask("tier", "list")
+    assert [view["check"][it] for it in ("versions", "missing", "unused")] == [1, 0, 0], view
+    assert len(stored()) == 1 and f"{renamed}/kept" in live.admin("tier", "remove", "COLD").stderr
+    for command in ("recall", "remove"):
+        assert live.admin("tier", command, "COLD").returncode == 0
+    tier.stop()
+    live.assert_contents(kept, renamed)

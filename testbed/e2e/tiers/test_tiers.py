@@ -131,9 +131,11 @@ def test_encrypted_and_multipart_objects_are_read_copied_and_restored(cluster, s
     encryption = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
     s3.put_bucket_encryption(Bucket="kinds", ServerSideEncryptionConfiguration=encryption)
     put_in_parts(s3, "kinds", "parts", parts)
+    others = server.bodies(warm)
     move_all(cluster, "kinds", "WARM")
+    own = [key for key in server.bodies(warm) if key not in others]
     assert {it["StorageClass"] for it in s3.list_objects_v2(Bucket="kinds")["Contents"]} == {"WARM"}
-    stored = [read(server.s3, warm, key) for key in server.bodies(warm) if "/kinds/" in key]
+    stored = [read(server.s3, warm, key) for key in own]
     assert (len(stored), sum(BODY[:1000] in body for body in stored)) == (5, 1), "only `plain` is in the clear"
 
     def assert_readable():
@@ -153,9 +155,8 @@ def test_encrypted_and_multipart_objects_are_read_copied_and_restored(cluster, s
     for key in [*MODES, "parts"]:
         at = {"Bucket": "kinds", "Key": key} | (SSE_C if key == "customer" else {})
         until("the object should be restored", lambda at=at: restored(s3, **at))
-    for key in server.bodies(warm):
-        if "/kinds/" in key:
-            server.s3.delete_object(Bucket=warm, Key=key)
+    for key in own:
+        server.s3.delete_object(Bucket=warm, Key=key)
     assert_readable()
 
 

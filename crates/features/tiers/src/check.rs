@@ -8,13 +8,16 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, stream};
 use holdfast_engine_api::StoreError;
-use holdfast_types::view::{TierCheckView, TierLossView, TierPhase};
+use holdfast_types::{
+    BucketId,
+    view::{TierCheckView, TierLossView, TierPhase},
+};
 
 use crate::{
     claims,
     error::TierError,
     format::RemoteId,
-    moved::{MovedPages, MovedVersion},
+    moved::{CurrentNames, MovedPages, MovedVersion, names_of},
     records::{LOSSES_MAX, TierState},
     restore::{self, ReturnKind},
     tiers::{TierLink, Tiers},
@@ -37,6 +40,8 @@ pub(crate) struct TierCheck<'a> {
     link: &'a Arc<TierLink>,
     /// The tier's state at the start.
     before: TierState,
+    /// Read after the IDs, so a bucket without a name is deleted.
+    names: CurrentNames,
     times: CheckTimes,
     totals: TierCheckView,
     lost: Vec<TierLossView>,
@@ -45,7 +50,7 @@ pub(crate) struct TierCheck<'a> {
     /// The IDs that the tier has listed.
     listed: u64,
     /// The deleted buckets of which nothing is left in the tier.
-    gone: BTreeSet<String>,
+    gone: BTreeSet<BucketId>,
 }
 
 impl<'a> TierCheck<'a> {
@@ -58,6 +63,7 @@ impl<'a> TierCheck<'a> {
             tiers,
             link,
             before: tiers.state(link.record.id).await?,
+            names: CurrentNames::new(),
             times: CheckTimes { began, day, keep },
             totals: TierCheckView { began_micros: began, ..TierCheckView::default() },
             lost: Vec::new(),
@@ -92,17 +98,19 @@ impl<'a> TierCheck<'a> {
             // A full tier refuses the claim, and only deletes can make room there.
             self.note(claims::claim(tiers, link).await);
             let directories = link.bucket.names_in(&link.bucket.root.data()).await?;
+            let directories: Vec<BucketId> = directories.iter().flat_map(|it| it.parse()).collect();
             if !directories.iter().all(|it| buckets.contains(it)) {
-                let add = |state: &mut TierState| state.buckets.extend(directories.clone());
+                let add = |state: &mut TierState| state.buckets.extend(&directories);
                 tiers.edit_state(link.record.id, &add).await?;
                 buckets.extend(directories);
             }
         }
-        for bucket in &buckets {
+        self.names = names_of(&*tiers.store, &buckets).await?;
+        for bucket in buckets {
             self.compare(bucket).await?;
         }
         for loss in self.before.lost.clone() {
-            self.check_again(&loss).await?;
+            self.check_again(loss).await?;
         }
         if !self.is_abandoned() && tiers.obstacle(&link.record).await?.is_none() {
             let CheckTimes { began, keep, .. } = self.times;
@@ -111,12 +119,12 @@ impl<'a> TierCheck<'a> {
         Ok(())
     }
 
-    async fn compare(&mut self, bucket: &str) -> Result<(), TierError> {
+    async fn compare(&mut self, bucket: BucketId) -> Result<(), TierError> {
         let listed = self.listed;
         let mut next = Some(0);
         while let Some(start) = next {
             let mut used = UsedIds::new(start, IDS_MAX);
-            let mut pages = MovedPages::new(&*self.tiers.store, bucket, self.link.record.id);
+            let mut pages = self.pages_of(bucket);
             while let Some(versions) = pages.next().await? {
                 versions.iter().for_each(|it| used.add(it.remote.nonce));
                 if start == 0 {
@@ -131,12 +139,16 @@ impl<'a> TierCheck<'a> {
             if used.has_unlisted() {
                 self.name_missing(bucket, &used).await?;
             }
-            if pages.is_bucket_gone && self.listed == listed {
-                self.gone.insert(bucket.to_owned());
+            if !self.names.contains_key(&bucket) && self.listed == listed {
+                self.gone.insert(bucket);
             }
             next = used.end;
         }
         Ok(())
+    }
+
+    fn pages_of(&self, bucket: BucketId) -> MovedPages<'a> {
+        MovedPages::new(&*self.tiers.store, (&self.names, bucket), self.link.record.id)
     }
 
     async fn count_and_tend(&mut self, mut versions: Vec<MovedVersion>) {
@@ -156,7 +168,7 @@ impl<'a> TierCheck<'a> {
     /// Goes through the tier's listing of the range of `used`, which begins at `start`.
     async fn visit_remote(
         &mut self,
-        bucket: &str,
+        bucket: BucketId,
         start: u64,
         used: &mut UsedIds,
     ) -> Result<(), TierError> {
@@ -188,13 +200,15 @@ impl<'a> TierCheck<'a> {
         Ok(())
     }
 
-    async fn take_steps(&mut self, bucket: &str, steps: Vec<(RemoteEntry, CleanupStep)>) {
+    async fn take_steps(&mut self, bucket: BucketId, steps: Vec<(RemoteEntry, CleanupStep)>) {
         let Self { tiers, link, times, .. } = *self;
         let mut running = Vec::new();
         for (entry, step) in &steps {
-            running.push(Box::pin(unused::clean_up(tiers, link, (bucket, entry), (*step, times))));
+            let step = unused::clean_up(tiers, link, &self.names, (bucket, entry), (*step, times));
+            running.push(Box::pin(step));
         }
-        for ((entry, step), outcome) in steps.iter().zip(futures::future::join_all(running).await) {
+        let outcomes = futures::future::join_all(running).await;
+        for ((entry, step), outcome) in steps.iter().zip(outcomes) {
             if self.note(outcome) != Some(true) && *step != CleanupStep::Unmark {
                 self.totals.unused += 1;
                 self.totals.unused_bytes += entry.size.unwrap_or(0);
@@ -203,16 +217,16 @@ impl<'a> TierCheck<'a> {
     }
 
     /// Finds the versions whose objects the tier has not listed. Only the first ones are confirmed.
-    async fn name_missing(&mut self, bucket: &str, used: &UsedIds) -> Result<(), TierError> {
-        let Self { tiers, link, .. } = *self;
-        let mut pages = MovedPages::new(&*tiers.store, bucket, link.record.id);
+    async fn name_missing(&mut self, bucket: BucketId, used: &UsedIds) -> Result<(), TierError> {
+        let link = self.link;
+        let mut pages = self.pages_of(bucket);
         while let Some(versions) = pages.next().await? {
             for MovedVersion { name, remote, .. } in versions {
                 if remote.is_local || !used.is_unlisted(remote.nonce) {
                     continue;
                 }
                 if self.lost.len() < LOSSES_MAX {
-                    let Err(error) = link.bucket.open(bucket, &remote, 0..1).await else {
+                    let Err(error) = link.bucket.open(&remote, 0..1).await else {
                         continue;
                     };
                     if !error.is_loss() {
@@ -227,11 +241,15 @@ impl<'a> TierCheck<'a> {
     }
 
     /// Keeps an earlier loss until its version is gone or readable, even if the object is listed.
-    async fn check_again(&mut self, loss: &TierLossView) -> Result<(), TierError> {
+    async fn check_again(&mut self, mut loss: TierLossView) -> Result<(), TierError> {
+        // Its bucket may have a new name.
+        let directory = |bucket| self.link.bucket.root.directory(bucket);
+        let own = self.names.iter().find(|(id, _)| loss.remote_key.starts_with(&directory(**id)));
+        loss.bucket = own.map_or(loss.bucket, |(_, name)| name.clone());
         if self.lost.iter().all(|it| it.remote_key != loss.remote_key)
-            && let Some((name, remote)) = restore::find_reported(self.tiers, loss).await?
+            && let Some((name, remote)) = restore::find_reported(self.tiers, &loss).await?
         {
-            match self.link.bucket.verify(&name.bucket, &remote).await {
+            match self.link.bucket.verify(&remote).await {
                 Err(error) if error.is_loss() => {
                     self.lost.push(self.link.loss((&name, &remote), &error));
                 }

@@ -1,12 +1,35 @@
 //! Lists the versions of a bucket that are in one tier.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{ListObjects, ListVersions, VersionPage},
     remote_body::{RemoteBody, VersionName},
 };
 use holdfast_jobs::retry_outages;
-use holdfast_types::limits::PAGE_KEYS_MAX;
+use holdfast_types::{BucketId, limits::PAGE_KEYS_MAX};
+
+use crate::names::bucket_of;
+
+/// The current names of the buckets that exist.
+pub(crate) type CurrentNames = BTreeMap<BucketId, String>;
+
+/// The names of those of `buckets` that exist. Fails unless the whole registry can be read.
+pub(crate) async fn names_of(
+    store: &dyn ObjectStore,
+    buckets: &BTreeSet<BucketId>,
+) -> Result<CurrentNames, StoreError> {
+    let mut names = CurrentNames::new();
+    let mut next = (!buckets.is_empty()).then(String::new);
+    while let Some(after) = next {
+        let page = retry_outages(|| store.list_buckets("", &after, PAGE_KEYS_MAX)).await?;
+        let wanted = page.buckets.into_iter().filter(|it| buckets.contains(&it.id));
+        names.extend(wanted.map(|it| (it.id, it.name)));
+        next = page.next;
+    }
+    Ok(names)
+}
 
 /// A listed version whose body is in a tier.
 pub(crate) struct MovedVersion {
@@ -35,32 +58,37 @@ pub(crate) fn listing_of(bucket: &str) -> ListObjects {
 /// One pass over a bucket, which may have been deleted.
 pub(crate) struct MovedPages<'a> {
     store: &'a dyn ObjectStore,
+    bucket: BucketId,
     tier_id: u64,
     /// `None` after the last page.
     request: Option<ListVersions>,
-    pub(crate) is_bucket_gone: bool,
 }
 
 impl<'a> MovedPages<'a> {
-    pub(crate) fn new(store: &'a dyn ObjectStore, bucket: &str, tier_id: u64) -> Self {
-        let request = Some(ListVersions { list: listing_of(bucket), after_version: None });
-        Self { store, tier_id, request, is_bucket_gone: false }
+    pub(crate) fn new(
+        store: &'a dyn ObjectStore,
+        (names, bucket): (&CurrentNames, BucketId),
+        tier_id: u64,
+    ) -> Self {
+        let list = names.get(&bucket).map(|name| listing_of(name));
+        let request = list.map(|list| ListVersions { list, after_version: None });
+        Self { store, bucket, tier_id, request }
     }
 
     /// The moved versions of the next page, which may be none.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<MovedVersion>>, StoreError> {
         let Some(request) = self.request.take() else { return Ok(None) };
         let page = match retry_outages(|| self.store.list_versions(request.clone())).await {
-            Err(StoreError::NoSuchBucket { .. }) => {
-                self.is_bucket_gone = true;
-                return Ok(None);
-            }
+            Err(StoreError::NoSuchBucket { .. }) => return Ok(None),
             page => page?,
         };
         self.request = page.next.clone().map(|(after, after_version)| ListVersions {
             list: ListObjects { after, ..request.list.clone() },
             after_version,
         });
-        Ok(Some(moved_in(page, &request.list.bucket, self.tier_id)))
+        let mut moved = moved_in(page, &request.list.bucket, self.tier_id);
+        // A new bucket may have taken the name.
+        moved.retain(|it| bucket_of(&it.remote) == self.bucket);
+        Ok(Some(moved))
     }
 }

@@ -1,5 +1,5 @@
 //! The keys in a tier's bucket. All of them begin with the tier's *root*, which contains its ID, so
-//! two tiers never share an object.
+//! two tiers never share an object. `BUCKET` is an ID too, because a bucket can lose its name.
 //!
 //! ```text
 //! PREFIX/holdfast-TIER/data/BUCKET/ID.data          a remote object
@@ -8,6 +8,7 @@
 //! ```
 
 use holdfast_engine_api::remote_body::RemoteBody;
+use holdfast_types::BucketId;
 
 use crate::format::RemoteId;
 
@@ -16,8 +17,13 @@ const MARK: &str = "unused-";
 
 /// The key of a version's remote object. `prefix` is that of the tier's settings.
 #[must_use]
-pub fn remote_key(prefix: &str, bucket: &str, remote: &RemoteBody) -> String {
-    TierRoot::new(prefix, remote.tier_id).object(bucket, RemoteId::of(remote))
+pub fn remote_key(prefix: &str, remote: &RemoteBody) -> String {
+    TierRoot::new(prefix, remote.tier_id).object_of(remote)
+}
+
+/// The bucket in whose directory a version's remote object is.
+pub(crate) fn bucket_of(remote: &RemoteBody) -> BucketId {
+    remote.bucket_id[..].try_into().map_or(BucketId::NIL, BucketId::from_bytes)
 }
 
 #[derive(Clone)]
@@ -40,15 +46,19 @@ impl TierRoot {
         format!("{}data/", self.0)
     }
 
-    pub(crate) fn directory(&self, bucket: &str) -> String {
+    pub(crate) fn directory(&self, bucket: BucketId) -> String {
         format!("{}{bucket}/", self.data())
     }
 
-    pub(crate) fn object(&self, bucket: &str, id: RemoteId) -> String {
+    pub(crate) fn object(&self, bucket: BucketId, id: RemoteId) -> String {
         format!("{}{id}.{OBJECT}", self.directory(bucket))
     }
 
-    pub(crate) fn mark(&self, bucket: &str, id: RemoteId, micros: u64) -> String {
+    pub(crate) fn object_of(&self, remote: &RemoteBody) -> String {
+        self.object(bucket_of(remote), RemoteId::of(remote))
+    }
+
+    pub(crate) fn mark(&self, bucket: BucketId, id: RemoteId, micros: u64) -> String {
         format!("{}{id}.{MARK}{micros:016x}", self.directory(bucket))
     }
 

@@ -10,6 +10,7 @@ use futures::{
 };
 use holdfast_engine_api::remote_body::RemoteBody;
 use holdfast_remote::s3::{CallBody, S3Call};
+use holdfast_types::BucketId;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::sleep;
@@ -24,19 +25,17 @@ use crate::{
 const TAIL_BYTES: u64 = 16 << 10;
 
 impl TierBucket {
-    /// Opens a range of the stored bytes of a version in `bucket`. Returns once the first block is
-    /// verified.
+    /// Opens a range of the stored bytes of a version. Returns once the first block is verified.
     ///
     /// # Errors
     /// When that block cannot be read in three attempts. The stream fails likewise.
     pub async fn open(
         &self,
-        bucket: &str,
         remote: &RemoteBody,
         range: Range<u64>,
     ) -> Result<BoxStream<'static, Result<Bytes, TierError>>, TierError> {
         let mut download = Box::new(Download {
-            key: self.root.object(bucket, RemoteId::of(remote)),
+            key: self.root.object_of(remote),
             tier: self.clone(),
             blocks: BlockReader::new(remote, range),
             response: None,
@@ -50,8 +49,8 @@ impl TierBucket {
     }
 
     /// Reads all blocks of a remote object.
-    pub(crate) async fn verify(&self, bucket: &str, remote: &RemoteBody) -> Result<(), TierError> {
-        let mut bytes = self.open(bucket, remote, 0..remote.stored_bytes).await?;
+    pub(crate) async fn verify(&self, remote: &RemoteBody) -> Result<(), TierError> {
+        let mut bytes = self.open(remote, 0..remote.stored_bytes).await?;
         while bytes.try_next().await?.is_some() {}
         Ok(())
     }
@@ -59,7 +58,7 @@ impl TierBucket {
     /// Reads the label of a remote object that has `size` bytes in all.
     pub(crate) async fn label(
         &self,
-        (bucket, id): (&str, RemoteId),
+        (bucket, id): (BucketId, RemoteId),
         size: u64,
     ) -> Result<Label, TierError> {
         let key = self.root.object(bucket, id);

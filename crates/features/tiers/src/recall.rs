@@ -41,7 +41,8 @@ impl JobWork for RecallWork {
     async fn run_bucket(&self, run: &mut JobRun, bucket: &str) -> Result<(), JobError> {
         let id = run.job.argument(TIER_ID).to_owned();
         let (tiers, link) = self.tier_of(&id).await?;
-        if !tiers.state(link.record.id).await?.buckets.contains(bucket) {
+        let bucket_id = retry_outages(|| tiers.store.bucket(bucket)).await?.id;
+        if !tiers.state(link.record.id).await?.buckets.contains(&bucket_id) {
             return Ok(());
         }
         let mut pages = VersionPages::new(&*tiers.store, run, listing_of(bucket));

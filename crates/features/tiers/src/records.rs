@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine_api::{StoreError, documents::DocumentFormat};
 use holdfast_iam::directory::SealingKeys;
-use holdfast_types::view::{TierCheckView, TierLossView, TierPhase, TierSettings};
+use holdfast_types::{
+    BucketId,
+    view::{TierCheckView, TierLossView, TierPhase, TierSettings},
+};
 use serde::{Deserialize, Serialize};
 
 /// The name of the cluster document with the tiers' settings.
@@ -80,7 +83,7 @@ pub(crate) fn find_record<'a>(records: &'a TierRecords, name: &str) -> Option<&'
 #[serde(default)]
 pub(crate) struct TierState {
     /// The buckets that may have versions in the tier. A bucket is added before its first upload.
-    pub(crate) buckets: BTreeSet<String>,
+    pub(crate) buckets: BTreeSet<BucketId>,
     /// This cluster's recent claims, oldest first. A claim is added before it is written.
     pub(crate) claims: Vec<String>,
     /// Whether the last probe found a claim of another cluster.

@@ -180,7 +180,7 @@ pub(crate) async fn expire_copy(
         return Ok(());
     }
     let verified = match remote.is_local {
-        true => link.bucket.verify(&name.bucket, &remote).await,
+        true => link.bucket.verify(&remote).await,
         false => Ok(()),
     };
     if tiers.obstacle(&link.record).await?.is_some() {

@@ -11,7 +11,7 @@ use holdfast_types::{
 use crate::{
     claims,
     error::TierError,
-    moved::MovedPages,
+    moved::{MovedPages, MovedVersion, names_of},
     recall::TIER_ID,
     records::{TierRecord, TierRecords, TierState, find_record},
     restore,
@@ -157,17 +157,14 @@ impl TierService for Tiers {
 
     async fn remove(&self, name: &str, abandon: bool) -> Result<(), StoreError> {
         let record = self.record(name).await?;
-        for bucket in &self.state(record.id).await?.buckets {
-            let mut pages = MovedPages::new(&*self.store, bucket, record.id);
-            while let Some(versions) = pages.next().await? {
-                let Some(first) = versions.first() else { continue };
-                let message = format!(
-                    "tier {name} has data, such as {bucket}/{}; run `adminctl tier recall {name}`, \
-                     or delete those versions",
-                    String::from_utf8_lossy(&first.name.key)
-                );
-                return Err(StoreError::InvalidRequest { message });
-            }
+        if let Some(first) = self.first_moved(record.id, 1).await?.pop() {
+            let message = format!(
+                "tier {name} has data, such as {}/{}; run `adminctl tier recall {name}`, or delete \
+                 those versions",
+                first.name.bucket,
+                String::from_utf8_lossy(&first.name.key)
+            );
+            return Err(StoreError::InvalidRequest { message });
         }
         // A version that arrives after this scan stays readable, and a check brings it back
         // (INV-TIER-6).
@@ -245,20 +242,33 @@ impl Tiers {
     /// Fails unless a new location has some of the tier's objects, if there are any.
     async fn check_has_data(&self, record: &TierRecord, key: &str) -> Result<(), TierError> {
         let tier = self.connect(record, key)?;
-        for bucket in &self.state(record.id).await?.buckets {
-            let mut pages = MovedPages::new(&*self.store, bucket, record.id);
-            while let Some(versions) = pages.next().await? {
-                let Some(first) = versions.first() else { continue };
-                // One object of each bucket. The check that follows compares all of them.
-                if let Err(error) = tier.open(bucket, &first.remote, 0..1).await {
-                    let key = crate::remote_key(&record.settings.prefix, bucket, &first.remote);
-                    let why = format!("{key}: {error}; copy the tier's data to the new location");
-                    return Err(TierError::Unsuitable(why));
-                }
-                break;
+        // The check that follows compares all objects.
+        for first in self.first_moved(record.id, usize::MAX).await? {
+            if let Err(error) = tier.open(&first.remote, 0..1).await {
+                let key = tier.root.object_of(&first.remote);
+                let why = format!("{key}: {error}; copy the tier's data to the new location");
+                return Err(TierError::Unsuitable(why));
             }
         }
         Ok(())
+    }
+
+    /// The first version in the tier of each bucket that has any, for at most `limit` buckets.
+    async fn first_moved(&self, id: u64, limit: usize) -> Result<Vec<MovedVersion>, StoreError> {
+        let names = names_of(&*self.store, &self.state(id).await?.buckets).await?;
+        let mut found = Vec::new();
+        for bucket in names.keys() {
+            let mut pages = MovedPages::new(&*self.store, (&names, *bucket), id);
+            while found.len() < limit
+                && let Some(versions) = pages.next().await?
+            {
+                if let Some(first) = versions.into_iter().next() {
+                    found.push(first);
+                    break;
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Clears the errors that a successful try has disproved, and has the rest checked.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_engine_api::{ObjectStore, api::GetObject};
 use holdfast_remote::s3::{ServerRole, XmlElement, expect_root};
-use holdfast_types::{ErrorClass, view::TierSettings};
+use holdfast_types::{BucketId, ErrorClass, view::TierSettings};
 use http::{HeaderMap, Method};
 
 use crate::{bucket::TierBucket, error::TierError, format::RemoteId};
@@ -17,8 +17,8 @@ const NAME_BYTES_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 512;
 const ENDPOINTS_MAX: usize = 16;
 
-/// The directory of test objects. It is no valid bucket name, so a check deletes any leftovers.
-const TEST_DIRECTORY: &str = "_test";
+/// The directory of test objects. No bucket has this ID, so a check deletes any leftovers.
+const TEST_DIRECTORY: BucketId = BucketId::NIL;
 
 /// Checks settings, and fills in their defaults.
 pub(crate) fn normalize(mut settings: TierSettings) -> Result<TierSettings, String> {

@@ -333,7 +333,7 @@ impl Tiers {
         range: Range<u64>,
     ) -> Result<ByteStream, StoreError> {
         let mut offset = range.start;
-        let opened = link.bucket.open(&name.bucket, remote, range).await;
+        let opened = link.bucket.open(remote, range).await;
         let tiers = self.me.clone();
         let link = link.clone();
         let name = name.clone();
@@ -399,7 +399,7 @@ impl TierLink {
             bucket: name.bucket.clone(),
             key: String::from_utf8_lossy(&name.key).into_owned(),
             version: name.version.to_string(),
-            remote_key: self.bucket.root.object(&name.bucket, RemoteId::of(remote)),
+            remote_key: self.bucket.root.object_of(remote),
             is_corrupt: matches!(error, TierError::Corrupt),
         }
     }

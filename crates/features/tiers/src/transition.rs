@@ -50,13 +50,13 @@ pub(crate) async fn move_out(
     }
     let exchange = &tiers.config.exchange;
     let Some(found) = exchange.find(name).await? else { return Ok(TransitionOutcome::Skipped) };
-    let FoundState { meta, operation, .. } = found.state();
+    let FoundState { bucket_id, meta, operation, .. } = found.state();
     if meta.remote.is_some() || meta.size < TRANSITION_BYTES_MIN || !is_due(meta) {
         return Ok(TransitionOutcome::Skipped);
     }
     let id = link.record.id;
-    if !tiers.with_state(id, |state| state.buckets.contains(&name.bucket)).await? {
-        tiers.edit_state(id, &|state| _ = state.buckets.insert(name.bucket.clone())).await?;
+    if !tiers.with_state(id, |state| state.buckets.contains(bucket_id)).await? {
+        tiers.edit_state(id, &|state| _ = state.buckets.insert(*bucket_id)).await?;
     }
     let remote = match copy_with_retries(tiers, link, name, &*found).await {
         // An overwrite frees the bytes that were being read.
@@ -119,6 +119,7 @@ async fn copy(
 ) -> Result<RemoteBody, TierError> {
     let tier = &link.bucket;
     let id = tiers.draw_id();
+    let bucket = body.state().bucket_id;
     let remote = RemoteBody {
         tier: link.record.settings.name.clone(),
         tier_id: link.record.id,
@@ -127,8 +128,9 @@ async fn copy(
         stored_bytes: body.state().local_bytes,
         restore_until_micros: 0,
         is_local: false,
+        bucket_id: bucket.to_bytes().to_vec(),
     };
-    let key = &tier.root.object(&name.bucket, id);
+    let key = &tier.root.object_of(&remote);
     let label = &write_label(name, body.state(), &remote);
     let upload = TierUpload { tier, key, body, remote: &remote, label };
     let uploaded = upload.run(tiers.config.piece_bytes).await;
@@ -138,8 +140,8 @@ async fn copy(
     let verified = match uploaded {
         Ok(()) => {
             let size = framed_bytes(remote.stored_bytes) + label.len() as u64;
-            let blocks = tier.verify(&name.bucket, &remote);
-            futures::try_join!(blocks, tier.label((&name.bucket, id), size)).map(drop)
+            let blocks = tier.verify(&remote);
+            futures::try_join!(blocks, tier.label((bucket, id), size)).map(drop)
         }
         Err(error @ TierError::Unsuitable(_)) => Err(error),
         Err(error) => return Err(error),

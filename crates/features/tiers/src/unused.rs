@@ -4,12 +4,13 @@
 //! the version that the object's label names, and deletes the object unless that version uses it or
 //! still could. The listings of the bucket thus decide only when an object is looked at.
 
-use holdfast_engine_api::remote_body::{FoundBody, VersionName};
+use holdfast_types::BucketId;
 
 use crate::{
     error::TierError,
     format::RemoteId,
     listing::RemoteRow,
+    moved::CurrentNames,
     names::{RemoteKind, parse_key},
     tiers::{TierLink, Tiers},
 };
@@ -82,7 +83,8 @@ impl RemoteEntry {
 pub(crate) async fn clean_up(
     tiers: &Tiers,
     link: &TierLink,
-    (bucket, entry): (&str, &RemoteEntry),
+    names: &CurrentNames,
+    (bucket, entry): (BucketId, &RemoteEntry),
     (step, times): (CleanupStep, CheckTimes),
 ) -> Result<bool, TierError> {
     let tier = &link.bucket;
@@ -97,7 +99,7 @@ pub(crate) async fn clean_up(
     }
     let is_overdue = entry.has_waited(2 * times.keep, times);
     let is_unused = step == CleanupStep::Delete
-        && match prove_unused(tiers, link, bucket, entry).await {
+        && match prove_unused(tiers, link, names, (bucket, entry)).await {
             // Without a label there is no version to ask. The object was unused in two checks,
             // and a transition whose label fails its verification never uses its object.
             Err(TierError::Corrupt) if is_overdue => true,
@@ -119,18 +121,13 @@ pub(crate) async fn clean_up(
 async fn prove_unused(
     tiers: &Tiers,
     link: &TierLink,
-    bucket: &str,
-    entry: &RemoteEntry,
+    names: &CurrentNames,
+    (bucket, entry): (BucketId, &RemoteEntry),
 ) -> Result<bool, TierError> {
-    let label = link.bucket.label((bucket, entry.id), entry.size.unwrap_or(0)).await?;
-    let uses_it = |found: &dyn FoundBody| {
-        found.state().meta.remote.as_deref().is_some_and(|it| RemoteId::of(it) == entry.id)
-    };
-    // `drive accept` gives this name to a bucket whose record is lost.
-    let bucket = format!("recovered-{}", label.bucket_id);
-    let renamed = tiers.config.exchange.find(&VersionName { bucket, ..label.name.clone() }).await?;
-    if renamed.is_some_and(|found| uses_it(&*found)) {
-        return Ok(false);
+    let mut label = link.bucket.label((bucket, entry.id), entry.size.unwrap_or(0)).await?;
+    // Only an accepted loss renames a bucket, and that pauses any check with older `names`.
+    if let Some(name) = names.get(&label.bucket_id) {
+        label.name.bucket.clone_from(name);
     }
     let Some(mut found) = tiers.config.exchange.find(&label.name).await? else {
         return Ok(true);
@@ -143,7 +140,7 @@ async fn prove_unused(
         };
         found = sealed;
     }
-    Ok(!uses_it(&*found))
+    Ok(found.state().meta.remote.as_deref().is_none_or(|it| RemoteId::of(it) != entry.id))
 }
 
 #[cfg(test)]
@@ -169,8 +166,8 @@ mod tests {
         ];
         for (micros, exists, marks, is_used, expected) in cases {
             let id = RemoteId { nonce: 3, micros };
-            let marks = marks.iter().map(|micros| root.mark("b.c", id, *micros));
-            let keys = exists.then(|| root.object("b.c", id)).into_iter().chain(marks);
+            let marks = marks.iter().map(|micros| root.mark(BucketId(2), id, *micros));
+            let keys = exists.then(|| root.object(BucketId(2), id)).into_iter().chain(marks);
             let rows =
                 Vec::from_iter(keys.map(|key| RemoteRow { key, size: 1, is_archived: false }));
             let entry = RemoteEntry::of(&rows).unwrap();

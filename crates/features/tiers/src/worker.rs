@@ -123,7 +123,7 @@ impl TierWorker {
         let mut failed = None;
         if let Some((name, remote)) = find_reported(tiers, &read.version).await? {
             let offset = read.offset.min(remote.stored_bytes - 1);
-            if let Err(error) = link.bucket.open(&name.bucket, &remote, offset..offset + 1).await {
+            if let Err(error) = link.bucket.open(&remote, offset..offset + 1).await {
                 let error = format!("cannot read {}/{}: {error}", name.bucket, read.version.key);
                 failed = Some(FailedRead { error, ..read.clone() });
             }

@@ -138,6 +138,9 @@ pub struct RemoteBody {
     /// Whether the drives have the whole body too.
     #[prost(bool, tag = "7")]
     pub is_local: bool,
+    /// The 16 bytes of the bucket's ID, which names the directory of the remote object.
+    #[prost(bytes = "vec", tag = "8")]
+    pub bucket_id: Vec<u8>,
 }
 
 impl RemoteBody {

@@ -290,8 +290,7 @@ impl SalvagePass<'_> {
             }
         }
         let remote = remote.expect("a body that is only local has returned above");
-        let bucket = self.buckets.name(key.bucket);
-        let read: StoredBytes<'_> = &|sink| read_remote(tiers, &bucket, &remote, sink);
+        let read: StoredBytes<'_> = &|sink| read_remote(tiers, &remote, sink);
         self.write_body(key, meta, paths, read).map(Some)
     }
 
@@ -434,7 +433,7 @@ impl SalvagePass<'_> {
         let id = format!("{}-{}", remote.moved_micros, remote.nonce);
         let paths = [generated_path("orphans", &name.bucket, &name.key, &id)];
         let tiers = self.tiers;
-        let read: StoredBytes<'_> = &|sink| read_remote(tiers, &name.bucket, &remote, sink);
+        let read: StoredBytes<'_> = &|sink| read_remote(tiers, &remote, sink);
         let written = self.write_body(&key, &mut meta, &paths, read);
         let (path, reason) = orphan_outcome(written, "it may be deleted or replaced")?;
         let mut line = metadata_fields(&meta);

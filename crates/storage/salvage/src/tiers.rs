@@ -30,7 +30,7 @@ pub trait SalvageTiers {
     ///
     /// # Errors
     /// When its remote object cannot be found or reached.
-    fn open(&self, bucket: &str, remote: &RemoteBody) -> Result<RemotePieces<'_>, String>;
+    fn open(&self, remote: &RemoteBody) -> Result<RemotePieces<'_>, String>;
 
     /// The remote objects in the copies, whether or not the drives refer to them.
     fn files(&self) -> Box<dyn Iterator<Item = Result<TierFile, String>> + '_>;
@@ -67,11 +67,10 @@ impl TierFile {
 /// Passes the stored bytes of a body in a tier to `sink`.
 pub(crate) fn read_remote(
     tiers: Option<&dyn SalvageTiers>,
-    bucket: &str,
     remote: &RemoteBody,
     sink: PieceSink<'_>,
 ) -> Result<(), ExtractError> {
     let failed = |why: String| ExtractError::InTier(format!("its body is in a tier: {why}"));
     let tiers = tiers.ok_or_else(|| failed("pass --fetch-tiers or --tier-copy".to_owned()))?;
-    tiers.open(bucket, remote).map_err(failed)?.try_for_each(|piece| sink(&piece.map_err(failed)?))
+    tiers.open(remote).map_err(failed)?.try_for_each(|piece| sink(&piece.map_err(failed)?))
 }
