@@ -7,14 +7,16 @@ from dataclasses import replace
 
 import pytest
 from console import add_user, allow
-from harness import shared
+from harness import free_port, shared, wait_ready
 from support.gguf import encode_header
 from support.hub_models import push, put
 from support.hub_pulls import keys
 from support.hub_upstream import pull_upstream
-from support.model_hub import HubClient, hub_client
+from support.model_hub import SETTINGS, HubClient, hub_client
 from support.model_paths import PathCache
 from support.registry import Registry, digest_of, refusal
+from support.replication import two_clusters
+from support.sites import Sites, wait_caught_up
 
 FILES = {"config.json": b"{}", "empty": b"", f"{'long/' * 25}ü.txt": b"x" * 512, "w.bin": b"weights"}
 CHATML = {"tokenizer.ggml.tokens": ["a", "b"], "sizes": [1, 2], "tokenizer.chat_template": "<|im_start|>{{ x }}"}
@@ -109,6 +111,22 @@ def test_policies_apply_and_a_digest_opens_no_other_repository(cluster, hub):
     assert refusal(hub.request("POST", "/v2/open/plain/blobs/uploads/")) == (405, "UNSUPPORTED")
 
 
+def test_an_image_tells_nothing_of_a_denied_file(cluster, hub):
+    models = {f"net-{it}.gguf": encode_header(CHATML | {"general.architecture": it}) for it in ("Q4_0", "Q8_0")}
+    push(cluster, cluster.dir, "acme/mixed", models)
+    denial = allow("s3:GetObject", "hub/*/net-Q8_0.gguf") | {"Effect": "Deny"}
+    token = hub_client(cluster, add_user(cluster, "limited", allow("s3:GetObject", "hub/*"), denial))
+    owner, reader = (Registry(it, "acme/mixed", "ollama/0.24.0") for it in (hub, token))
+    allowed, denied = owner.manifest("Q4_0"), owner.manifest("Q8_0")
+    assert refusal(reader.get("manifests/Q8_0")) == (403, "DENIED")
+    assert refusal(reader.get(f"blobs/{denied['config']['digest']}")) == (404, "BLOB_UNKNOWN")
+    # Both images have the same template.
+    assert allowed["layers"][1] == denied["layers"][1] and reader.blob(allowed["layers"][1])
+    assert reader.manifest("Q4_0") == allowed
+    digest = digest_of(Registry(hub, "acme/mixed").get("manifests/main").body)
+    assert [Registry(token, "acme/mixed").get(f"manifests/{it}").status for it in ("main", digest)] == [403, 404]
+
+
 def test_an_image_that_does_not_fit_in_the_bucket_is_found_on_every_node(cluster, hub):
     push(cluster, cluster.dir, "acme/full", {"w.bin": b"weights"})
     there = Registry(replace(hub, node=cluster.endpoints[1]), "acme/full")
@@ -133,6 +151,37 @@ def test_a_token_is_the_password(hub):
     assert {refusal(sign_in(it)) for it in ("wrong", f"{hub.token}00")} == {(401, "UNAUTHORIZED")}
     anonymous = json.loads(nobody.request("GET", "/v2/token").body)["token"]
     assert replace(hub, token=anonymous).request("GET", "/v2/").status == 200
+
+
+def assert_serves(hub, name):
+    """Follows the challenge, as a client does."""
+    challenge = replace(hub, token="").request("GET", f"/v2/{name}/manifests/main")
+    assert challenge.headers["WWW-Authenticate"].startswith(f'Bearer realm="{hub.node}/v2/token"')
+    assert json.loads(hub.request("GET", "/v2/token").body) == {"token": hub.token}
+    assert [Registry(hub, name).files(tag) for tag in ("main", "main-tar")] == [FILES, FILES]
+
+
+@pytest.mark.long("CI has the registry of a storage node without TLS")
+def test_tls_a_gateway_and_a_standby_each_name_their_own_token_service(cluster, hub, start, folder, monkeypatch):
+    push(cluster, folder, "acme/reached", FILES)
+    port = free_port()
+    options = ("--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints)
+    wait_ready(start("gateway", *options, env=cluster.facts["env"] | SETTINGS), port)
+    assert_serves(HubClient(f"http://127.0.0.1:{port}", hub.token), "acme/reached")
+
+    with two_clusters(env=SETTINGS) as clusters:
+        sites = Sites(*clusters)
+        sites.a.s3().create_bucket(Bucket="hub")
+        sites.add()
+        push(sites.a, folder, "acme/reached", FILES)
+        wait_caught_up(sites.a)
+        assert_serves(hub_client(sites.b), "acme/reached")
+
+    with shared(1, 1, tls=True, env=SETTINGS) as secure:
+        monkeypatch.setenv("SSL_CERT_FILE", secure.facts["ca"])
+        push(secure, folder, "acme/reached", FILES)
+        assert secure.endpoints[0].startswith("https://")
+        assert_serves(hub_client(secure), "acme/reached")
 
 
 def test_a_model_is_pulled_through_and_cached(cluster, upstream, hub, start, folder):

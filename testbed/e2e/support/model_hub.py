@@ -46,7 +46,8 @@ class HubClient:
     ) -> Reply:
         """Does not follow redirects."""
         authorization = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-        with closing(http.client.HTTPConnection(urlsplit(self.node).netloc, timeout=60)) as connection:
+        connect = http.client.HTTPSConnection if self.node.startswith("https") else http.client.HTTPConnection
+        with closing(connect(urlsplit(self.node).netloc, timeout=60)) as connection:
             target = path if path.startswith(("/_hub/", "/v2/")) else f"/_hub/{path}"
             connection.request(method, target, body, authorization | (headers or {}))
             response = connection.getresponse()

@@ -267,6 +267,6 @@ fn explain(
     }
 }
 
-fn denied(key: &str) -> HubError {
+pub(crate) fn denied(key: &str) -> HubError {
     HubError::forbidden(format!("access to {key} is denied; it needs s3:GetObject"))
 }

@@ -75,6 +75,16 @@ impl StoredImage {
         is_valid.then_some(image)
     }
 
+    /// The files of which a text may tell, such as a manifest. A layer has only its own files.
+    pub(crate) fn described_by(&self, digest: &str) -> Vec<String> {
+        let is_text = matches!(self.blobs.get(digest), Some(BlobSource::Text { .. }));
+        let layers = self.blobs.values().filter_map(|blob| match blob {
+            BlobSource::Files(layer) if is_text => Some(layer),
+            _ => None,
+        });
+        layers.flat_map(|layer| layer.paths.clone()).collect()
+    }
+
     pub(crate) fn to_json(&self) -> String {
         serde_json::to_string(self).expect("the value serializes to JSON")
     }

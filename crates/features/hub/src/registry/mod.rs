@@ -3,6 +3,8 @@
 //! An *image* is a manifest for some files of one commit, in the form that one kind of client
 //! needs. Its layers are made from the hub's files while they are sent, by requests of the caller.
 //! A digest is looked up only among the images of the repository that the request names.
+//! Manifests and configurations tell of the files' contents, so the caller must be able to read all
+//! files of the image.
 //!
 //! | module | holds |
 //! |---|---|
@@ -29,6 +31,7 @@ mod tar;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use futures::future::try_join_all;
 use holdfast_hub_format::Repository;
 use http::{Response, request::Parts};
 use hyper::body::Incoming;
@@ -53,6 +56,9 @@ use crate::{
     revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
     route::{REGISTRY_ROOT, form_values},
 };
+
+/// The files whose permissions are checked at once.
+const CHECKS_AT_ONCE: usize = 16;
 
 /// The registry of one node.
 pub(crate) struct ModelRegistry {
@@ -133,6 +139,9 @@ impl ModelRegistry {
             let selected = found.and_then(|found| Ok((tag.select(&found.1.list)?, found)));
             match selected {
                 Ok((paths, (repository, snapshot))) => {
+                    if let Some(key) = find_denied(client, &snapshot, &paths).await? {
+                        return Err(download::denied(&key));
+                    }
                     let files = self.open_commit(client, repository, snapshot);
                     let image = self.images.find_or_build(&files, tag.kind, paths).await?;
                     return Ok((files, image));
@@ -193,7 +202,7 @@ impl ModelRegistry {
         })
     }
 
-    /// The last of the images whose commit the caller may read, and still has this blob.
+    /// The last of the images whose commit still has this blob, and which the caller may read.
     async fn open_image(
         &self,
         access: &RepoAccess<'_>,
@@ -206,6 +215,10 @@ impl ModelRegistry {
                 Ok(snapshot)
                     if image.blobs.get(digest).is_some_and(|it| it.fits(&snapshot.list)) =>
                 {
+                    let paths = image.described_by(digest);
+                    if find_denied(client, &snapshot, &paths).await?.is_some() {
+                        continue;
+                    }
                     self.node.images.note_digest(repository, digest, &image);
                     let files = self.open_commit(client, repository.clone(), snapshot);
                     return Ok(Some((files, image)));
@@ -262,6 +275,22 @@ impl ModelRegistry {
         let cache = self.cache.clone();
         Arc::new(OpenedCommit { client, node, cache, repository, snapshot })
     }
+}
+
+/// The key of the first of these files that the caller may not read.
+async fn find_denied(
+    client: &HubClient,
+    snapshot: &RepoSnapshot,
+    paths: &[String],
+) -> HubResult<Option<String>> {
+    for group in paths.chunks(CHECKS_AT_ONCE) {
+        let keys: Vec<_> = group.iter().map(|path| snapshot.named_key(path)).collect();
+        let checks: Vec<_> = keys.iter().map(|key| client.may("s3:GetObject", key)).collect();
+        if let Some(at) = try_join_all(checks).await?.iter().position(|is_allowed| !is_allowed) {
+            return Ok(Some(keys[at].clone()));
+        }
+    }
+    Ok(None)
 }
 
 async fn send_blob(
