@@ -1,4 +1,4 @@
-//! The errors that the cache itself returns, in the formats of S3 and of the hub.
+//! The errors that the cache itself returns, in the formats of S3, the hub and its registry.
 
 use holdfast_remote::StreamedBody;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -26,8 +26,31 @@ pub(crate) enum ProxyError {
     BadRequest(String),
 }
 
+/// The API whose errors a client can read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ErrorDialect {
+    S3,
+    Hub,
+    Registry,
+}
+
+impl ErrorDialect {
+    pub(crate) fn of(path: &str) -> Self {
+        // With the bucket in the host name, a key of S3 can begin with `v2/` too.
+        let is_route = |rest: &str| {
+            matches!(rest, "" | "token")
+                || ["/manifests/", "/blobs/", "/tags/list"].iter().any(|it| rest.contains(it))
+        };
+        match path.strip_prefix("/v2/") {
+            Some(rest) if is_route(rest) => Self::Registry,
+            None if path.starts_with("/_hub/") => Self::Hub,
+            _ => Self::S3,
+        }
+    }
+}
+
 impl ProxyError {
-    pub(crate) fn into_response(self, is_for_hub: bool) -> Response<StreamedBody> {
+    pub(crate) fn into_response(self, dialect: ErrorDialect) -> Response<StreamedBody> {
         let (status, code) = match self {
             Self::Unreachable(_) => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
             Self::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
@@ -36,8 +59,14 @@ impl ProxyError {
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
         };
         let message = self.to_string();
+        let is_for_hub = dialect == ErrorDialect::Hub;
         let (content_type, text) = if is_for_hub {
             ("application/json", serde_json::json!({ "error": message }).to_string())
+        } else if dialect == ErrorDialect::Registry {
+            let is_outage = status == StatusCode::SERVICE_UNAVAILABLE;
+            let code = if is_outage { "UNAVAILABLE" } else { "UNKNOWN" };
+            let json = serde_json::json!({ "errors": [{ "code": code, "message": message }] });
+            ("application/json", json.to_string())
         } else {
             let xml = format!(
                 "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\

@@ -30,7 +30,7 @@ use crate::{
     blocks::PieceStore,
     content::NOTHING_CACHED,
     disk::DiskBlocks,
-    error::ProxyError,
+    error::{ErrorDialect, ProxyError},
     fetch::{FetchClaim, SharedFetches},
     known::KnownObject,
     limits::{BUFFERED_BODY_BYTES_MAX, BUFFERED_BODY_TIMEOUT, ProxyMemory, QUEUE_TIMEOUT},
@@ -167,11 +167,11 @@ impl CacheProxy {
         is_tls: bool,
     ) -> BoxFuture<'_, Response<StreamedBody>> {
         Box::pin(async move {
-            let is_for_hub = request.uri().path().starts_with("/_hub/");
+            let dialect = ErrorDialect::of(request.uri().path());
             let outcome = self.admit_and_forward(request, client, is_tls).await;
             self.misrouting.record(outcome.as_ref().map(|(_, it)| it.status().is_success()));
-            let (result, mut response) = outcome
-                .unwrap_or_else(|error| (CacheResult::Error, error.into_response(is_for_hub)));
+            let (result, mut response) =
+                outcome.unwrap_or_else(|error| (CacheResult::Error, error.into_response(dialect)));
             self.results[result as usize].fetch_add(1, Relaxed);
             let name = HeaderValue::from_static(CacheResult::NAMES[result as usize]);
             response.headers_mut().insert(RESULT_HEADER, name);

@@ -71,7 +71,12 @@ async fn nothing_is_served_while_the_store_is_down() {
     rig.cache.get("/b/k", &[]).await;
     let address = rig.nodes.remove(0).address.to_string();
     tokio::task::yield_now().await;
-    for (target, start) in [("/b/k", "<?xml"), ("/_hub/api/models/a/b", "{\"error\"")] {
+    for (target, start) in [
+        ("/b/k", "<?xml"),
+        ("/v2/key-in-a-virtual-host", "<?xml"),
+        ("/_hub/api/models/a/b", "{\"error\""),
+        ("/v2/a/b/manifests/main", "{\"errors\":[{\"code\":\"UNAVAILABLE\""),
+    ] {
         let reply = rig.cache.get(target, &[]).await;
         let text = String::from_utf8_lossy(&reply.body);
         assert_eq!(reply.status, 503);
