@@ -9,9 +9,14 @@ import pytest
 from harness import BIN, ROOT, run
 from support.packages import NATIVE, PAGES
 
-# Each "build" is a copy of the debug program, with the compiler's flags in a section of its own.
+# Each "build" is a copy of the debug program, with the compiler's flags in a section of its own. A static one is a stub.
 CARGO = """#!/bin/bash
 set -eu
+if [ "$1" = rustc ]; then
+    echo "char *flags = \\"built with ${RUSTFLAGS:-}\\"; int main() {}" |
+        cc -static -xc - -o "$(grep -oP 'link=\\K\\S+' <<<"$*")"
+    exit
+fi
 [ "$1" = build ] || exec "$REAL_CARGO" "$@"
 directory=$CARGO_TARGET_DIR triple= programs=()
 while shift && [ $# -gt 0 ]; do
@@ -30,10 +35,12 @@ done
 # Any small program will do where no load is run.
 RELEASE_CARGO = """#!/bin/bash
 set -eu
+[ "$1" != rustc ] || exec cp /bin/true "$(grep -oP 'link=\\K\\S+' <<<"$*")"
 [ "$1" = build ] || exec "$REAL_CARGO" "$@"
 for name in $(grep -oP -- '--bin \\K\\w+' <<<"$*"); do install -D /bin/true "$CARGO_TARGET_DIR/$3/$name"; done
 echo "$*" >>"$CARGO_TARGET_DIR/builds"
 """
+TRAINED = b"built with --cfg holdfast_packaged -Cprofile-use="
 
 
 @pytest.fixture
@@ -56,12 +63,13 @@ def env(folder):
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_default_package_has_the_server_that_was_built_with_the_profile(folder, env):
-    output = run(ROOT / "packaging/build", env=env, timeout=1700).stdout
+    output = run(ROOT / "packaging/build", env=env | {"ONLY": "tar static"}, timeout=1700).stdout
     assert output.count("model:40") == output.count("range:40") == 2, output
-    [package] = folder.glob("out/*.tar.gz")
-    with tarfile.open(package) as archive:
-        [name] = [name for name in archive.getnames() if name.endswith("usr/bin/holdfastd")]
-        assert archive.extractfile(name).read().count(b"built with -Cprofile-use=") == 1
+    dynamic, static = sorted(folder.glob("out/*.tar.gz"))
+    for package in (dynamic, static):
+        with tarfile.open(package) as archive:
+            [program] = [entry for entry in archive if entry.name.endswith("/holdfastd") and entry.mode & 0o100]
+            assert archive.extractfile(program).read().count(TRAINED) == 1, package
 
 
 @pytest.mark.long
@@ -77,7 +85,7 @@ def test_a_server_for_arm_is_trained_under_an_emulator(folder, env):
     server = folder / "target/trained/aarch64-unknown-linux-gnu/dist/holdfastd"
     started = (folder / "emulated").read_text().splitlines()
     assert started == [f"-cpu neoverse-n1 -L /usr/aarch64-linux-gnu {server}"] * 6
-    assert b"built with -Cprofile-use=" in (folder / "target/trained/holdfastd").read_bytes()
+    assert TRAINED in (folder / "target/trained/holdfastd").read_bytes()
 
 
 def test_release_profile_builds_all_programs_once_without_training(folder: Path, env: dict[str, str]) -> None:
@@ -87,6 +95,13 @@ def test_release_profile_builds_all_programs_once_without_training(folder: Path,
     with tarfile.open(*folder.glob("out/*.tar.gz")) as archive:
         programs = [Path(name).name for name in archive.getnames() if "/usr/bin/" in name]
     assert programs == ["adminctl", "holdfastd", "testbed"]
+
+
+def test_a_static_program_that_loads_libraries_is_refused(folder: Path, env: dict[str, str]) -> None:
+    (folder / "cargo").write_text(RELEASE_CARGO)
+    done = run(ROOT / "packaging/build", env=env | {"PROFILE": "release", "ONLY": "static"}, check=False)
+    assert done.returncode == 1 and "static/holdfastd is not static" in done.stderr, done.stderr
+    assert not list(folder.glob("out/*.tar.gz"))
 
 
 def test_unknown_profile_is_refused(env: dict[str, str]) -> None:
