@@ -6,9 +6,12 @@ on:
   pull_request:
   workflow_call:
     inputs:
-      long:
-        description: Also run the long tests
-        type: boolean
+      long-stages:
+        description: Run the stages of `.ci/run --long` that match this pattern
+        type: string
+      long-tests:
+        description: In those stages, run the end-to-end tests that pytest's option -k selects
+        type: string
 
 permissions:
   contents: read
@@ -16,22 +19,32 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.long && 360 || 120 }}
-    # The tests use Debian's packages, and need root for loop devices, mounts and namespaces.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
-      volumes: ["/dev:/dev"]
+    timeout-minutes: ${{ inputs.long-stages && 360 || 120 }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build the previous release from the history.
           fetch-depth: 0
           persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # Podman's storage is on this container's overlay, where the kernel's overlayfs cannot write.
-      - run: apt-get update && apt-get install -y --no-install-recommends fuse-overlayfs python3-venv
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/debian
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - run: .ci/run ${{ inputs.long && '--long' || '' }}
+      - run: sudo install "$(command -v micromamba)" /debian/usr/local/bin
+      - if: ${{ !inputs.long-stages }}
+        run: sudo .ci/in-debian /debian .ci/run
+      - name: Prepare the long tests
+        if: inputs.long-stages
+        run: |
+          # Ubuntu denies user namespaces to rootless Podman.
+          sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
+          sudo .ci/in-debian /debian .ci/install-tools --long
+          # .ci/run downloads neither of these, because a package mirror may lack them.
+          sudo .ci/in-debian /debian target/ci-deny/bin/cargo-deny fetch db
+          sudo .ci/in-debian /debian env GOBIN=/usr/local/bin target/ci-go/bin/go install github.com/minio/warp@v1.3.1
+      - name: Run the long tests
+        if: inputs.long-stages
+        env:
+          STAGES: ${{ inputs.long-stages }}
+          TESTS: ${{ inputs.long-tests }}
+        run: sudo .ci/in-debian /debian env PYTEST_ADDOPTS="-k '$TESTS'" .ci/run --long "$STAGES"

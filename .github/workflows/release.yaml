@@ -14,7 +14,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Check that the repository variable REGISTRY is set
         run: test -n "$REGISTRY"
       - name: Check that the tag names the version in Cargo.toml and CHANGELOG.md
@@ -22,64 +22,86 @@ jobs:
           grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
           grep -xF "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
 
+  # A job may take six hours, so the long tests are in four jobs.
   test:
     needs: version
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {stages: "!(*-long)", tests: ""}
+          - {stages: "!(end-to-end)-long", tests: ""}
+          - {stages: end-to-end-long, tests: test_simulation}
+          - {stages: end-to-end-long, tests: not test_simulation}
     uses: ./.github/workflows/ci.yaml
     with:
-      long: true
+      long-stages: ${{ matrix.stages }}
+      long-tests: ${{ matrix.tests }}
 
   # Each server is trained on its own architecture. The runner's own glibc is too new for it.
   programs:
     needs: version
     strategy:
+      fail-fast: false
       matrix:
         include:
           - {arch: amd64, runner: ubuntu-24.04}
           - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ONLY=tar packaging/build
-      - uses: actions/upload-artifact@v4
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/debian
+      - run: sudo .ci/in-debian /debian env ONLY="tar static" packaging/build
+      - name: Check that the static programs serve on another system than Debian
+        working-directory: ${{ runner.temp }}
+        run: |
+          tar -xzf "/debian$GITHUB_WORKSPACE"/target/packages/holdfast-static-*.tar.gz --strip-components 1
+          export HOLDFAST_ROOT_USER=release HOLDFAST_ROOT_PASSWORD=release-check HOLDFAST_ENDPOINT=http://localhost:9000
+          ./holdfastd --address 127.0.0.1:9000 &
+          curl --fail --retry 30 --retry-delay 2 --retry-all-errors "$HOLDFAST_ENDPOINT/_health/ready"
+          ./adminctl cluster info
+          kill $! && wait $!
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.arch }}
-          path: target/packages/*.tar.gz
+          path: /debian${{ github.workspace }}/target/packages/*.tar.gz
+          if-no-files-found: error
 
   publish:
     needs: [test, programs]
     runs-on: ubuntu-24.04
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged
     permissions:
       contents: write
       packages: write
     defaults:
       run:
+        # Unlike the default, this sets pipefail.
         shell: bash
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: target/programs
-      - uses: azure/setup-helm@v4
+      - uses: ./.github/actions/debian
+      # Helm, skopeo and gh are the runner's own.
       - name: Build the packages, the images and the chart
         run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          apt-get update
-          apt-get install -y --no-install-recommends binutils-aarch64-linux-gnu gh mmdebstrap skopeo
           for directory in target/programs/*; do
-            tar -xzf "$directory"/*.tar.gz -C "$directory" --strip-components 1
+            tar -xzf "$directory"/holdfast-[0-9]*.tar.gz -C "$directory" --strip-components 1
+            mkdir "$directory/usr/bin/static"
+            tar -xzf "$directory"/holdfast-static-*.tar.gz -C "$directory/usr/bin/static" --strip-components 1
           done
           sed -i "s|^  repository: .*|  repository: $REGISTRY/${GITHUB_REPOSITORY,,}|" \
             packaging/helm/holdfast/values.yaml
-          packaging/build amd64=target/programs/amd64/usr/bin arm64=target/programs/arm64/usr/bin
+          sudo install "$(command -v helm)" /debian/usr/local/bin
+          sudo .ci/in-debian /debian apt-get update
+          sudo .ci/in-debian /debian apt-get install -y --no-install-recommends binutils-aarch64-linux-gnu mmdebstrap
+          sudo .ci/in-debian /debian packaging/build amd64=target/programs/amd64/usr/bin arm64=target/programs/arm64/usr/bin
+          cp -r "/debian$PWD/target/packages" target
       - name: Publish them
         env:
           GH_TOKEN: ${{ github.token }}

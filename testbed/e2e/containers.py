@@ -135,7 +135,9 @@ def unpack(archive: Path, root: Path, arch: str) -> dict[str, Any]:
         manifest = json.load(blob(one))
         for layer in manifest["layers"]:
             with tarfile.open(fileobj=blob(layer)) as files:
-                files.extractall(root, numeric_owner=True, filter="fully_trusted")
+                # Debian 12's Python has no `filter` argument, and Python 3.14 drops owners without one.
+                files.extraction_filter = lambda member, _: member
+                files.extractall(root, numeric_owner=True)
         return json.load(blob(manifest["config"]))["config"]
 
 
