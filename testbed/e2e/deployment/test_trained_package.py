@@ -9,7 +9,8 @@ import pytest
 from harness import BIN, ROOT, run
 from support.packages import NATIVE, PAGES
 
-# Each "build" is a copy of the debug program, with the compiler's flags in a section of its own. A static one is a stub.
+# Each "build" is a copy of the debug program, with the compiler's flags in a section of its own.
+# A static one has only those flags.
 CARGO = """#!/bin/bash
 set -eu
 if [ "$1" = rustc ]; then
