@@ -115,6 +115,8 @@ def test_a_lost_remote_object_gives_503_and_a_problem(cluster, server, s3):
     s3.put_object(Bucket="lost", Key="a", Body=BODY)
     move_all(cluster, "lost", tier)
     [key] = server.bodies(remote_bucket)
+    elsewhere = tier_command(cluster, server.keys, "edit", tier, f"{server.url}/{server.new_bucket()}", check=False)
+    assert key in elsewhere.stderr and "copy the tier's data" in elsewhere.stderr
     server.s3.delete_object(Bucket=remote_bucket, Key=key)
     with pytest.raises(ClientError, match=f"ServiceUnavailable.*{tier}"):
         read(s3, "lost", "a")
