@@ -6,8 +6,8 @@ from collections.abc import Generator
 import daemon_logs
 import pytest
 
-# No installation can prevent these skips, because they depend on the hardware.
-ALLOWED_SKIPS = ("of free space in /dev/shm", "needs an x86-64 processor")
+# `.ci/install-tools` cannot prevent these skips: they depend on the hardware, or on a program that it does not install.
+ALLOWED_SKIPS = ("of free space in /dev/shm", "needs an x86-64 processor", "set HOLDFAST_WARP")
 LOG_TAIL_CHARACTERS = 2000
 
 

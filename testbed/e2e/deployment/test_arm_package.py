@@ -10,8 +10,8 @@ import daemon_logs
 import pytest
 from harness import run, until
 from rack import TOOLS, Rack, disks, rack
+from support.deploy_steps import read_step, type_in
 from support.packages import ARM, ARM_CPU, NATIVE, build, clean_debian, emulate_arm, need, need_arm
-from support.recipes import Page
 
 pytestmark = [pytest.mark.arm, pytest.mark.long("CI installs its own package"), pytest.mark.timeout(2400)]
 
@@ -50,20 +50,6 @@ def machines(folder: Path) -> Iterator[Rack]:
             daemon_logs.add(f"node {node}", made.typed(f"ssh 10.0.2.{node} journalctl -u holdfast -o cat")[1])
 
 
-def type_in(machines: Rack, block: str) -> str:
-    code, output = machines.typed(block)
-    assert code == 0, f"{block}\n{output}\n{machines.typed('ssh 10.0.2.3 journalctl -n 40 -o cat')[1]}"
-    return output
-
-
-def read_step(number: int) -> list[str]:
-    """The blocks of one step of docs/deploy.md, for three nodes."""
-    blocks = [block for heading, block in Page("deploy.md").all_blocks() if heading.startswith(f"{number}. ")]
-    for theirs, ours in VALUES.items():
-        blocks = [block.replace(theirs, ours) for block in blocks]
-    return blocks
-
-
 def write_objects(machines: Rack, node: int, prefix: str) -> list[str]:
     """Stores an object of each size through a node. The operator's machine keeps a file with the same name."""
     keys = [f"{prefix}-{size}" for size in SIZES]
@@ -81,19 +67,19 @@ def check_objects(machines: Rack, node: int, keys: list[str]) -> None:
 def test_installed_arm_node_serves_in_a_cluster_with_x86_nodes(machines: Rack) -> None:
     """Goal: the ARM package installs, and systemd runs its node, which reads and writes what x86-64 nodes do.
     Method: the steps of docs/deploy.md with TLS. Then an x86-64 node fails, so that every read needs ARM's shards."""
-    type_in(machines, *read_step(1))
+    type_in(machines, *read_step(1, VALUES))
     # The emulated system has no package mirror for the tools that the step's last line adds.
-    [install] = read_step(2)
+    [install] = read_step(2, VALUES)
     type_in(machines, install.partition("all apt-get")[0])
     for node in ARCHITECTURES:
         type_in(machines, INSTALL.format(node=node))
     assert type_in(machines, "ssh storage-node3 dpkg --print-architecture") == "arm64\n"
-    create_secrets, copy_secrets = read_step(5)
+    create_secrets, copy_secrets = read_step(5, VALUES)
     type_in(machines, create_secrets)
     with (machines.desk / "root/holdfast.default").open("a") as settings:
         # A cached object would be served without reading its shards.
         settings.writelines(f"{name}={value}\n" for name, value in (ARM_CPU | {"HOLDFAST_READ_CACHE": "off"}).items())
-    start, show_cluster, _, store_first_object = read_step(6)
+    start, show_cluster, _, store_first_object = read_step(6, VALUES)
     type_in(machines, copy_secrets + start)
 
     def wait_for_all_drives() -> None:

@@ -1,5 +1,5 @@
-"""The whole road of docs/deploy.md, from eight bare machines to a cluster and back: every block of commands but that of
-`warp` is typed as it stands there. A block that this test does not know fails it."""
+"""The whole road of docs/deploy.md, from eight bare machines to a cluster and back: every block of commands is typed as
+it stands there, except those that test_warp.py types. A block that this test does not know fails it."""
 
 import json
 import shutil
@@ -120,19 +120,17 @@ class Road:
         assert files.count("/log.txt") == len(NODES) and "errors.txt" not in files
         self.type("cp next.deb holdfast_*.deb")
 
+    def define_without_tls(self, said):
+        assert said == ""
+
     def plan_runs(self, said):
         assert "STAT 64 MiB, TLS" in said
         self.type(f"sed -Ei '{PLAN}' cluster.toml")
 
     def measure(self, said):
         assert "GET 10 KiB, cold, TLS" in said and "2 runs, 0 of them with faults" in said
-        self.type("grep 'All 2 runs succeeded' tls.html")
-
-    def measure_without_tls(self, said):
         assert "2/2 GET 10 KiB, cold  " in said and "4 runs, 0 of them with faults" in said
-        self.type("grep 'All 4 runs succeeded' both.html")
-
-    def turn_tls_on(self, said):
+        self.type("grep 'All 2 runs succeeded' tls.html && grep 'All 4 runs succeeded' both.html")
         assert "16 of 16 drives serving" in self.type("adminctl cluster info")
 
     def upgrade(self, said):
@@ -151,9 +149,8 @@ KNOWN = {
     "4. Check the machines": [Road.preflight],
     "5. Create credentials and certificates": [Road.keys, Road.copy_keys],
     "6. Start": [Road.start, Road.ask, Road.compare, Road.first_object],
-    "7. Measure": [Road.plan_runs, Road.measure, Road.measure_without_tls, Road.turn_tls_on],
-    # Not run, because the tests have no `warp`.
-    "8. Compare with AIStor": [None],
+    "7. Measure": [Road.define_without_tls, Road.plan_runs, Road.measure],
+    "8. Compare with AIStor": [None, None],
     "Upgrade": [Road.upgrade],
     "Start over": [Road.wipe],
 }
