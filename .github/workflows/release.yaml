@@ -105,6 +105,7 @@ jobs:
       - name: Publish them
         env:
           GH_TOKEN: ${{ github.token }}
+          REGISTRY_AUTH_FILE: ${{ runner.temp }}/registry.json
         run: |
           version=${GITHUB_REF_NAME#v}
           skopeo login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
