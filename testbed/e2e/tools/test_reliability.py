@@ -151,6 +151,7 @@ def test_a_run_continues_only_from_results_of_the_same_programs(folder):
     assert page.run("simulate,replication") == (0, 1)
     assert page.run("simulate", percent=0.2) == (0, 4)
     assert "2 of 10 tests passed" in page.text and "shortened" in page.text
+    assert "lost no acknowledged write" not in page.text
     page.build("true")
     assert page.run("replication") == (0, 1)
     assert page.text.count("**Not run**") == 9

@@ -9,6 +9,11 @@ use super::{
     evidence::{Outcome, Verdict},
 };
 
+/// The page says this only if every test has passed.
+const CONCLUSION: &str = " Through power cuts, corruption, and failures of drives, nodes and links \
+                          that its parity covers,\na cluster lost no acknowledged write and \
+                          returned no stale or corrupt data.";
+
 const TABLE_HEAD: &str = "| Promise | Test | Result | Details |\n|---|---|---|---|\n";
 
 const ENDING: &str = "
@@ -18,14 +23,13 @@ const ENDING: &str = "
   each.
 - A power cut discards the unflushed writes of disk images. The tests assume that your drives honour
   flushes.
-- In torture and in the simulator, a request may fail only for a
-  [known reason](internals/testbed.md#failed-requests), such as a lost quorum.
+- In torture and in the simulator, a request may fail only because of a fault, such as a lost
+  quorum, or in a [documented case](troubleshooting.md#when-requests-get-503).
 - The simulator does not cover races between threads, TLS or memory use.
 
 ## Run the tests
 
-This [command](internals/testbed.md#reliability-report) generates the page. It needs root and
-several hours; `--percent` shortens it.
+This command generates the page. It needs root and several hours; `--percent` shortens it.
 
 ```sh
 cargo build --release --workspace --all-features
@@ -48,7 +52,7 @@ pub(super) fn render(
         passed += usize::from(verdict == Some(Verdict::Passed));
         let done = outcomes.iter().filter(|it| it.verdict() != Verdict::NotRun);
         if done.flat_map(|it| &it.reports).any(|it| it["is_standard"] == false) {
-            length = " The run was shortened or changed to the amounts below.";
+            length = " The run was shortened or changed to these amounts.";
         }
         let result = match verdict {
             Some(Verdict::Passed) => "Passed",
@@ -61,27 +65,27 @@ pub(super) fn render(
     }
     let count = Test::value_variants().len();
     let label = commit.map(|it| format!(" Measured at commit {it}.")).unwrap_or_default();
+    let conclusion = if passed == count { CONCLUSION } else { "" };
     Ok(format!(
-        "# Reliability\n\n**{passed} of {count} tests passed.**{length}\n\
-         All results are from {origin}.{label}\n\n{TABLE_HEAD}{rows}{ENDING}"
+        "# Reliability\n\n**{passed} of {count} tests passed.**{conclusion}\n\n{TABLE_HEAD}{rows}\n\
+         All results are from {origin}.{label}{length}\n{ENDING}"
     ))
 }
 
 /// The promise, and how the test checks it.
 const fn describe(test: Test) -> (&'static str, &'static str) {
     match test {
-        Test::Powercut => (
-            "A drive keeps what it acknowledged.",
-            "One drive [loses power](internals/testbed.md#power-cuts) while it writes.",
-        ),
+        Test::Powercut => {
+            ("A drive keeps what it acknowledged.", "One drive loses power while it writes.")
+        }
         Test::PowercutCluster => (
             "Acknowledged writes survive a power loss of all nodes.",
             "All drives lose power at once under load. Every key is then read back.",
         ),
         Test::Torture => (
             "Reads, writes and listings are strongly consistent.",
-            "[Torture](internals/testbed.md#torture-test): clients use all nodes while nodes, \
-             drives and links fail. Each key's history must be linearizable.",
+            "Torture: clients use all nodes while nodes, drives and links fail. Each key's history \
+             must be linearizable.",
         ),
         Test::Moves => (
             "Moving objects between pools loses nothing.",
@@ -103,13 +107,12 @@ const fn describe(test: Test) -> (&'static str, &'static str) {
         ),
         Test::Simulate => (
             "These promises hold when faults overlap.",
-            "The [simulator](internals/testbed.md#simulation) runs the server's code in virtual \
-             time. Each seed picks a cluster, workloads and faults.",
+            "The simulator runs the server's code in virtual time. Each seed picks a cluster, \
+             workloads and faults.",
         ),
         Test::Replication => (
             "A replica has every change from before its recovery point.",
-            "[Two simulated clusters](internals/testbed.md#two-clusters) replicate over a faulty \
-             network, with failovers and restores.",
+            "Two simulated clusters replicate over a faulty network, with failovers and restores.",
         ),
         Test::Controls => (
             "The tests can fail.",
