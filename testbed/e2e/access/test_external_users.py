@@ -116,6 +116,8 @@ def test_a_wider_token_does_not_widen_a_session(node, provider):
 @pytest.mark.long("each revocation takes three seconds")
 def test_commands_reach_an_openid_user(node, provider):
     def token():
+        # `iat` has whole seconds, so a token from the second of a revocation counts as older than it.
+        time.sleep(1 - time.time() % 1)
         return provider.token(sub="jon", iat=int(time.time()), policy="readwrite")
 
     name = provider.issuer.removeprefix("http://") + "/jon"
