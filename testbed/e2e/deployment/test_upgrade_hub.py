@@ -1,4 +1,4 @@
-"""The steps of docs/upgrade.md for a cluster with a pull-through hub, a gateway and a standby."""
+"""The steps of docs/upgrade.md for a cluster with a pull-through hub, a gateway, a cache and a standby."""
 
 import itertools
 import json
@@ -7,24 +7,29 @@ import random
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
-from harness import free_port, shared, until, wait_ready
+from harness import client, free_port, shared, until, wait_ready
 from huggingface_hub import HfApi
 from support.balancer import balancer
 from support.hub_pushes import open_uploads
 from support.hub_upstream import pull_upstream
 from support.model_hub import SETTINGS, HubClient, hub_client, write_files
+from support.model_paths import PathCache, aws_keys
+from support.recipes import Page
 from support.releases import LEVEL, NEW, RELEASED_LEVEL, Load, marks, restart
 from support.releases import old as old
 from support.replication import create_versioned, root_keys, two_clusters, wait_equal, with_keys
 from support.s3_calls import read
 from support.sites import wait_caught_up
+from support.users import add_user
 
 NODES = (1, 2, 3, 4)
 GATEWAY = len(NODES) + 1
 # The largest file is fetched in two parts.
 WEIGHT_SIZES = (9 << 20, *[5_000, 200_000, 1_200_000] * 4)
+PINNED_OBJECT = os.urandom(3 << 20)
 
 
 def check_model(url, token, model):
@@ -94,15 +99,71 @@ class StandbyLoad(Load):
         check_model(other.meta.endpoint_url, self.token, random.choice(self.models))
 
 
+class CacheLoad(Load):
+    """Reads the primary's objects and models through a cache, which also pulls new models through."""
+
+    STEPS_PER_PHASE = 2
+    PAUSE_SECONDS = 0.5
+
+    def __init__(self, primary, cache, written):
+        self.written = written
+        self.cached = client(cache.url, *root_keys(primary))
+        super().__init__(primary)
+
+    def step(self, *_nodes):
+        key, body = random.choice(list(self.written.objects.items()))
+        assert read(self.cached, "data", key) == body, key
+        check_model(self.cached.meta.endpoint_url, self.written.token, random.choice(self.written.models))
+        if self.steps % 4 == 0:
+            self.written.fetch_new_model(self.cached)
+
+
+def start_cache(primary, start, folder):
+    """A cache with a disk and the manual's key. It has every node as its upstream, also one that is restarting."""
+    (folder / "policy.json").write_text(Page("serving-models.md").blocks("Warm and pin models")[0])
+    primary.adminctl("policy", "set", "cache", folder / "policy.json")
+    access_key, secret_key = add_user(primary, "cache", "cache")
+    key = {"HOLDFAST_CACHE_ACCESS_KEY": access_key, "HOLDFAST_CACHE_SECRET_KEY": secret_key}
+    settings = key | {"HOLDFAST_CACHE_NAME": "gpu", "HOLDFAST_READ_CACHE": "off"}
+    cache = PathCache(start, folder, " ".join(primary.endpoints), aws_keys(root_keys(primary)), **settings)
+    until("the cache should report", lambda: f"gpu:{cache.port}" in primary.adminctl("cache", "status").stdout)
+    return cache
+
+
+def pin_model_and_object(primary, upstream):
+    model = upstream.add("o/pinned", {"w.bin": os.urandom(1 << 20)})
+    check_model(primary.endpoints[0], hub_client(primary).token, model)
+    primary.s3().create_bucket(Bucket="models")
+    primary.s3().put_object(Bucket="models", Key="pinned", Body=PINNED_OBJECT)
+    for target in (model.name, "s3://models"):
+        primary.adminctl("cache", "warm", target, "--pin", "--on", "gpu")
+    return model
+
+
+def upgrade_cache(cache, s3, token, model):
+    """The pinned object stays on the disk. The model may be fetched again, because its content IDs have changed."""
+    cache.daemon.stop()
+    cache.launch = partial(cache.launch, binary=NEW)
+    cache.start()
+    until("both pins should be ready", lambda: cache.metric('disk_cache_requests{state="ready"}') == 2)
+    fetched = cache.metric("cache_upstream_bytes_total")
+    check_model(cache.url, token, model)
+    is_intact = read(s3, "models", "pinned") == PINNED_OBJECT
+    assert is_intact and cache.metric('cache_requests_total{result="hit"}') == 2
+    assert fetched < len(PINNED_OBJECT)
+
+
 @pytest.mark.long("it needs the previous release")
 @pytest.mark.timeout(1800)
-def test_a_hub_with_a_gateway_and_a_standby_is_upgraded_without_a_failed_request(old, start):
+def test_a_hub_with_a_gateway_a_cache_and_a_standby_is_upgraded_without_a_failed_request(old, start, folder):
     """No client retries. A process gets no client requests while it restarts, as behind a load balancer."""
     with ExitStack() as running:
         upstream = running.enter_context(pull_upstream())
         primary, standby = running.enter_context(two_clusters(len(NODES), holdfastd=old, env=upstream.settings()))
         create_versioned(primary.s3(), "data")
         primary.s3().create_bucket(Bucket="hub")
+        cache = start_cache(primary, partial(start, binary=old), folder)
+        pinned = pin_model_and_object(primary, upstream)
         own_urls = [f"--primary-url={url}" for url in primary.endpoints]
         with_keys(primary, root_keys(standby), "site", "add", *standby.endpoints, *own_urls)
         wait_caught_up(primary)
@@ -121,6 +182,8 @@ def test_a_hub_with_a_gateway_and_a_standby_is_upgraded_without_a_failed_request
         reads = StandbyLoad(primary, standby, writes)
         running.callback(reads.stop)
         loads = {standby: reads, primary: writes}
+        cached_reads = CacheLoad(primary, cache, writes)
+        running.callback(cached_reads.stop)
 
         for site, load in loads.items():
             for node in NODES:
@@ -128,21 +191,28 @@ def test_a_hub_with_a_gateway_and_a_standby_is_upgraded_without_a_failed_request
                 restart(site, node, NEW)
                 if site is primary:
                     writes.fetch_at_each_endpoint()
+                    cached_reads.avoid(None)
             load.avoid(None)
         writes.avoid(GATEWAY)
         gateway.stop()
         start_gateway(NEW)
         writes.avoid(None)
+        with cached_reads.busy:
+            upgrade_cache(cache, cached_reads.cached, writes.token, pinned)
+        cached_reads.avoid(None)
         for site, load in loads.items():
             assert set(marks(site)) == {RELEASED_LEVEL}
             site.adminctl("level", "raise", "--yes")
             assert set(marks(site)) == {LEVEL}
             load.avoid(None)
         writes.fetch_at_each_endpoint()
-        for load in loads.values():
+        cached_reads.avoid(None)
+        for load in (cached_reads, *loads.values()):
             load.stop()
             assert load.failures == []
         print(f"{len(writes.objects)} objects, {len(writes.models)} models, {reads.steps} steps at the standby")
+        print(f"{cached_reads.steps} steps at the cache")
+        assert (cache.path(pinned.name) / "w.bin").read_bytes() == pinned.files["w.bin"]
 
         upstream.models.clear()
         wait_caught_up(primary)

@@ -30,7 +30,7 @@ def cache_path(url: str, *args: object, env: dict[str, str], check: bool = True)
 
 
 class PathCache:
-    """`login` has the variables with which commands run by default."""
+    """`upstream` has one URL or several with spaces between them. `login` has the default variables of commands."""
 
     def __init__(
         self, start: Callable[..., Daemon], folder: Path, upstream: str, login: dict[str, str], **env: str
@@ -42,7 +42,8 @@ class PathCache:
         folder.chmod(0o755)
         disk = {"HOLDFAST_CACHE_DIR": str(self.directory), "HOLDFAST_CACHE_SIZE": "2GiB"}
         env = disk | {"HOLDFAST_CACHE_MIN_FREE": "5%"} | env
-        self.launch = partial(start, "cache", "--address", f"127.0.0.1:{self.port}", "--upstream", upstream, env=env)
+        options = ["--address", f"127.0.0.1:{self.port}", "--upstream", *upstream.split()]
+        self.launch = partial(start, "cache", *options, env=env)
         self.start()
 
     def start(self) -> None:
