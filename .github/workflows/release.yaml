@@ -116,6 +116,7 @@ jobs:
           helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm push "target/packages/holdfast-$version.tgz" \
             "oci://$REGISTRY/${GITHUB_REPOSITORY_OWNER,,}/charts"
+          source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME
           awk -v heading="## $version" '/^## /{ found = $0 == heading; next } found' CHANGELOG.md |
-            sed "s#](docs/#]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/#g" |
+            sed "s|](docs/|]($source/docs/|g; s|](#|]($source/CHANGELOG.md#|g" |
             gh release create "$GITHUB_REF_NAME" --notes-file - target/packages/*
