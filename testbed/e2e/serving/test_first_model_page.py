@@ -23,7 +23,7 @@ TRANSFORMERS = ROOT / "target/ci-transformers/bin"
 @contextmanager
 def third_terminal(home: Path, node_port: int, cache_port: int) -> Iterator[Terminal]:
     """The node and the cache run in the other two."""
-    values = {":9000": f":{node_port}", ":9100": f":{cache_port}"}
+    values = {":9000": f":{node_port}", ":9002": f":{cache_port}"}
     with ExitStack() as running:
         node = Terminal(home, values).start(NODE)
         running.callback(node.stop, signal.SIGKILL)
@@ -37,7 +37,7 @@ def third_terminal(home: Path, node_port: int, cache_port: int) -> Iterator[Term
 def test_the_page_leads_to_a_directory_with_the_model(folder: Path) -> None:
     """The upstream is the suite's own, and the directory is copied instead of loaded."""
     model = {"config.json": b"{}", "model.safetensors": b"weights"}
-    with own_network(), third_terminal(folder, 9000, 9100) as terminal:
+    with own_network(), third_terminal(folder, 9000, 9002) as terminal:
         with pull_upstream() as upstream:
             upstream.add(NAME, model | {"onnx/model.onnx": b"excluded"})
             terminal.run(f"{IMPORT.rstrip()} --from {upstream.url}")
