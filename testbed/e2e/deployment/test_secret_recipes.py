@@ -8,7 +8,9 @@ from harness import ROOT, run
 from support.recipes import Page
 
 PAGES = sorted(page.name for page in (ROOT / "docs").glob("*.md"))
-SAVES_A_SECRET = re.compile(r"openssl rand[^|\n]*>|-keyout|get secret[^|\n]*>|> values\.yaml|_PASSWORD=\$\(openssl")
+SAVES_A_SECRET = re.compile(
+    r"(openssl rand|get secret|app add)[^|\n]*>|-keyout|> values\.yaml|_PASSWORD=\$\(openssl",
+)
 RECIPES = {
     f"{name}: {heading}": block
     for name in PAGES
@@ -19,7 +21,7 @@ DEPLOY = "deploy.md: 5. Create credentials and certificates"
 # Only openssl and the shell are real. The directory `node` stands for the root directory of the nodes.
 STAND_INS = """
 all() { bash -c "${1//\\/etc/../node/etc}"; }
-adminctl() { :; }
+adminctl() { openssl rand -hex 8; }
 chown() { :; }
 systemctl() { :; }
 skopeo() { :; }
