@@ -437,7 +437,6 @@ mod tests {
         assert!(found.cure.contains("until about 100 B is free"), "{found:?}");
     }
 
-    /// Regression: uploads were refused, but the set counted as full only with no byte left.
     #[test]
     fn other_files_are_a_problem_only_if_objects_lack_room_to_grow() {
         // The used and the free thousandths of the disk.
@@ -449,6 +448,7 @@ mod tests {
         }
     }
 
+    /// Regression: uploads were refused, but the set counted as full only with no byte left.
     #[test]
     fn set_with_almost_no_free_space_is_full() {
         for (used_bytes, code) in [(970, SPACE_LOW), (990, SPACE_FULL)] {
