@@ -10,9 +10,11 @@ const READ_OBJECTS: &[&str] = &["s3:GetObject", "s3:GetObjectAcl", "s3:GetObject
 
 const WRITE_BUCKET: &[&str] = &["s3:ListBucketMultipartUploads"];
 
-/// Many clients send an ACL or tags with uploads and copies. Deleting a version is left out, so
-/// that versioning protects a bucket from its application.
+/// Many clients send an ACL or tags with uploads and copies, and rclone checks the version that it
+/// has uploaded. Deleting a version is left out, so that versioning protects a bucket from its
+/// application.
 const WRITE_OBJECTS: &[&str] = &[
+    "s3:GetObjectVersion",
     "s3:PutObject",
     "s3:PutObjectAcl",
     "s3:PutObjectTagging",
@@ -82,7 +84,7 @@ mod tests {
             let document = format!("{:#}", grant.document());
             Policy::parse(&document, PolicyKind::Identity).expect("a valid policy");
             assert_eq!(BucketGrant::of(&document), Some(grant));
-            let edited = document.replace("s3:GetObjectAcl", "s3:GetObjectVersion");
+            let edited = document.replace("s3:GetObjectAcl", "s3:GetObjectVersionAcl");
             assert_eq!(BucketGrant::of(&edited), None);
             assert_eq!(bucket_of(&edited).as_deref(), Some("my.photos"));
         }

@@ -44,6 +44,7 @@ def test_a_key_reaches_only_the_objects_of_its_bucket(cluster: Cluster) -> None:
     settings = cluster.ask("app", "add", "gallery", "--bucket", "photos")
     writer, reader = connect(settings), connect(cluster.ask("app", "add", "frame", "--bucket=photos", "--read-only"))
     version = writer.put_object(Bucket="photos", Key="new", Body=b"new")["VersionId"]
+    assert writer.head_object(Bucket="photos", Key="new", VersionId=version)["ContentLength"] == 3
     assert [it["Key"] for it in reader.list_objects_v2(Bucket="photos")["Contents"]] == ["new", "old"]
     assert reader.get_object(Bucket="photos", Key="old")["Body"].read() == b"old"
     for forbidden in [
