@@ -12,7 +12,7 @@ from harness import ROOT
 from support.recipes import Page, Terminal, quick_start, root_client
 
 PAGE = Page("applications.md")
-BLOCKS = {"Create a bucket and credentials": 1, "Client settings": 2, "SFTP": 1}
+BLOCKS = {"Create a bucket and credentials": 1, "Client settings": 2, "SFTP": 2}
 TOOLS = ["aws", "mc", "rclone", "s3cmd"]
 SDKS = dict(re.findall(r"^\| (.+) \| `(.+)` \|$", PAGE.sections["Client settings"], re.MULTILINE))
 # .ci/install-tools does not install these SDKs.

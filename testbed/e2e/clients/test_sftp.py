@@ -31,7 +31,7 @@ class Server:
         (self.home / "known_hosts").write_text(f"[localhost]:{PORT} {(self.home / 'host_key.pub').read_text()}")
 
     def start(self) -> None:
-        [recipe] = PAGE.blocks("SFTP")
+        _, recipe = PAGE.blocks("SFTP")
         self.rclone: Daemon = self.terminal.start(recipe.replace("rclone serve", "exec rclone serve"))
         until("rclone should listen", lambda: is_taken(PORT), details=self.rclone.output)
 
@@ -83,7 +83,9 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         [setup] = PAGE.blocks("Create a bucket and credentials")
         variables, tools = PAGE.blocks("Client settings")
         [remote] = re.findall(r"^rclone config .*", tools, re.MULTILINE)
+        versioning, _ = PAGE.blocks("SFTP")
         terminal.run(setup + variables + remote)
+        terminal.run(versioning)
         server = Server(terminal)
         yield server
         server.rclone.stop(signal.SIGKILL)
@@ -147,7 +149,7 @@ def test_a_large_file_is_transferred_although_the_node_stalls(server: Server) ->
 
 
 @pytest.mark.long("CI runs the other commands")
-def test_an_interrupted_put_leaves_the_part_that_arrived_and_resuming_empties_it(server: Server) -> None:
+def test_the_object_that_an_interrupted_put_replaces_can_be_restored(server: Server) -> None:
     server.s3.put_object(Bucket="photos", Key="cut", Body=b"old")
     body = server.create_file("cut", 100 * MIB)
     with server.slow_put("cut", 20_000) as sftp:
@@ -158,3 +160,6 @@ def test_an_interrupted_put_leaves_the_part_that_arrived_and_resuming_empties_it
     assert is_a_part
     server.sftp("reput cut", fails=True)
     until("the object should be empty", lambda: server.has("cut", b""))
+    oldest = server.s3.list_object_versions(Bucket="photos", Prefix="cut")["Versions"][-1]["VersionId"]
+    server.s3.copy_object(Bucket="photos", Key="cut", CopySource=f"photos/cut?versionId={oldest}")
+    assert server.has("cut", b"old")
