@@ -9,6 +9,7 @@ use std::{
 };
 
 use holdfast_remote::s3::CallError;
+use holdfast_types::bucket::RECOVERED_PREFIX;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::line::SalvageLine;
@@ -17,10 +18,9 @@ use super::line::SalvageLine;
 const INDEX_STEP: usize = 256;
 
 /// If a bucket's record is lost, a salvage gives the bucket a name with this prefix, which is not
-/// valid in S3. The import replaces the prefix with `RECOVERED`, so the bucket gets the name that
+/// valid in S3. The import replaces the prefix, so that the bucket gets the name that
 /// `adminctl drive accept` would give it.
 const UNNAMED: &str = "unnamed+";
-const RECOVERED: &str = "recovered-";
 
 /// A line of `buckets.jsonl`.
 #[derive(Deserialize, Default, Clone)]
@@ -202,5 +202,5 @@ fn unreadable(path: &Path, why: &dyn std::fmt::Display) -> CallError {
 }
 
 fn importable_name(bucket: &str) -> String {
-    bucket.replacen(UNNAMED, RECOVERED, 1)
+    bucket.replacen(UNNAMED, RECOVERED_PREFIX, 1)
 }

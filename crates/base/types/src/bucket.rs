@@ -5,6 +5,9 @@ use crate::{
     id::BucketId,
 };
 
+/// A bucket whose record was lost is named by this prefix and its ID.
+pub const RECOVERED_PREFIX: &str = "recovered-";
+
 /// Raised by every transition and every change of a bucket's configuration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct BucketEpoch(pub u64);

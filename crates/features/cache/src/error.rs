@@ -27,7 +27,7 @@ pub(crate) enum ProxyError {
 }
 
 /// The API whose errors a client can read.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) enum ErrorDialect {
     S3,
     Hub,
@@ -59,31 +59,33 @@ impl ProxyError {
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
         };
         let message = self.to_string();
-        let is_for_hub = dialect == ErrorDialect::Hub;
-        let (content_type, text) = if is_for_hub {
-            ("application/json", serde_json::json!({ "error": message }).to_string())
-        } else if dialect == ErrorDialect::Registry {
-            let is_outage = status == StatusCode::SERVICE_UNAVAILABLE;
-            let code = if is_outage { "UNAVAILABLE" } else { "UNKNOWN" };
-            let json = serde_json::json!({ "errors": [{ "code": code, "message": message }] });
-            ("application/json", json.to_string())
-        } else {
-            let xml = format!(
-                "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
-                 <Error><Code>{code}</Code><Message>{}</Message></Error>\n",
-                escape(&message)
-            );
-            ("application/xml", xml)
+        // The response to a HEAD has no body, so clients show a header instead.
+        let (content_type, message_header, text) = match dialect {
+            ErrorDialect::Hub => {
+                let json = serde_json::json!({ "error": message });
+                ("application/json", "x-error-message", json.to_string())
+            }
+            ErrorDialect::Registry => {
+                let is_outage = status == StatusCode::SERVICE_UNAVAILABLE;
+                let code = if is_outage { "UNAVAILABLE" } else { "UNKNOWN" };
+                let json = serde_json::json!({ "errors": [{ "code": code, "message": message }] });
+                ("application/json", "x-minio-error-desc", json.to_string())
+            }
+            ErrorDialect::S3 => {
+                let xml = format!(
+                    "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+                     <Error><Code>{code}</Code><Message>{}</Message></Error>\n",
+                    escape(&message)
+                );
+                ("application/xml", "x-minio-error-desc", xml)
+            }
         };
         let mut response = Response::new(Full::from(text).map_err(Into::into).boxed_unsync());
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-        // The response to a HEAD has no body. The hub's clients show the first of these headers,
-        // and MinIO's the second.
-        let name = if is_for_hub { "x-error-message" } else { "x-minio-error-desc" };
         if let Ok(message) = HeaderValue::try_from(message) {
-            headers.insert(name, message);
+            headers.insert(message_header, message);
         }
         response
     }

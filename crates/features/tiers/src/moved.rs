@@ -7,7 +7,7 @@ use holdfast_engine_api::{
     api::{ListObjects, ListVersions, VersionPage},
     remote_body::{RemoteBody, VersionName},
 };
-use holdfast_jobs::retry_outages;
+use holdfast_jobs::{all_buckets, retry_outages};
 use holdfast_types::{BucketId, limits::PAGE_KEYS_MAX};
 
 use crate::names::bucket_of;
@@ -20,15 +20,11 @@ pub(crate) async fn names_of(
     store: &dyn ObjectStore,
     buckets: &BTreeSet<BucketId>,
 ) -> Result<CurrentNames, StoreError> {
-    let mut names = CurrentNames::new();
-    let mut next = (!buckets.is_empty()).then(String::new);
-    while let Some(after) = next {
-        let page = retry_outages(|| store.list_buckets("", &after, PAGE_KEYS_MAX)).await?;
-        let wanted = page.buckets.into_iter().filter(|it| buckets.contains(&it.id));
-        names.extend(wanted.map(|it| (it.id, it.name)));
-        next = page.next;
+    if buckets.is_empty() {
+        return Ok(CurrentNames::new());
     }
-    Ok(names)
+    let all = retry_outages(|| all_buckets(store)).await?;
+    Ok(all.into_iter().filter(|it| buckets.contains(&it.id)).map(|it| (it.id, it.name)).collect())
 }
 
 /// A listed version whose body is in a tier.

@@ -31,7 +31,7 @@ mod run;
 mod runner;
 mod workers;
 
-pub use pages::{VersionPages, bucket_names, retry_outages};
+pub use pages::{VersionPages, all_buckets, bucket_names, retry_outages};
 pub use records::PART_OF;
 pub use run::{JobError, JobRun, JobWork};
 pub use runner::Jobs;

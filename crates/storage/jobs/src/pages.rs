@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_engine_api::{
     ObjectStore, StoreError,
-    api::{ListObjects, ListVersions, VersionPage},
+    api::{BucketInfo, ListObjects, ListVersions, VersionPage},
 };
 use holdfast_types::{Backoff, ErrorClass, limits::PAGE_KEYS_MAX};
 
@@ -14,21 +14,27 @@ use crate::run::JobRun;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 const RETRIES_MAX: u32 = 4;
 
+/// All buckets, by name.
+///
+/// # Errors
+/// When the listing fails.
+pub async fn all_buckets(store: &dyn ObjectStore) -> Result<Vec<BucketInfo>, StoreError> {
+    let mut buckets = Vec::new();
+    let mut next = Some(String::new());
+    while let Some(after) = next {
+        let page = store.list_buckets("", &after, PAGE_KEYS_MAX).await?;
+        buckets.extend(page.buckets);
+        next = page.next;
+    }
+    Ok(buckets)
+}
+
 /// The names of all buckets.
 ///
 /// # Errors
 /// When the listing fails.
 pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
-    let mut names = Vec::new();
-    let mut after = String::new();
-    loop {
-        let page = store.list_buckets("", &after, PAGE_KEYS_MAX).await?;
-        names.extend(page.buckets.into_iter().map(|bucket| bucket.name));
-        match page.next {
-            Some(next) => after = next,
-            None => return Ok(names),
-        }
-    }
+    Ok(all_buckets(store).await?.into_iter().map(|bucket| bucket.name).collect())
 }
 
 /// Retries `attempt` up to four times while the store is unavailable, overloaded or timing out, so

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use holdfast_engine_api::StoreError;
+use holdfast_jobs::all_buckets;
 use holdfast_s3_gateway::admin::{Permissions, UserReach, error::AdminResult};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use serde::Serialize;
@@ -27,12 +28,9 @@ pub(crate) async fn buckets(
     let directory = admin.directory().await?;
     let reach = UserReach::new(permissions, &directory);
     let mut usable = Vec::new();
-    let mut next = Some(String::new());
-    while let Some(after) = next {
-        let page = admin.store.list_buckets("", &after, PAGE_KEYS_MAX).await?;
-        let settings = page.buckets.iter().map(|bucket| admin.store.known_settings(&bucket.name));
-        let settings = join_all(settings).await;
-        for (bucket, settings) in page.buckets.into_iter().zip(settings) {
+    for page in all_buckets(&*admin.store).await?.chunks(PAGE_KEYS_MAX) {
+        let settings = page.iter().map(|bucket| admin.store.known_settings(&bucket.name));
+        for (bucket, settings) in page.iter().zip(join_all(settings).await) {
             let settings = match settings {
                 Err(StoreError::NoSuchBucket { .. }) => continue,
                 settings => settings?,
@@ -41,10 +39,9 @@ pub(crate) async fn buckets(
             if reach.prefixes(&bucket.name, &settings).next().is_some() {
                 let created = bucket.created_micros / 1_000_000;
                 let is_public = reach.is_public(&settings);
-                usable.push(UsableBucket { name: bucket.name, created, is_public });
+                usable.push(UsableBucket { name: bucket.name.clone(), created, is_public });
             }
         }
-        next = page.next;
     }
     Ok(usable)
 }

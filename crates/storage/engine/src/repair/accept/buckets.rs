@@ -13,6 +13,7 @@ use holdfast_engine_api::{StoreError, error::damaged, settings::VERSIONING};
 use holdfast_register::{Candidate, bucket::Ownership};
 use holdfast_types::{
     BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId,
+    bucket::RECOVERED_PREFIX,
     view::{LossKind, LossView},
 };
 
@@ -119,7 +120,7 @@ async fn register(
     buckets: &Buckets,
     stamp: BucketStamp,
 ) -> Result<String, StoreError> {
-    let name = format!("recovered-{}", stamp.id);
+    let name = format!("{RECOVERED_PREFIX}{}", stamp.id);
     let mut record = BucketRecord::creating(stamp.id, "", sets.now_micros())
         .owned_as(&Ownership::uniform(sets.layout().goal().0));
     record.epoch = stamp.epoch.0 + 1;
