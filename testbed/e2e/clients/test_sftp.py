@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from harness import TIMEOUT, Daemon, costly, is_taken, run, until
+from harness import ROOT, TIMEOUT, Daemon, costly, is_taken, run, until
 from support.recipes import Page, Terminal, quick_start, root_client
 from support.s3_calls import read
 
 PAGE = Page("applications.md")
+# Debian 12 has rclone 1.60, which is too old for the recipe.
+RCLONE_BIN = ROOT / "target/ci-rclone/bin"
 PORT = 2022
 MIB = 1 << 20
 
@@ -76,9 +78,10 @@ class Server:
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    if not (shutil.which("rclone") and shutil.which("sftp")):
+    if not (RCLONE_BIN.exists() and shutil.which("sftp")):
         pytest.skip("rclone or sftp is not installed")
     with quick_start(tmp_path_factory.mktemp("home")) as terminal:
+        terminal.env["PATH"] = f"{RCLONE_BIN}:{terminal.env['PATH']}"
         terminal.values["store.example"] = "localhost"
         [setup] = PAGE.blocks("Create a bucket and credentials")
         variables, tools = PAGE.blocks("Client settings")
